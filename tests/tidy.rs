@@ -45,7 +45,9 @@ type Order = &'static [(&'static str, &'static [&'static str])];
 
 const COMMON: Order = &[
     ("types", &[]),
-    ("clock", &["types"]),
+    ("principal", &["types"]),
+    ("security_protocol", &["principal"]),
+    ("clock", &["security_protocol"]),
     ("text", &["clock"]),
     ("config", &["text"]),
     ("telemetry", &["config"]),

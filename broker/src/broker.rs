@@ -6,6 +6,7 @@
 //! cluster ID, open and recover the logs, follow the tree, register, campaign for the controller,
 //! and only then accept clients. A client that can connect finds a broker that knows the cluster.
 
+mod listeners;
 mod live;
 mod waiting;
 
@@ -15,12 +16,12 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use ottla_common::clock::{Clock, monotonic_ms, wall_time_ms};
+use ottla_common::clock::{Clock, wall_time_ms};
 use ottla_common::cluster_tree::{BrokerRegistration, ClusterId, InterBrokerSecret, PARENT_PATHS};
 use ottla_common::coordination::client::{Client, ClientConfig, CoordinationClientError};
 use ottla_common::coordination::protocol::{CoordinationError, CreateMode};
 use ottla_common::kafka::client::ClientOptions;
-use ottla_common::net::{BACKLOG_MIN, ConnectionLimits, LimitKeys, Listener, SocketOptions};
+use ottla_common::net::{ConnectionLimits, LimitKeys, Listener};
 use ottla_common::shutdown::Shutdown;
 use ottla_common::types::{BrokerId, Uuid};
 use tokio::net::TcpListener;
@@ -37,7 +38,6 @@ use crate::controller::producer_ids::ProducerIds;
 use crate::controller::repair::TreeRepair;
 use crate::error::Error;
 use crate::groups;
-use crate::handlers::Handlers;
 use crate::handlers::context::{Parts, Services};
 use crate::limits::{CLOCK_COMPARISON_INTERVAL, FRAME_SIZE_MAX, HTTP_CONNECTIONS_MAX};
 use crate::metadata::contact;
@@ -48,9 +48,6 @@ use crate::metadata::registration::Registrar;
 use crate::metadata::registration_lease::RegistrationLease;
 use crate::metadata::watcher::{ImageHandle, Publishers, TreeCallbacks, follow, image_channel};
 use crate::monitoring::BrokerPages;
-use crate::network::connection::ConnectionRules;
-use crate::network::listener::{Gate, ListenerConfig, serve};
-use crate::network::memory::MemoryBudget;
 use crate::quotas::Quotas;
 use crate::replication::directories::DirectoryRecord;
 use crate::replication::fetcher::{FetchRules, Fetching};
@@ -71,6 +68,7 @@ use crate::transactions;
 use crate::transactions::marker_sender::MarkerSender;
 use crate::transactions::peers::BrokerPeers;
 use crate::transactions::verification::Verifier;
+use listeners::{bind, serve_all};
 use live::{ListenerLimits, LiveConfig, cleaner_config};
 use waiting::CoordinatorWait;
 
@@ -260,31 +258,6 @@ impl RunningBroker {
         }
         info!(broker_id = %self.broker_id, "broker stopped");
     }
-}
-
-struct Bound {
-    name: String,
-    listener: TcpListener,
-    address: SocketAddr,
-}
-
-async fn bind(config: &BrokerConfig) -> Result<Vec<Bound>, Error> {
-    let mut bound = Vec::new();
-    let options = SocketOptions {
-        backlog: config.network.socket_listen_backlog_size.max(BACKLOG_MIN),
-        send_buffer_size: config.network.socket_send_buffer_bytes,
-        receive_buffer_size: config.network.socket_receive_buffer_bytes,
-    };
-    for endpoint in &config.listeners {
-        let host = if endpoint.host.is_empty() { "0.0.0.0" } else { endpoint.host.as_str() };
-        let listener = options.listen(host, endpoint.port).await.map_err(|error| {
-            let text = format!("cannot listen on {host}:{}: {error}", endpoint.port);
-            Error::Listen(std::io::Error::new(error.kind(), text))
-        })?;
-        let address = listener.local_addr().map_err(Error::Listen)?;
-        bound.push(Bound { name: endpoint.listener.clone(), listener, address });
-    }
-    Ok(bound)
 }
 
 /// Serves metrics and health checks if `http.listen` is set.
@@ -654,56 +627,6 @@ fn leads_from_before_restart(image: &MetadataImage, broker_id: BrokerId) -> bool
     let Some(own) = image.brokers.get(&broker_id) else { return false };
     let mut partitions = image.topics.values().flat_map(|topic| &topic.partitions);
     partitions.any(|p| p.leader == Some(broker_id) && p.state_mzxid.0 < own.broker_epoch)
-}
-
-fn serve_all(
-    listeners: Vec<Bound>,
-    limits: ListenerLimits,
-    config: &BrokerConfig,
-    parts: &Arc<Parts>,
-    serving: &Shutdown,
-) {
-    let budget = match config.network.queued_max_request_bytes {
-        Some(size) => MemoryBudget::new(usize::try_from(size).unwrap_or(usize::MAX)),
-        None => MemoryBudget::of_this_machine(),
-    };
-    let handlers = Arc::new(Handlers::new(parts.clone()));
-    for bound in listeners {
-        let own = limits.each.get(&bound.name.to_ascii_lowercase()).cloned().unwrap_or_default();
-        let listener = ListenerConfig {
-            rules: connection_rules(config),
-            connections: limits.connections.clone(),
-            own_connections: own.connections,
-            creation_rate: own.creation_rate,
-            gate: gate(parts),
-            ..ListenerConfig::new(&bound.name, budget.clone(), limits.unread.clone())
-        };
-        serving.spawn(serve(listener, bound.listener, handlers.clone(), serving.clone()));
-    }
-}
-
-/// Applies the connection quotas of addresses.
-fn gate(parts: &Arc<Parts>) -> Gate {
-    let parts = parts.clone();
-    Arc::new(move |ip| {
-        parts.quotas.connect(ip, monotonic_ms()).map_err(|throttle_ms| {
-            parts.metrics.throttled_connections.add(1);
-            Duration::from_millis(throttle_ms)
-        })
-    })
-}
-
-fn connection_rules(config: &BrokerConfig) -> ConnectionRules {
-    let defaults = ConnectionRules::default();
-    let size_max = usize::try_from(config.network.socket_request_max_bytes);
-    ConnectionRules {
-        frame_size_max: size_max.unwrap_or(defaults.frame_size_max),
-        idle_timeout: match config.network.connections_max_idle_ms {
-            Some(ms) => Duration::from_millis(ms),
-            None => Duration::MAX,
-        },
-        ..defaults
-    }
 }
 
 /// Removes this broker from the tombstones of deleted topics whose logs it has deleted.

@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 
 use ottla_common::cluster_tree::Endpoint;
+use ottla_common::security_protocol::SecurityProtocol;
 
-use super::BrokerLayers;
+use super::{BrokerLayers, keys};
 
 /// The prefix of configs that apply to a single listener.
 const PREFIX: &str = "listener.name.";
@@ -41,23 +42,47 @@ pub fn own_limits(layers: &BrokerLayers<'_>) -> BTreeMap<String, OwnListenerLimi
     found
 }
 
-const PROTOCOLS: [&str; 4] = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
+/// Looks up the configs of one listener, which may override those of the broker (KIP-103).
+#[derive(Clone, Copy)]
+pub struct ListenerKeys<'a> {
+    pub layers: &'a BrokerLayers<'a>,
+    pub listener: &'a str,
+}
+
+impl<'a> ListenerKeys<'a> {
+    /// The text of `listener.name.<listener>.<key>`. For a config of one SASL mechanism, `key` is
+    /// `<mechanism>.<key>`. Letter case does not matter.
+    pub fn prefixed(&self, key: &str) -> Option<&'a str> {
+        let name = format!("{PREFIX}{}.{key}", self.listener);
+        let mut set = self.layers.iter().flat_map(|(_, layer)| layer);
+        set.find(|(other, _)| other.eq_ignore_ascii_case(&name)).map(|(_, text)| text.as_str())
+    }
+
+    /// The text of the prefixed key, else that of the plain key, else its default. An empty text
+    /// counts as a value.
+    pub fn text(&self, key: &str) -> Option<&'a str> {
+        let plain = || self.layers.iter().find_map(|(_, layer)| layer.get(key)).map(String::as_str);
+        self.prefixed(key).or_else(plain).or_else(|| keys::broker_key(key)?.default)
+    }
+}
+
+/// The protocol of an endpoint that [`parse_listeners`] returned.
+pub fn protocol_of(endpoint: &Endpoint) -> SecurityProtocol {
+    // Of all four, the strictest is the safe guess.
+    endpoint.security_protocol.parse().unwrap_or(SecurityProtocol::SaslSsl)
+}
 
 /// Parses `NAME:PROTOCOL,…` into a map from listener name to security protocol. The names of the
 /// protocols themselves are always included.
 pub fn parse_protocols(text: &str) -> Result<BTreeMap<String, String>, String> {
-    let mut protocols: BTreeMap<String, String> =
-        PROTOCOLS.iter().map(|name| ((*name).to_owned(), (*name).to_owned())).collect();
+    let own_names = SecurityProtocol::ALL.map(|one| (one.to_string(), one.to_string()));
+    let mut protocols = BTreeMap::from(own_names);
     for entry in text.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
         let (name, protocol) = entry
             .split_once(':')
             .ok_or_else(|| format!("{entry:?} is not of the form LISTENER:PROTOCOL"))?;
-        let protocol = protocol.trim().to_ascii_uppercase();
-        if !PROTOCOLS.contains(&protocol.as_str()) {
-            let all = PROTOCOLS.join(", ");
-            return Err(format!("{protocol:?} is not a security protocol ({all})"));
-        }
-        protocols.insert(name.trim().to_ascii_uppercase(), protocol);
+        let protocol: SecurityProtocol = protocol.parse()?;
+        protocols.insert(name.trim().to_ascii_uppercase(), protocol.to_string());
     }
     Ok(protocols)
 }

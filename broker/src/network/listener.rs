@@ -3,12 +3,13 @@
 
 use std::net::IpAddr;
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use ottla_common::log_throttle::LogThrottle;
 use ottla_common::net::{ConnectionLimits, ConnectionPermit, LimitKeys, Listener, SharedLimits};
+use ottla_common::security_protocol::SecurityProtocol;
 use ottla_common::shutdown::Shutdown;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::Instant;
@@ -29,6 +30,7 @@ pub type Gate = Arc<dyn Fn(IpAddr) -> Result<(), Duration> + Send + Sync>;
 #[derive(Clone)]
 pub struct ListenerConfig {
     pub name: Arc<str>,
+    pub protocol: SecurityProtocol,
     /// The limit on connections, shared with other listeners.
     pub connections: SharedLimits,
     /// The limit on this listener's own connections.
@@ -43,12 +45,13 @@ pub struct ListenerConfig {
 }
 
 impl ListenerConfig {
-    /// A listener without limits.
+    /// A plaintext listener without limits.
     pub fn new(name: &str, budget: MemoryBudget, unread: UnreadReplies) -> Self {
         let unlimited = || SharedLimits::new(ConnectionLimits::NONE, LimitKeys::NONE);
         let rules = ConnectionRules::default();
         Self {
             name: name.into(),
+            protocol: SecurityProtocol::Plaintext,
             connections: unlimited(),
             own_connections: unlimited(),
             rules,
@@ -96,16 +99,8 @@ pub async fn serve<D: Dispatch>(
             close_later(socket, permit, kept, &shutdown);
             continue;
         }
-        let info = Arc::new(ConnectionInfo {
-            id,
-            peer,
-            listener: Arc::clone(&config.name),
-            client_software: OnceLock::new(),
-            peer_broker: OnceLock::new(),
-            handshake: parking_lot::Mutex::default(),
-            muted_until: parking_lot::Mutex::default(),
-            attachment: parking_lot::Mutex::default(),
-        });
+        let info =
+            Arc::new(ConnectionInfo::new(id, peer, Arc::clone(&config.name), config.protocol));
         let dispatch = Arc::clone(&dispatch);
         start(&config, Accepted { socket, info, permit }, dispatch, &shutdown);
     }

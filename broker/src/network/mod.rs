@@ -47,11 +47,13 @@ mod tests;
 use std::any::Any;
 use std::future::Future;
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Duration;
 
 use ottla_common::kafka::request::RequestHeader;
 use ottla_common::kafka::wire::Reader;
+use ottla_common::principal::Principal;
+use ottla_common::security_protocol::SecurityProtocol;
 use ottla_common::types::BrokerId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -74,6 +76,9 @@ pub struct ConnectionInfo {
     pub id: u64,
     pub peer: SocketAddr,
     pub listener: Arc<str>,
+    pub protocol: SecurityProtocol,
+    /// Set by the client's certificate or by its first login. Re-authentication cannot change it.
+    identity: OnceLock<Identity>,
     /// Set by the first ApiVersions request that contains it.
     pub client_software: OnceLock<ClientSoftware>,
     /// The broker at the other end, once it has authenticated as one.
@@ -89,7 +94,43 @@ pub struct ConnectionInfo {
 /// The longest that a connection can be muted; avoids an overflow of `Instant`.
 const MUTED_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 
+/// Who a client has proved to be.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Identity {
+    pub principal: Principal,
+    /// Whether the client logged in with a delegation token. The principal is the token's owner.
+    pub is_token: bool,
+}
+
+static ANONYMOUS: LazyLock<Identity> =
+    LazyLock::new(|| Identity { principal: Principal::anonymous(), is_token: false });
+
 impl ConnectionInfo {
+    pub fn new(id: u64, peer: SocketAddr, listener: Arc<str>, protocol: SecurityProtocol) -> Self {
+        Self {
+            id,
+            peer,
+            listener,
+            protocol,
+            identity: OnceLock::new(),
+            client_software: OnceLock::new(),
+            peer_broker: OnceLock::new(),
+            handshake: Mutex::default(),
+            muted_until: Mutex::default(),
+            attachment: Mutex::default(),
+        }
+    }
+
+    /// `User:ANONYMOUS` until the client has proved to be somebody else.
+    pub fn identity(&self) -> &Identity {
+        self.identity.get().unwrap_or(&ANONYMOUS)
+    }
+
+    /// Returns false, and changes nothing, if the connection already has another identity.
+    pub fn set_identity(&self, identity: Identity) -> bool {
+        *self.identity.get_or_init(|| identity.clone()) == identity
+    }
+
     /// Stops reading requests for at least this long. Requests in flight continue.
     pub fn mute(&self, length: Duration) {
         let until = Instant::now() + length.min(MUTED_MAX);
