@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 
 use ottla_common::config::Secret;
+use ottla_common::jaas::{self, Token};
 
 /// The users in the section `Server` and their passwords. `None` if the file has no such section.
 /// The error says what is wrong, without any password.
@@ -51,45 +52,11 @@ fn users(section: &[String]) -> Result<BTreeMap<String, Secret>, String> {
 
 /// Splits the text into words, quoted strings and the characters `{ } ; =`.
 fn tokens(text: &str) -> Result<Vec<String>, String> {
-    let mut tokens = Vec::new();
-    let mut chars = text.chars().peekable();
-    while let Some(c) = chars.next() {
-        match c {
-            c if c.is_whitespace() => {}
-            '{' | '}' | ';' | '=' => tokens.push(c.to_string()),
-            '#' => while chars.next().is_some_and(|c| c != '\n') {},
-            '/' if chars.peek() == Some(&'/') => while chars.next().is_some_and(|c| c != '\n') {},
-            '/' if chars.peek() == Some(&'*') => {
-                let mut last = ' ';
-                for c in chars.by_ref() {
-                    if last == '*' && c == '/' {
-                        break;
-                    }
-                    last = c;
-                }
-            }
-            '"' => {
-                let mut quoted = String::new();
-                loop {
-                    match chars.next().ok_or("a quoted text has no end")? {
-                        '"' => break,
-                        '\\' => quoted.extend(chars.next()),
-                        c => quoted.push(c),
-                    }
-                }
-                tokens.push(quoted);
-            }
-            c => {
-                let mut word = c.to_string();
-                let ends = |c: &char| c.is_whitespace() || "{};=\"".contains(*c);
-                while let Some(c) = chars.next_if(|c| !ends(c)) {
-                    word.push(c);
-                }
-                tokens.push(word);
-            }
-        }
-    }
-    Ok(tokens)
+    let as_text = |token| match token {
+        Token::Sign(sign) => sign.to_string(),
+        Token::Text(text) => text,
+    };
+    Ok(jaas::tokens(text)?.into_iter().map(as_text).collect())
 }
 
 #[cfg(test)]

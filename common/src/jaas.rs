@@ -1,0 +1,167 @@
+//! Parses JAAS text, in which Kafka and ZooKeeper keep user names and passwords: the value of
+//! `sasl.jaas.config`, or a file with sections. Module names are only compared; nothing is loaded.
+//!
+//! ```text
+//! org.apache.kafka.common.security.plain.PlainLoginModule required user_alice="her password";
+//! ```
+//!
+//! Errors never quote the text, since any word in it may be a password.
+
+use std::collections::BTreeMap;
+
+use crate::config::Secret;
+
+pub const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
+pub const SCRAM_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
+pub const OAUTHBEARER_MODULE: &str =
+    "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule";
+
+const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
+
+/// One entry of a JAAS text.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LoginModule {
+    /// The name of the Java class.
+    pub class: String,
+    pub options: BTreeMap<String, Secret>,
+}
+
+impl LoginModule {
+    /// Parses the value of `sasl.jaas.config`, which has exactly one entry.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let mut tokens = tokens(text)?.into_iter();
+        let module = Self::read(tokens.next(), &mut tokens)?;
+        match tokens.next() {
+            None => Ok(module),
+            Some(_) => Err("expected only one login module, but text follows its ;".to_owned()),
+        }
+    }
+
+    pub fn option(&self, name: &str) -> Option<&Secret> {
+        self.options.get(name)
+    }
+
+    /// The users that options of the form `user_NAME="PASSWORD"` define.
+    pub fn users(&self) -> BTreeMap<String, Secret> {
+        let options = self.options.iter();
+        options
+            .filter_map(|(name, value)| Some((name.strip_prefix("user_")?.into(), value.clone())))
+            .collect()
+    }
+
+    fn read(first: Option<Token>, rest: &mut impl Iterator<Item = Token>) -> Result<Self, String> {
+        let Some(Token::Text(class)) = first else {
+            return Err("expected the name of a login module".to_owned());
+        };
+        let is_flag = |word: &str| FLAGS.iter().any(|flag| flag.eq_ignore_ascii_case(word));
+        if !matches!(rest.next(), Some(Token::Text(word)) if is_flag(&word)) {
+            return Err("expected the word required after the login module".to_owned());
+        }
+        let mut options = BTreeMap::new();
+        loop {
+            let name = match rest.next() {
+                Some(Token::Sign(';')) => return Ok(Self { class, options }),
+                Some(Token::Text(name)) => name,
+                _ => return Err("expected ; at the end of the login module".to_owned()),
+            };
+            let (Some(Token::Sign('=')), Some(Token::Text(value))) = (rest.next(), rest.next())
+            else {
+                return Err(format!(
+                    "option {} is not of the form name=\"value\"",
+                    options.len() + 1
+                ));
+            };
+            options.insert(name, Secret::new(value));
+        }
+    }
+}
+
+/// Quotes a value for a JAAS text.
+pub fn quoted(value: &str) -> String {
+    format!("\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\""))
+}
+
+/// A piece of a JAAS text.
+#[derive(PartialEq, Eq)]
+pub enum Token {
+    /// One of `{ } ; =` outside quotes.
+    Sign(char),
+    /// A word or a quoted string.
+    Text(String),
+}
+
+/// Splits the text into tokens and drops its comments.
+pub fn tokens(text: &str) -> Result<Vec<Token>, String> {
+    let mut tokens = Vec::new();
+    let mut chars = text.chars().peekable();
+    while let Some(c) = chars.next() {
+        match c {
+            c if c.is_whitespace() => {}
+            '{' | '}' | ';' | '=' => tokens.push(Token::Sign(c)),
+            '#' => while chars.next().is_some_and(|c| c != '\n') {},
+            '/' if chars.peek() == Some(&'/') => while chars.next().is_some_and(|c| c != '\n') {},
+            '/' if chars.peek() == Some(&'*') => {
+                let mut last = ' ';
+                for c in chars.by_ref() {
+                    if last == '*' && c == '/' {
+                        break;
+                    }
+                    last = c;
+                }
+            }
+            '"' => {
+                let mut quoted = String::new();
+                loop {
+                    match chars.next().ok_or("a quoted text has no end")? {
+                        '"' => break,
+                        '\\' => quoted.extend(chars.next()),
+                        c => quoted.push(c),
+                    }
+                }
+                tokens.push(Token::Text(quoted));
+            }
+            c => {
+                let mut word = c.to_string();
+                let ends = |c: &char| c.is_whitespace() || "{};=\"".contains(*c);
+                while let Some(c) = chars.next_if(|c| !ends(c)) {
+                    word.push(c);
+                }
+                tokens.push(Token::Text(word));
+            }
+        }
+    }
+    Ok(tokens)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn options_and_users_are_read() {
+        let password = r#"a "b" \ ;="#;
+        let text = format!("a.B required\n username=u user_bob={} user_c=\";\";", quoted(password));
+        let module = LoginModule::parse(&text).unwrap();
+        assert_eq!(module.class, "a.B");
+        assert_eq!(module.option("username").map(Secret::expose), Some("u"));
+        let users = module.users();
+        let users: Vec<_> = users.iter().map(|(name, pw)| (name.as_str(), pw.expose())).collect();
+        assert_eq!(users, [("bob", password), ("c", ";")]);
+    }
+
+    #[test]
+    fn errors_do_not_quote_the_text() {
+        let broken = [
+            "",
+            "hush",
+            "a hush;",
+            "a required hush;",
+            "a required b=\"hush",
+            "a required b=hush",
+            "a required; hush required;",
+        ];
+        for text in broken {
+            assert!(!LoginModule::parse(text).unwrap_err().contains("hush"), "{text}");
+        }
+    }
+}
