@@ -46,6 +46,7 @@ type Order = &'static [(&'static str, &'static [&'static str])];
 const COMMON: Order = &[
     ("types", &[]),
     ("principal", &["types"]),
+    ("acl", &["principal"]),
     ("security_protocol", &["principal"]),
     ("clock", &["security_protocol"]),
     ("text", &["clock"]),
@@ -63,7 +64,7 @@ const COMMON: Order = &[
     ("http", &["net"]),
     ("kafka", &["net"]),
     ("coordination", &["net"]),
-    ("cluster_tree", &["kafka", "coordination"]),
+    ("cluster_tree", &["acl", "kafka", "coordination"]),
 ];
 
 const CLIENT: Order = &[

@@ -18,12 +18,15 @@
 //! | `/controller_epoch` | [`ControllerEpoch`] |
 //! | `/config/<kind>/<name>` | [`ConfigOverrides`] |
 //! | `/config/users/<user>/clients/<client id>` | [`ConfigOverrides`], see [`QuotaEntity`] |
+//! | `/kafka-acl/<type>/<name>` | [`ResourceAcls`] |
+//! | `/kafka-acl-extended/prefixed/<type>/<prefix>` | [`ResourceAcls`] |
 //! | `/deleted_topics/<topic id>` | [`DeletedTopic`] |
 //! | `/latest_producer_id_block` | [`ProducerIdBlock`] |
 //! | `/features` | [`FinalizedFeatures`] |
 //!
 //! [`TreePath::parse`] maps a path to its type.
 
+mod acls;
 mod brokers;
 mod configs;
 mod quotas;
@@ -36,7 +39,9 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::acl::{PatternType, ResourcePattern};
 use crate::types::{BrokerId, TopicId, Uuid, Zxid};
+pub use acls::ResourceAcls;
 pub use brokers::{BrokerDirectories, BrokerRegistration, Endpoint, SupportedFeature};
 pub use configs::{ConfigKind, ConfigOverrides};
 pub use quotas::QuotaEntity;
@@ -523,6 +528,7 @@ pub enum TreePath {
         /// Or [`DEFAULT_ENTITY`].
         client_id: String,
     },
+    Acls(ResourcePattern),
     DeletedTopic(TopicId),
     ProducerIdBlock,
     Features,
@@ -561,6 +567,12 @@ impl TreePath {
             {
                 let user = entity_from_segment(user)?;
                 Some(Self::UserClientConfig { user, client_id: entity_from_segment(client_id)? })
+            }
+            ["kafka-acl", kind, name, "", ..] => {
+                ResourceAcls::pattern(PatternType::Literal, kind, name).map(Self::Acls)
+            }
+            ["kafka-acl-extended", "prefixed", kind, name, "", ..] => {
+                ResourceAcls::pattern(PatternType::Prefixed, kind, name).map(Self::Acls)
             }
             ["deleted_topics", id, "", ..] => id.parse().ok().map(Self::DeletedTopic),
             ["latest_producer_id_block", "", ..] => Some(Self::ProducerIdBlock),

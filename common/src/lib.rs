@@ -3,6 +3,7 @@
 //!
 //! `tests/tidy.rs` has the order of the modules: each uses only those below it.
 
+pub mod acl;
 pub mod clock;
 pub mod cluster_tree;
 pub mod config;

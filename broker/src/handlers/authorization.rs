@@ -2,29 +2,10 @@
 //! [`Context::is_authorized`](super::context::Context::is_authorized) before each side effect and
 //! for each resource in a request. An authorizer will be added behind that function.
 
+pub use ottla_common::acl::AclOperation as Operation;
+
 /// The error message of the ACL APIs.
 pub const NO_AUTHORIZER: &str = "No Authorizer is configured.";
-
-/// The operations of Kafka's ACLs, with their codes in the protocol.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Operation {
-    /// Fetch records, consume in a group, commit offsets.
-    Read = 3,
-    Write = 4,
-    Create = 5,
-    /// Delete topics, records or groups.
-    Delete = 6,
-    /// Change topics, for example the number of partitions.
-    Alter = 7,
-    /// See that a resource exists.
-    Describe = 8,
-    /// Requests that only brokers send.
-    ClusterAction = 9,
-    DescribeConfigs = 10,
-    AlterConfigs = 11,
-    /// Get a producer ID.
-    IdempotentWrite = 12,
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Resource<'a> {
@@ -32,6 +13,10 @@ pub enum Resource<'a> {
     Topic(&'a str),
     Group(&'a str),
     TransactionalId(&'a str),
+    /// By the token's ID.
+    DelegationToken(&'a str),
+    /// The owner of delegation tokens, as a whole principal: `User:alice`.
+    User(&'a str),
 }
 
 /// Encodes operations as the bit set that responses contain.

@@ -18,6 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use imbl::OrdMap;
+use ottla_common::acl::{AclSet, ResourcePattern};
 use ottla_common::cluster_tree::{
     ConfigKind, DEFAULT_ENTITY, DeletedTopic, Endpoint, ProducerIdBlock, QuotaEntity, TreeHistory,
     TreePath,
@@ -48,6 +49,9 @@ pub struct MetadataImage {
     pub other_configs: OrdMap<(ConfigKind, String), Guarded<Arc<Overrides>>>,
     /// Overrides of client IDs of a user, by user and client ID.
     pub user_client_configs: OrdMap<(String, String), Guarded<Arc<Overrides>>>,
+    pub acls: Arc<AclSet>,
+    /// The node versions of the patterns in `acls`, and of nodes that hold no entries.
+    pub acl_node_versions: OrdMap<ResourcePattern, i32>,
     /// Tombstones of deleted topics whose logs some brokers have not deleted yet.
     pub deleted_topics: OrdMap<TopicId, Guarded<Arc<DeletedTopic>>>,
     pub features: FinalizedLevels,

@@ -3,10 +3,13 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use ottla_common::acl::{
+    AclEntry, AclOperation, HostPattern, Permission, ResourcePattern, WILDCARD_PRINCIPAL,
+};
 use ottla_common::cluster_tree::{
     BrokerRegistration, ClusterId, ConfigKind, ConfigOverrides, ControllerEpoch,
     ControllerRegistration, DeletedTopic, FinalizedFeatures, InvalidValue, PartitionState,
-    ProducerIdBlock, QuotaEntity, TopicAssignment, TreeHistory, TreePath,
+    ProducerIdBlock, QuotaEntity, ResourceAcls, TopicAssignment, TreeHistory, TreePath,
 };
 use ottla_common::coordination::protocol::{Change, ChangeKind, SnapshotNode, Stat};
 use ottla_common::types::{BrokerId, Zxid};
@@ -94,6 +97,7 @@ impl ImageBuilder {
                 self.image.user_client_configs.insert((user, client_id), config);
                 self.delta.quotas = true;
             }
+            TreePath::Acls(pattern) => self.set_acls(pattern, data, stat)?,
             TreePath::DeletedTopic(id) => {
                 let value = Arc::new(DeletedTopic::decode(data)?);
                 let deleted = Guarded { value, node_version: stat.version };
@@ -194,6 +198,29 @@ impl ImageBuilder {
         }
     }
 
+    /// A value that cannot be decoded may have held a denial, so it denies everything until it is
+    /// replaced. Deleting that one entry removes the node.
+    fn set_acls(
+        &mut self,
+        pattern: ResourcePattern,
+        data: &[u8],
+        stat: &Stat,
+    ) -> Result<(), InvalidValue> {
+        let closed = || AclEntry {
+            principal: WILDCARD_PRINCIPAL.to_owned(),
+            host: HostPattern::any(),
+            operation: AclOperation::All,
+            permission: Permission::Deny,
+        };
+        let (entries, result) = match ResourceAcls::decode(data) {
+            Ok(ResourceAcls(entries)) => (entries, Ok(())),
+            Err(error) => (vec![closed()], Err(error)),
+        };
+        self.image.acl_node_versions.insert(pattern.clone(), stat.version);
+        Arc::make_mut(&mut self.image.acls).set(pattern, entries);
+        result
+    }
+
     fn remove(&mut self, path: &str) {
         match TreePath::parse(path) {
             Some(TreePath::Controller) => {
@@ -227,6 +254,10 @@ impl ImageBuilder {
             Some(TreePath::UserClientConfig { user, client_id }) => {
                 self.image.user_client_configs.remove(&(user, client_id));
                 self.delta.quotas = true;
+            }
+            Some(TreePath::Acls(pattern)) => {
+                self.image.acl_node_versions.remove(&pattern);
+                Arc::make_mut(&mut self.image.acls).set(pattern, Vec::new());
             }
             Some(TreePath::DeletedTopic(id)) => {
                 self.image.deleted_topics.remove(&id);
