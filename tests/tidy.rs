@@ -61,9 +61,10 @@ const COMMON: Order = &[
     ("held_memory", &["machine_memory"]),
     ("log_throttle", &["held_memory"]),
     ("net", &["log_throttle"]),
-    ("http", &["net"]),
-    ("kafka", &["net"]),
-    ("coordination", &["net"]),
+    ("tls", &["net"]),
+    ("http", &["tls"]),
+    ("kafka", &["tls"]),
+    ("coordination", &["tls"]),
     ("cluster_tree", &["acl", "kafka", "coordination"]),
 ];
 

@@ -23,4 +23,5 @@ pub mod security_protocol;
 pub mod shutdown;
 pub mod telemetry;
 pub mod text;
+pub mod tls;
 pub mod types;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use ottla_common::net::{self, ConnectionLimits, LimitKeys, Listener};
 use ottla_common::shutdown::Shutdown;
+use ottla_common::tls::{Acceptor, TlsError};
 use ottla_common::types::MemberId;
 
 pub use crate::config::Config;
@@ -14,7 +15,6 @@ use crate::consensus::raft::{Member, MemberRole, Membership};
 use crate::consensus::{Ensemble, EnsembleOptions, NetworkOptions, StartError};
 use crate::frontends::four_letter::ReportedConfig;
 use crate::frontends::http::disk_space::DiskSpace;
-use crate::frontends::tls::{Acceptor, Stamps, TlsError};
 use crate::frontends::{self, FrontEnds};
 use crate::limits::HTTP_CONNECTIONS_MAX;
 use crate::metrics::Metrics;
@@ -107,8 +107,8 @@ impl Server {
         }
         let front_ends = Arc::new(FrontEnds::new(Arc::clone(&service), reported));
         for (listener, acceptor) in ports.listeners {
-            if let Some((acceptor, stamps)) = acceptor.clone().zip(ports.stamps) {
-                shutdown.spawn(acceptor.watch(stamps, shutdown.clone()));
+            if let Some(acceptor) = acceptor.clone() {
+                shutdown.spawn(acceptor.watch(shutdown.clone()));
             }
             let front_ends = Arc::clone(&front_ends);
             shutdown.spawn(front_ends.serve(listener, acceptor, shutdown.clone()));
@@ -161,8 +161,6 @@ fn service_options(config: Config, metrics: Arc<Metrics>) -> ServiceOptions {
 /// The ports for clients.
 struct Ports {
     listeners: Vec<(Listener, Option<Acceptor>)>,
-    /// Identifies the versions of the certificate files.
-    stamps: Option<Stamps>,
     client_address: SocketAddr,
     secure_address: Option<SocketAddr>,
     /// For metrics and health checks.
@@ -186,11 +184,9 @@ impl Ports {
         if let Some((listener, _)) = listeners.first() {
             client_address = Some(listener.local_addr()?);
         }
-        let (mut secure_address, mut stamps) = (None, None);
+        let mut secure_address = None;
         if let Some(tls) = &config.tls {
-            // Taken before the files are read, so that a concurrent change is detected later.
-            stamps = Some(Stamps::of(tls));
-            let acceptor = Acceptor::new(tls)?;
+            let acceptor = Acceptor::new(&tls.acceptor_options())?;
             let listener = Listener::new(net::bind(&tls.listen).await?, limits, LIMIT_KEYS);
             secure_address = Some(listener.local_addr()?);
             listeners.push((listener, Some(acceptor)));
@@ -204,7 +200,7 @@ impl Ports {
             }
             None => None,
         };
-        Ok(Self { listeners, stamps, client_address, secure_address, http })
+        Ok(Self { listeners, client_address, secure_address, http })
     }
 }
 

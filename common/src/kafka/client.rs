@@ -13,11 +13,13 @@
 
 mod connection;
 mod error;
+mod security;
 mod transport;
 mod versions;
 
 pub use connection::{Connection, Pending, Written};
 pub use error::ClientError;
+pub use security::ClientSecurity;
 pub use versions::ApiVersionRanges;
 
 /// The settings of a client's connections.
@@ -37,6 +39,7 @@ pub struct ClientOptions {
     pub in_flight_max: usize,
     /// The largest accepted response, in bytes.
     pub response_bytes_max: usize,
+    pub security: ClientSecurity,
 }
 
 impl Default for ClientOptions {
@@ -49,6 +52,7 @@ impl Default for ClientOptions {
             request_timeout_ms: 30_000,
             in_flight_max: 64,
             response_bytes_max: 256 << 20,
+            security: ClientSecurity::default(),
         }
     }
 }

@@ -27,11 +27,11 @@
 //! `x509` if there is a TLS port.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
 
 use ottla_common::config::{ConfigError, Secret, Settings};
 use ottla_common::coordination::protocol::NODE_DATA_SIZE_MAX;
 use ottla_common::text::read_text;
+use ottla_common::tls::{AcceptorOptions, ClientAuth, Store};
 
 use super::jaas;
 use super::mistakes::Mistakes;
@@ -156,36 +156,24 @@ pub struct TlsOptions {
     pub client_auth: ClientAuth,
 }
 
-/// A file with keys or certificates.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Store {
-    pub path: PathBuf,
-    pub password: Secret,
-    /// `PEM`, `PKCS12` or `JKS`; by default, the content decides.
-    pub kind: Option<String>,
-}
-
-/// Whether clients must present a certificate.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ClientAuth {
-    /// Required.
-    Need,
-    /// Optional, but an invalid one is refused.
-    Want,
-    /// Not requested.
-    None,
-}
-
 impl TlsOptions {
+    pub fn acceptor_options(&self) -> AcceptorOptions {
+        AcceptorOptions {
+            trust_store: self.trust_store.clone(),
+            client_auth: self.client_auth,
+            ..AcceptorOptions::new(self.key_store.clone())
+        }
+    }
+
     /// Parses settings; `None` if no TLS port is configured.
     pub fn from_settings(settings: &Settings) -> Result<Option<Self>, ConfigError> {
         let Some(listen) = settings.get("tls.listen") else { return Ok(None) };
         let store = |key: &str| {
             let text = |name: &str| settings.get(&format!("{key}{name}")).map(|s| s.value.clone());
             text("").map(|path| Store {
-                path: PathBuf::from(path),
                 password: Secret::new(text(".password").unwrap_or_default()),
                 kind: text(".type").map(|kind| kind.to_ascii_uppercase()),
+                ..Store::file(path)
             })
         };
         let mut mistakes = Mistakes::default();

@@ -8,10 +8,8 @@ pub mod four_letter;
 pub mod http;
 pub mod kafka;
 mod native;
-mod stream;
 #[cfg(test)]
 mod tests;
-pub mod tls;
 pub mod zookeeper;
 
 use std::net::SocketAddr;
@@ -23,13 +21,14 @@ use bytes::BytesMut;
 use ottla_common::coordination::protocol::PREAMBLE;
 use ottla_common::net::{ConnectionPermit, Listener};
 use ottla_common::shutdown::Shutdown;
+use ottla_common::tls::Acceptor;
+pub use ottla_common::tls::{Stream, StreamReader, StreamWriter};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 
 use self::connections::ConnectionGuard;
 pub use self::connections::Connections;
 use self::four_letter::{FourLetterWords, ReportedConfig};
-pub use self::stream::{Stream, StreamReader, StreamWriter};
 use crate::limits::{FIRST_BYTE_DEADLINE_MS, HELLO_DEADLINE_MS};
 use crate::requests::Service;
 
@@ -97,7 +96,7 @@ impl FrontEnds {
     pub async fn serve(
         self: Arc<Self>,
         mut listener: Listener,
-        acceptor: Option<tls::Acceptor>,
+        acceptor: Option<Acceptor>,
         shutdown: Shutdown,
     ) {
         self.words.add_listener(listener.counts());
@@ -124,19 +123,17 @@ impl FrontEnds {
         self: Arc<Self>,
         stream: TcpStream,
         peer: SocketAddr,
-        acceptor: Option<tls::Acceptor>,
+        acceptor: Option<Acceptor>,
         shutdown: Shutdown,
     ) -> Option<Serving> {
         let now_ms = self.service.clock().wall_time_ms();
         let connection = self.connections.add(peer, acceptor.is_some(), now_ms);
         let beginning = async {
-            let (stream, certificate_subject) = match acceptor {
-                None => (Stream::Plain(stream), None),
-                Some(acceptor) => {
-                    let (stream, subject) = Box::pin(acceptor.accept(stream)).await?;
-                    (Stream::Tls(Box::new(stream)), subject)
-                }
+            let stream = match acceptor {
+                None => Stream::Plain(stream),
+                Some(acceptor) => Box::pin(acceptor.accept(stream)).await?,
             };
+            let certificate_subject = stream.peer_subject();
             let read = BytesMut::new();
             recognise(Arrival { stream, peer, read, certificate_subject, connection }).await
         };

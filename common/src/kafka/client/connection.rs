@@ -15,6 +15,7 @@ use tokio::time::{Instant, timeout};
 
 use super::ClientOptions;
 use super::error::ClientError;
+use super::security::explain_tls_failure;
 use super::transport::{End, InFlight, Shared, Unanswered};
 use super::versions::ApiVersionRanges;
 use crate::kafka::error_code::ErrorCode;
@@ -24,6 +25,7 @@ use crate::kafka::messages::api_versions::{ApiVersionsRequest, ApiVersionsRespon
 use crate::kafka::request::{ApiRequest, encode_request};
 use crate::kafka::response::{decode_header, decode_response};
 use crate::kafka::wire::{Decode, KafkaString, Reader, Segment, WireError};
+use crate::tls::Stream;
 
 /// A connection to a broker. Clones share it. It closes when the last clone is dropped or after any
 /// failure, and is not reopened: [`super::super::cluster::Cluster`] makes a new one.
@@ -56,12 +58,13 @@ impl Connection {
     pub async fn connect(address: &str, options: &ClientOptions) -> Result<Self, ClientError> {
         let timeout_ms = options.connect_timeout_ms;
         let connect = async {
-            let first = Self::from_stream(open(address).await?, address, options).await;
+            let first = Self::from_stream(open(address, options).await?, address, options).await;
+            let first = first.map_err(explain_tls_failure);
             match first {
                 // Some servers close the connection when they do not know the version of
                 // ApiVersions.
                 Err(ClientError::Disconnected { .. }) => {
-                    let stream = open(address).await?;
+                    let stream = open(address, options).await?;
                     Self::negotiate(stream, address, options, &[0]).await
                 }
                 first => first,
@@ -327,8 +330,8 @@ fn decode_api_versions(frame: Bytes, version: i16) -> Result<ApiVersionsResponse
     ApiVersionsResponse::decode(&mut reader, version)
 }
 
-/// Opens a TCP connection to `host:port`, trying all addresses of the host.
-async fn open(address: &str) -> Result<TcpStream, ClientError> {
+/// Opens a connection to `host:port`, trying all addresses of the host.
+async fn open(address: &str, options: &ClientOptions) -> Result<Stream, ClientError> {
     let valid = address.rsplit_once(':').is_some_and(|(host, port)| {
         !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port > 0)
     });
@@ -341,5 +344,6 @@ async fn open(address: &str) -> Result<TcpStream, ClientError> {
     };
     let stream = TcpStream::connect(address).await.map_err(failed)?;
     stream.set_nodelay(true).map_err(failed)?;
-    Ok(stream)
+    // Boxed, since the state of a handshake is large.
+    Box::pin(options.security.secure(address, stream)).await
 }

@@ -12,6 +12,9 @@ pub enum ClientError {
          running and advertises an address that is reachable from here"
     )]
     Connect { address: String, reason: String },
+    /// The broker and this client do not accept each other's TLS settings.
+    #[error("cannot connect to broker {address}: {reason}")]
+    Tls { address: String, reason: String },
     #[error("invalid address {address:?}: expected host:port")]
     InvalidAddress { address: String },
     #[error("cannot reach any bootstrap server; last error: {reason}")]

@@ -236,7 +236,10 @@ async fn write_requests<W>(
             outgoing.push(next);
         }
         // The deadline of a request with a response is never later than this timeout.
-        let write = timeout(shared.request_timeout, writer.write_all_buf(&mut outgoing));
+        let write = timeout(shared.request_timeout, async {
+            writer.write_all_buf(&mut outgoing).await?;
+            writer.flush().await
+        });
         let written = tokio::select! {
             () = shared.stop.cancelled() => return,
             written = write => written,

@@ -1,33 +1,65 @@
-//! The byte stream of a connection, with or without TLS.
+//! The byte stream of a connection, with or without TLS. Writers must flush: TLS keeps what the
+//! socket did not take at once.
 
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf, ReadHalf, WriteHalf};
+use tokio::io::{AsyncRead, AsyncWrite, BufReader, ReadBuf, ReadHalf, WriteHalf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio_rustls::server::TlsStream;
+use tokio_rustls::TlsStream;
+use tokio_rustls::rustls::pki_types::CertificateDer;
+
+use super::{certificate, subject};
+
+type Encrypted = Box<TlsStream<BufReader<TcpStream>>>;
 
 #[derive(Debug)]
 pub enum Stream {
     Plain(TcpStream),
-    Tls(Box<TlsStream<TcpStream>>),
+    Tls(Encrypted),
 }
 
 #[derive(Debug)]
 pub enum StreamReader {
     Plain(OwnedReadHalf),
-    Tls(ReadHalf<Box<TlsStream<TcpStream>>>),
+    Tls(ReadHalf<Encrypted>),
 }
 
 #[derive(Debug)]
 pub enum StreamWriter {
     Plain(OwnedWriteHalf),
-    Tls(WriteHalf<Box<TlsStream<TcpStream>>>),
+    Tls(WriteHalf<Encrypted>),
 }
 
 impl Stream {
+    /// The subject of the peer's verified certificate (RFC 2253), if it presented one.
+    pub fn peer_subject(&self) -> Option<String> {
+        subject::of(self.peer_certificate()?)
+    }
+
+    /// Whether the peer's verified certificate is for this host name or address.
+    pub fn peer_has_name(&self, host: &str) -> bool {
+        let both = self.peer_certificate().zip(certificate::server_name(host));
+        both.is_some_and(|(own, name)| certificate::check_name(own, &name).is_ok())
+    }
+
+    fn peer_certificate(&self) -> Option<&CertificateDer<'static>> {
+        match self {
+            Self::Plain(_) => None,
+            Self::Tls(stream) => stream.get_ref().1.peer_certificates()?.first(),
+        }
+    }
+
+    /// The socket, for its addresses and options.
+    pub fn socket(&self) -> &TcpStream {
+        match self {
+            Self::Plain(socket) => socket,
+            Self::Tls(stream) => stream.get_ref().0.get_ref(),
+        }
+    }
+
     /// Splits the stream, so that two tasks can use one direction each.
     pub fn into_split(self) -> (StreamReader, StreamWriter) {
         match self {

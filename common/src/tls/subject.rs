@@ -1,5 +1,5 @@
-//! The subject of a certificate in the form of RFC 2253, which ZooKeeper uses in ACLs: the most
-//! specific part first, as in `CN=client,O=Example`.
+//! The subject of a certificate in the form of RFC 2253, which Kafka and ZooKeeper use in ACLs: the
+//! most specific part first, as in `CN=client,O=Example`.
 
 use x509_parser::prelude::{AttributeTypeAndValue, FromDer, X509Certificate};
 

@@ -1,5 +1,5 @@
-//! Java's own format of key stores (`JKS`), which a `zoo.cfg` may refer to. It protects keys with a
-//! chain of SHA-1 digests, which is obsolete; such files are read, never written.
+//! Java's own format of key stores (`JKS`). It protects keys with a chain of SHA-1 digests, which
+//! is obsolete; such files are read, never written.
 //!
 //! A file consists of a magic number, the version, the number of entries, the entries, and a digest
 //! of the password and everything before. Numbers are big-endian.
@@ -27,14 +27,15 @@ pub struct JksContents {
     pub trusted: Vec<Vec<u8>>,
 }
 
-/// Parses a file. The error says what is wrong with it.
-pub fn read(file: &[u8], password: &str) -> Result<JksContents, &'static str> {
+/// Parses a file. The error says what is wrong with it. As in Java, a file is read without a check
+/// of its digest if no password is given.
+pub fn read(file: &[u8], password: &str, key_password: &str) -> Result<JksContents, &'static str> {
     const CUT: &str = "the key store is cut short";
-    let password: Vec<u8> = password.encode_utf16().flat_map(u16::to_be_bytes).collect();
+    let [password, key_password]: [Vec<u8>; 2] = [password, key_password]
+        .map(|password| password.encode_utf16().flat_map(u16::to_be_bytes).collect());
     let (body, digest) = file.split_last_chunk::<DIGEST_SIZE>().ok_or(CUT)?;
-    if Sha1::new().chain_update(&password).chain_update(WHITENER).chain_update(body).finalize()[..]
-        != digest[..]
-    {
+    let expected = Sha1::new().chain_update(&password).chain_update(WHITENER).chain_update(body);
+    if !password.is_empty() && expected.finalize()[..] != digest[..] {
         return Err("the key store is damaged, or its password is another");
     }
     let mut bytes = Bytes(body);
@@ -51,7 +52,7 @@ pub fn read(file: &[u8], password: &str) -> Result<JksContents, &'static str> {
         match kind {
             1 => {
                 let protected = bytes.long().ok_or(CUT)?;
-                let key = unprotect(protected, &password)?;
+                let key = unprotect(protected, &key_password)?;
                 let count = bytes.count().ok_or(CUT)?;
                 let chain = (0..count).map(|_| bytes.certificate(version).map(<[u8]>::to_vec));
                 contents.keys.push((key, chain.collect::<Option<_>>().ok_or(CUT)?));
@@ -84,13 +85,13 @@ fn unprotect(info: &[u8], password: &[u8]) -> Result<Vec<u8>, &'static str> {
         }
     }
     if Sha1::new().chain_update(password).chain_update(&key).finalize()[..] != check[..] {
-        return Err("a key in the key store has another password than the store");
+        return Err("a key in the key store has another password");
     }
     Ok(key)
 }
 
 /// The content of the DER element at the start, which must have this tag, and the rest after it.
-fn element(bytes: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
+pub fn element(bytes: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
     let (&first, rest) = bytes.split_first()?;
     let (&length, rest) = rest.split_first()?;
     let (length, rest) = if length < 0x80 {

@@ -1,19 +1,24 @@
-//! Verifies client certificates. Where Java accepts more than webpki, this follows Java: it accepts
-//! certificates that are in the trust store themselves, and certificates of X.509 version 1 that
-//! were signed directly by an authority in the trust store. If a certificate in the trust store
-//! does not belong to an authority, only the certificate itself is accepted, not what it has
-//! signed.
+//! Verifies the certificates of clients and servers. Where Java accepts more than webpki, this
+//! follows Java: it accepts certificates that are in the trust store themselves, and certificates
+//! of X.509 version 1 that were signed directly by an authority in the trust store. If a
+//! certificate in the trust store does not belong to an authority, only the certificate itself is
+//! accepted, not what it has signed.
 
 use std::sync::Arc;
 
-use tokio_rustls::rustls::client::danger::HandshakeSignatureValid;
+use tokio_rustls::rustls::client::danger::{
+    HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
+};
+use tokio_rustls::rustls::client::verify_server_cert_signed_by_trust_anchor;
 use tokio_rustls::rustls::crypto::{
     CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
     verify_tls13_signature_with_raw_key,
 };
-use tokio_rustls::rustls::pki_types::{CertificateDer, SubjectPublicKeyInfoDer, UnixTime};
-use tokio_rustls::rustls::server::WebPkiClientVerifier;
+use tokio_rustls::rustls::pki_types::{
+    CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime,
+};
 use tokio_rustls::rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use tokio_rustls::rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use tokio_rustls::rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
     SignatureScheme,
@@ -21,11 +26,14 @@ use tokio_rustls::rustls::{
 use webpki::RawPublicKeyEntity;
 use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
 
+use super::certificate::{check_name, read};
+
 /// Verifies certificates against a trust store.
 #[derive(Debug)]
 pub struct Verifier {
     /// Verifies what authorities have signed; `None` if the trust store has no authority.
     strict: Option<Arc<dyn ClientCertVerifier>>,
+    roots: Arc<RootCertStore>,
     trusted: Vec<CertificateDer<'static>>,
     authorities: Vec<CertificateDer<'static>>,
     /// The authorities that the server names in its request for a client certificate.
@@ -50,15 +58,40 @@ impl Verifier {
         let authorities: Vec<_> = authorities.cloned().collect();
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(authorities.iter().cloned());
+        let roots = Arc::new(roots);
         let strict = if roots.is_empty() {
             None
         } else {
             let strict =
-                WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone());
+                WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone());
             Some(strict.build().map_err(|error| error.to_string())?)
         };
         let (hints, algorithms) = (known.subjects(), provider.signature_verification_algorithms);
-        Ok(Self { strict, trusted, authorities, hints, algorithms, is_mandatory })
+        Ok(Self { strict, roots, trusted, authorities, hints, algorithms, is_mandatory })
+    }
+
+    /// Applies the same trust to servers.
+    pub fn of_servers(self, checks_name: bool) -> ServerVerifier {
+        ServerVerifier { trust: self, checks_name }
+    }
+
+    /// Judges the certificates that only Java accepts. `Ok(false)` leaves the decision to webpki.
+    fn is_trusted_directly(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        now: UnixTime,
+    ) -> Result<bool, Error> {
+        let certificate = read(end_entity)?;
+        let is_listed = self.trusted.iter().any(|trusted| trusted == end_entity);
+        if !is_listed && certificate.version() != X509Version::V1 {
+            return Ok(false);
+        }
+        check_validity(&certificate, now)?;
+        if is_listed || self.is_signed_by_trusted(&certificate) {
+            Ok(true)
+        } else {
+            Err(CertificateError::UnknownIssuer.into())
+        }
     }
 
     /// Whether an authority in the trust store has signed the certificate.
@@ -96,11 +129,6 @@ fn is_authority(certificate: &CertificateDer<'_>) -> bool {
             && usage.is_none_or(|usage| usage.value.key_cert_sign())
 }
 
-fn read<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, Error> {
-    let read = X509Certificate::from_der(certificate);
-    read.map(|(_, read)| read).map_err(|_| CertificateError::BadEncoding.into())
-}
-
 fn check_validity(certificate: &X509Certificate<'_>, now: UnixTime) -> Result<(), Error> {
     let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
     let validity = certificate.validity();
@@ -128,21 +156,11 @@ impl ClientCertVerifier for Verifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let certificate = read(end_entity)?;
-        if self.trusted.iter().any(|trusted| trusted == end_entity) {
-            check_validity(&certificate, now)?;
-            return Ok(ClientCertVerified::assertion());
-        }
-        if certificate.version() != X509Version::V1 {
+        if !self.is_trusted_directly(end_entity, now)? {
             let strict = self.strict.as_ref().ok_or(CertificateError::UnknownIssuer)?;
-            return strict.verify_client_cert(end_entity, intermediates, now);
+            strict.verify_client_cert(end_entity, intermediates, now)?;
         }
-        check_validity(&certificate, now)?;
-        if self.is_signed_by_trusted(&certificate) {
-            Ok(ClientCertVerified::assertion())
-        } else {
-            Err(CertificateError::UnknownIssuer.into())
-        }
+        Ok(ClientCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -185,5 +203,54 @@ impl ClientCertVerifier for Verifier {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.algorithms.supported_schemes()
+    }
+}
+
+#[derive(Debug)]
+pub struct ServerVerifier {
+    trust: Verifier,
+    checks_name: bool,
+}
+
+impl ServerCertVerifier for ServerVerifier {
+    fn verify_server_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let Verifier { roots, algorithms, .. } = &self.trust;
+        if !self.trust.is_trusted_directly(end_entity, now)? {
+            let (own, all) = (ParsedCertificate::try_from(end_entity)?, algorithms.all);
+            verify_server_cert_signed_by_trust_anchor(&own, roots, intermediates, now, all)?;
+        }
+        if self.checks_name {
+            check_name(end_entity, name)?;
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.trust.verify_tls12_signature(message, certificate, signed)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.trust.verify_tls13_signature(message, certificate, signed)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.trust.supported_verify_schemes()
     }
 }

@@ -1,0 +1,32 @@
+//! TLS 1.2 and 1.3 for servers, clients and tools, by rustls with the ring provider, which needs
+//! only a C compiler to build.
+//!
+//! An [`Acceptor`] serves and a [`Connector`] dials; both yield a [`Stream`], and both pick up
+//! replaced files without a restart.
+
+mod acceptor;
+mod certificate;
+mod connector;
+mod error;
+mod jks;
+mod options;
+mod pem;
+pub mod properties;
+mod protocols;
+mod reload;
+mod stores;
+mod stream;
+mod subject;
+mod verifier;
+
+pub use acceptor::Acceptor;
+pub use connector::Connector;
+pub use error::{HandshakeError, TlsError};
+pub use options::{
+    AcceptorOptions, ClientAuth, ConnectorOptions, ReloadChecks, Store, StoreSource,
+};
+pub use protocols::TlsProtocols;
+pub use stream::{Stream, StreamReader, StreamWriter};
+
+#[cfg(test)]
+mod tests;

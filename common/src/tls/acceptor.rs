@@ -1,0 +1,183 @@
+//! The server's side of handshakes, with certificates that follow their files.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+use tokio::io::BufReader;
+use tokio::net::TcpStream;
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::ServerConfig;
+use tokio_rustls::rustls::server::NoServerSessionStorage;
+use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
+
+use super::connector::{client_config, client_config_trusting};
+use super::error::{HandshakeError, TlsError};
+use super::options::{AcceptorOptions, ClientAuth, ConnectorOptions};
+use super::reload::{self, CHECKED_EVERY, Stamps};
+use super::stream::Stream;
+use super::verifier::Verifier;
+use super::{certificate, stores};
+use crate::log_throttle::LogThrottle;
+use crate::shutdown::Shutdown;
+
+const DAY_S: i64 = 24 * 60 * 60;
+
+/// How long before its expiry the log warns about a certificate.
+const EXPIRY_WARNING_S: i64 = 30 * DAY_S;
+
+/// Accepts TLS connections. Clones share the certificates.
+#[derive(Clone)]
+pub struct Acceptor(Arc<Shared>);
+
+struct Shared {
+    options: AcceptorOptions,
+    /// What new connections use.
+    current: ArcSwap<Loaded>,
+    /// The files that were last tried. Held during a reload.
+    seen: Mutex<Stamps>,
+}
+
+struct Loaded {
+    config: Arc<ServerConfig>,
+    /// Its chain is never empty.
+    key: Arc<CertifiedKey>,
+}
+
+impl std::fmt::Debug for Acceptor {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Acceptor")
+    }
+}
+
+impl Acceptor {
+    /// Reads the key store and the trust store.
+    pub fn new(options: &AcceptorOptions) -> Result<Self, TlsError> {
+        let seen = Mutex::new(stamps(options));
+        let current = ArcSwap::from_pointee(load(options)?);
+        Ok(Self(Arc::new(Shared { options: options.clone(), current, seen })))
+    }
+
+    /// Performs the handshake. The caller limits its duration.
+    pub async fn accept(&self, socket: TcpStream) -> Result<Stream, HandshakeError> {
+        let config = Arc::clone(&self.0.current.load().config);
+        // No read buffer: a server has many idle connections.
+        let socket = BufReader::with_capacity(0, socket);
+        let stream = TlsAcceptor::from(config).accept(socket).await?;
+        Ok(Stream::Tls(Box::new(stream.into())))
+    }
+
+    /// When the first certificate of the served chain expires, in seconds since 1970.
+    pub fn expiry_s(&self) -> i64 {
+        certificate::expiry_s(&self.0.current.load().key.cert)
+    }
+
+    /// Reloads the certificates whenever their files change, and warns daily once they are about to
+    /// expire, until shutdown.
+    pub async fn watch(self, shutdown: Shutdown) {
+        let warnings = LogThrottle::new(Duration::from_secs(DAY_S.unsigned_abs()));
+        let store = &self.0.options.key_store.source;
+        loop {
+            let left_s =
+                self.expiry_s().saturating_sub(x509_parser::time::ASN1Time::now().timestamp());
+            if left_s < EXPIRY_WARNING_S && warnings.count().is_some() {
+                let days_left = left_s.div_euclid(DAY_S);
+                let state = if left_s < 0 { "has expired" } else { "expires soon" };
+                tracing::warn!(%store, days_left, "the TLS certificate {state}; replace it");
+            }
+            tokio::select! {
+                () = shutdown.stopped() => return,
+                () = tokio::time::sleep(CHECKED_EVERY) => {}
+            }
+            let acceptor = self.clone();
+            match tokio::task::spawn_blocking(move || acceptor.reload()).await {
+                Ok(Ok(true)) => {
+                    tracing::info!(%store, "new connections use the replaced certificates");
+                }
+                Ok(Err(error)) => {
+                    tracing::error!(%error, "cannot use the replaced certificates, the old ones stay");
+                }
+                Ok(Ok(false)) | Err(_) => {}
+            }
+        }
+    }
+
+    /// Reloads the certificates if their files have changed, and returns whether they have. After
+    /// an error the old certificates stay in use until the files change again.
+    pub fn reload(&self) -> Result<bool, TlsError> {
+        let options = &self.0.options;
+        let mut seen = self.0.seen.lock();
+        let now = stamps(options);
+        if now == *seen {
+            return Ok(false);
+        }
+        *seen = now;
+        let (old, new) = (self.0.current.load_full(), load(options)?);
+        let (was, is) = (old.key.end_entity_cert()?, new.key.end_entity_cert()?);
+        let refused = |reason| TlsError::store(&options.key_store, reason);
+        reload::check_successor(options.reload_checks, was, is).map_err(refused)?;
+        try_out(options, &new)?;
+        self.0.current.store(Arc::new(new));
+        Ok(true)
+    }
+}
+
+fn stamps(options: &AcceptorOptions) -> Stamps {
+    Stamps::of(Some(&options.key_store), options.trust_store.as_ref())
+}
+
+fn load(options: &AcceptorOptions) -> Result<Loaded, TlsError> {
+    let key = stores::certified_key(&options.key_store)?;
+    Ok(Loaded { config: server_config(options, options.client_auth, &key)?, key })
+}
+
+fn server_config(
+    options: &AcceptorOptions,
+    client_auth: ClientAuth,
+    key: &Arc<CertifiedKey>,
+) -> Result<Arc<ServerConfig>, TlsError> {
+    let provider = options.protocols.provider()?;
+    let config = ServerConfig::builder_with_provider(Arc::clone(&provider));
+    let config = config.with_protocol_versions(&options.protocols.versions()?)?;
+    let config = match (client_auth, &options.trust_store) {
+        (ClientAuth::None, _) => config.with_no_client_auth(),
+        (_, None) => {
+            let reason = "client certificates are requested, but no trust store says whose count";
+            return Err(TlsError::setting("ssl.truststore.location", reason));
+        }
+        (_, Some(store)) => {
+            let is_mandatory = client_auth == ClientAuth::Need;
+            let verifier = Verifier::new(stores::trusted(store)?, is_mandatory, &provider);
+            let verifier = verifier.map_err(|reason| TlsError::store(store, reason))?;
+            config.with_client_cert_verifier(Arc::new(verifier))
+        }
+    };
+    let mut config = config.with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(key))));
+    config.ignore_client_order = !options.protocols.cipher_suites.is_empty();
+    if client_auth != ClientAuth::None {
+        // A resumed session would skip the check that the client's certificate is still valid.
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+    }
+    Ok(Arc::new(config))
+}
+
+/// Performs a handshake with new stores, before any client depends on them.
+fn try_out(options: &AcceptorOptions, new: &Loaded) -> Result<(), TlsError> {
+    let (client, server) = if options.reload_checks.trusts_itself {
+        let dialling = ConnectorOptions {
+            trust_store: options.trust_store.clone(),
+            key_store: Some(options.key_store.clone()),
+            checks_name: false,
+            protocols: options.protocols.clone(),
+        };
+        (client_config(&dialling)?, Arc::clone(&new.config))
+    } else {
+        let dialling = ConnectorOptions { checks_name: false, ..ConnectorOptions::default() };
+        let own = vec![new.key.end_entity_cert()?.clone().into_owned()];
+        let server = server_config(options, ClientAuth::None, &new.key)?;
+        (client_config_trusting(&dialling, own)?, server)
+    };
+    reload::try_handshake(client, server).map_err(|why| TlsError::store(&options.key_store, why))
+}

@@ -1,0 +1,134 @@
+//! The client's side of handshakes. Replaced files are noticed when a connection is made, so a
+//! connector needs no task.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+use tokio::io::BufReader;
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::ClientConfig;
+use tokio_rustls::rustls::pki_types::CertificateDer;
+use tokio_rustls::rustls::sign::SingleCertAndKey;
+
+use super::error::{HandshakeError, TlsError};
+use super::options::ConnectorOptions;
+use super::reload::{CHECKED_EVERY, Stamps};
+use super::stream::Stream;
+use super::verifier::Verifier;
+use super::{certificate, stores};
+
+/// Without a buffer in front of it, rustls makes a system call for every 4 KiB.
+const READ_BUFFER_SIZE: usize = 64 * 1024;
+
+/// Makes TLS connections. Clones share the certificates.
+#[derive(Clone)]
+pub struct Connector(Arc<Shared>);
+
+struct Shared {
+    options: ConnectorOptions,
+    config: ArcSwap<ClientConfig>,
+    /// The files that were last tried. Held during a reload.
+    seen: Mutex<Stamps>,
+    checked_at: Mutex<Instant>,
+}
+
+impl std::fmt::Debug for Connector {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Connector").field(self.options()).finish()
+    }
+}
+
+impl PartialEq for Connector {
+    fn eq(&self, other: &Self) -> bool {
+        self.options() == other.options()
+    }
+}
+
+impl Eq for Connector {}
+
+impl Connector {
+    /// Reads the stores.
+    pub fn new(options: &ConnectorOptions) -> Result<Self, TlsError> {
+        let seen = Mutex::new(stamps(options));
+        let config = ArcSwap::from_pointee(client_config(options)?);
+        let checked_at = Mutex::new(Instant::now());
+        Ok(Self(Arc::new(Shared { options: options.clone(), config, seen, checked_at })))
+    }
+
+    pub fn options(&self) -> &ConnectorOptions {
+        &self.0.options
+    }
+
+    /// Performs the handshake. `host` is the name or address that was dialled, without a port. The
+    /// caller limits the duration.
+    pub async fn connect(&self, host: &str, socket: TcpStream) -> Result<Stream, HandshakeError> {
+        let invalid = || HandshakeError::Refused(format!("{host:?} is not a valid host name"));
+        let name = certificate::server_name(host).ok_or_else(invalid)?;
+        if self.is_check_due() {
+            let connector = self.clone();
+            if let Ok(Err(error)) = tokio::task::spawn_blocking(move || connector.reload()).await {
+                tracing::error!(%error, "cannot dial with the replaced certificates, the old stay");
+            }
+        }
+        let socket = BufReader::with_capacity(READ_BUFFER_SIZE, socket);
+        let stream = TlsConnector::from(self.0.config.load_full()).connect(name, socket).await?;
+        Ok(Stream::Tls(Box::new(stream.into())))
+    }
+
+    fn is_check_due(&self) -> bool {
+        let mut checked_at = self.0.checked_at.lock();
+        let is_due = checked_at.elapsed() >= CHECKED_EVERY;
+        if is_due {
+            *checked_at = Instant::now();
+        }
+        is_due
+    }
+
+    /// Reloads the certificates if their files have changed, and returns whether they have. After
+    /// an error the old certificates stay in use until the files change again.
+    pub fn reload(&self) -> Result<bool, TlsError> {
+        let mut seen = self.0.seen.lock();
+        let now = stamps(self.options());
+        if now == *seen {
+            return Ok(false);
+        }
+        *seen = now;
+        self.0.config.store(Arc::new(client_config(self.options())?));
+        Ok(true)
+    }
+}
+
+fn stamps(options: &ConnectorOptions) -> Stamps {
+    Stamps::of(options.key_store.as_ref(), options.trust_store.as_ref())
+}
+
+pub(super) fn client_config(options: &ConnectorOptions) -> Result<ClientConfig, TlsError> {
+    let trusted = match &options.trust_store {
+        Some(store) => stores::trusted(store)?,
+        None => stores::trusted(&stores::system_roots()?)?,
+    };
+    client_config_trusting(options, trusted)
+}
+
+pub(super) fn client_config_trusting(
+    options: &ConnectorOptions,
+    trusted: Vec<CertificateDer<'static>>,
+) -> Result<ClientConfig, TlsError> {
+    let provider = options.protocols.provider()?;
+    let verifier = Verifier::new(trusted, true, &provider);
+    let verifier = verifier.map_err(|why| TlsError::setting("ssl.truststore.location", why))?;
+    let config = ClientConfig::builder_with_provider(provider);
+    let config = config.with_protocol_versions(&options.protocols.versions()?)?;
+    let verifier = Arc::new(verifier.of_servers(options.checks_name));
+    let config = config.dangerous().with_custom_certificate_verifier(verifier);
+    Ok(match &options.key_store {
+        Some(store) => {
+            let key = SingleCertAndKey::from(stores::certified_key(store)?);
+            config.with_client_cert_resolver(Arc::new(key))
+        }
+        None => config.with_no_client_auth(),
+    })
+}

@@ -1,0 +1,118 @@
+//! Reads Kafka's `ssl.*` keys, which are the same for brokers and Java clients, and librdkafka's
+//! spellings of them.
+
+use super::error::TlsError;
+use super::options::{ConnectorOptions, Store, StoreSource};
+use super::protocols::TlsProtocols;
+use crate::config::Secret;
+
+const NAME_CHECK: &str = "ssl.endpoint.identification.algorithm";
+
+/// The `ssl.*` settings of a client or a listener. The function returns the value of a key.
+#[derive(Clone, Copy)]
+pub struct SslProperties<'a>(pub &'a dyn Fn(&str) -> Option<String>);
+
+impl SslProperties<'_> {
+    /// An empty value counts as none.
+    fn get(self, key: &str) -> Option<String> {
+        (self.0)(key).filter(|value| !value.trim().is_empty())
+    }
+
+    fn list(self, key: &str) -> Vec<String> {
+        let text = self.get(key).unwrap_or_default();
+        let items = text.split(',').map(str::trim).filter(|item| !item.is_empty());
+        items.map(str::to_owned).collect()
+    }
+
+    /// The values of two keys that make sense only together.
+    fn pair(self, first: &'static str, second: &'static str) -> Result<Option<Pair>, TlsError> {
+        let missing = |key, other| TlsError::setting(key, format!("must be set, since {other} is"));
+        match (self.get(first), self.get(second)) {
+            (Some(key), Some(chain)) => Ok(Some(Pair { key, chain })),
+            (None, None) => Ok(None),
+            (Some(_), None) => Err(missing(second, first)),
+            (None, Some(_)) => Err(missing(first, second)),
+        }
+    }
+
+    pub fn key_store(self) -> Result<Option<Store>, TlsError> {
+        const LOCATION: &str = "ssl.keystore.location";
+        let mut sources = Vec::new();
+        sources.extend(self.get(LOCATION).map(|path| StoreSource::File(path.into())));
+        for (key, chain) in [
+            ("ssl.keystore.key", "ssl.keystore.certificate.chain"),
+            ("ssl.key.pem", "ssl.certificate.pem"),
+        ] {
+            let text = self.pair(key, chain)?.map(|pair| format!("{}\n{}", pair.key, pair.chain));
+            sources.extend(text.map(|text| StoreSource::Inline { key, pem: Secret::new(text) }));
+        }
+        if let Some(Pair { key, chain }) =
+            self.pair("ssl.key.location", "ssl.certificate.location")?
+        {
+            sources.push(StoreSource::KeyAndChain { key: key.into(), chain: chain.into() });
+        }
+        let key_password = self.get("ssl.key.password").map(Secret::new);
+        let store = self.store("ssl.keystore", only(LOCATION, sources)?);
+        Ok(store.map(|store| Store { key_password, ..store }))
+    }
+
+    pub fn trust_store(self) -> Result<Option<Store>, TlsError> {
+        const LOCATION: &str = "ssl.truststore.location";
+        let file = |key| self.get(key).map(|path| StoreSource::File(path.into()));
+        let text =
+            |key| self.get(key).map(|pem| StoreSource::Inline { key, pem: Secret::new(pem) });
+        let files = [LOCATION, "ssl.ca.location"].map(file);
+        let texts = ["ssl.truststore.certificates", "ssl.ca.pem"].map(text);
+        let sources = files.into_iter().chain(texts).flatten().collect();
+        Ok(self.store("ssl.truststore", only(LOCATION, sources)?))
+    }
+
+    fn store(self, prefix: &str, source: Option<StoreSource>) -> Option<Store> {
+        source.map(|source| Store {
+            password: Secret::new(self.get(&format!("{prefix}.password")).unwrap_or_default()),
+            kind: self.get(&format!("{prefix}.type")).map(|kind| kind.to_ascii_uppercase()),
+            ..Store::new(source)
+        })
+    }
+
+    pub fn protocols(self) -> TlsProtocols {
+        let versions = self.list("ssl.enabled.protocols");
+        TlsProtocols { versions, cipher_suites: self.list("ssl.cipher.suites") }
+    }
+
+    pub fn connector_options(self) -> Result<ConnectorOptions, TlsError> {
+        let algorithm = (self.0)(NAME_CHECK).map(|value| value.trim().to_ascii_lowercase());
+        let checks_name = match algorithm.as_deref() {
+            None | Some("https") => true,
+            Some("" | "none") => false,
+            Some(other) => {
+                let reason = format!("expected https, or nothing to check no names, not {other:?}");
+                return Err(TlsError::setting(NAME_CHECK, reason));
+            }
+        };
+        Ok(ConnectorOptions {
+            trust_store: self.trust_store()?,
+            key_store: self.key_store()?,
+            checks_name,
+            protocols: self.protocols(),
+        })
+    }
+}
+
+struct Pair {
+    key: String,
+    chain: String,
+}
+
+/// The source of a store. One file may be named in both spellings, so that a client configuration
+/// serves Java and librdkafka alike.
+fn only(key: &'static str, mut sources: Vec<StoreSource>) -> Result<Option<StoreSource>, TlsError> {
+    sources.dedup();
+    match sources.as_slice() {
+        [first, second, ..] => {
+            let reason = format!("the store is given twice, by {first} and by {second}; keep one");
+            Err(TlsError::setting(key, reason))
+        }
+        _ => Ok(sources.pop()),
+    }
+}

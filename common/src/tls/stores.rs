@@ -1,0 +1,145 @@
+//! Reads keys and certificates from PEM, PKCS #12 and JKS files. The first bytes decide on the
+//! format, since what Java calls JKS may be either of the last two.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use p12_keystore::{KeyStore, KeyStoreEntry, Pkcs12ImportPolicy};
+use tokio_rustls::rustls::crypto::ring::sign::any_supported_type;
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_rustls::rustls::sign::CertifiedKey;
+
+use super::error::TlsError;
+use super::options::{Store, StoreSource};
+use super::{certificate, jks, pem};
+
+/// Where operating systems keep their roots.
+const SYSTEM_ROOTS: [&str; 4] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/ssl/cert.pem",
+];
+
+/// Maximum size of a file, in bytes.
+const FILE_SIZE_MAX: u64 = 16 * 1024 * 1024;
+
+#[derive(Debug, Default)]
+pub struct Contents {
+    /// Each key with its certificate chain, its own certificate first.
+    pub keys: Vec<(PrivateKeyDer<'static>, Vec<CertificateDer<'static>>)>,
+    /// Certificates without a key.
+    pub certificates: Vec<CertificateDer<'static>>,
+}
+
+/// The first key in a store. Compares it with its certificate here, since rustls' own check refuses
+/// certificates of version 1.
+pub fn certified_key(store: &Store) -> Result<Arc<CertifiedKey>, TlsError> {
+    let refused = |reason: &str| TlsError::store(store, reason);
+    let read = read(store).map_err(|reason| refused(&reason))?;
+    let (key, chain) = read.keys.into_iter().next().ok_or_else(|| refused("no key is in it"))?;
+    let key = any_supported_type(&key).map_err(|_| {
+        refused("the key is not supported; use RSA of 2048 to 4096 bits, P-256, P-384 or Ed25519")
+    })?;
+    let own = chain.first().ok_or_else(|| refused("the key has no certificate"))?;
+    let own = certificate::read(own).map_err(|_| refused("the certificate cannot be read"))?;
+    if key.public_key().is_some_and(|public| public.as_ref() != own.public_key().raw) {
+        return Err(refused("the key is not that of its certificate"));
+    }
+    Ok(Arc::new(CertifiedKey::new(chain, key)))
+}
+
+/// The certificates in a store that belong to no key.
+pub fn trusted(store: &Store) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let read = read(store).map_err(|reason| TlsError::store(store, reason))?;
+    if read.certificates.is_empty() {
+        return Err(TlsError::store(store, "no certificate to trust is in it"));
+    }
+    Ok(read.certificates)
+}
+
+/// The file that `SSL_CERT_FILE` names, or else the operating system's.
+pub fn system_roots() -> Result<Store, TlsError> {
+    let named = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
+    let path = named.or_else(|| SYSTEM_ROOTS.iter().map(PathBuf::from).find(|path| path.exists()));
+    let reason = "must be set, since this system has no root certificates";
+    path.map(Store::file).ok_or_else(|| TlsError::setting("ssl.truststore.location", reason))
+}
+
+/// Reads a store. The error says what is wrong, without the password.
+pub fn read(store: &Store) -> Result<Contents, String> {
+    if let Some(kind) = &store.kind
+        && !["PEM", "PKCS12", "P12", "PFX", "JKS"].contains(&kind.as_str())
+    {
+        return Err(format!("stores of type {kind} are not read, only PEM, PKCS12 and JKS"));
+    }
+    let bytes = match &store.source {
+        StoreSource::File(path) => read_file(path)?,
+        StoreSource::KeyAndChain { key, chain } if key == chain => read_file(key)?,
+        StoreSource::KeyAndChain { key, chain } => {
+            [read_file(key)?, read_file(chain)?].join(&b'\n')
+        }
+        StoreSource::Inline { pem, .. } => pem.expose().as_bytes().to_vec(),
+    };
+    let password = store.password.expose();
+    let key_password = store.key_password.as_ref().unwrap_or(&store.password).expose();
+    match bytes.as_slice() {
+        [0xfe, 0xed, 0xfe, 0xed, ..] => of_jks(jks::read(&bytes, password, key_password)?),
+        // JCEKS
+        [0xce, 0xce, 0xce, 0xce, ..] => {
+            Err("stores of type JCEKS are not read, only PEM, PKCS12 and JKS".to_owned())
+        }
+        [0x30, ..] => of_pkcs12(&bytes, password),
+        _ => of_pem(&bytes, key_password),
+    }
+}
+
+fn read_file(path: &Path) -> Result<Vec<u8>, String> {
+    let size = std::fs::metadata(path).map_err(|error| error.to_string())?.len();
+    if size > FILE_SIZE_MAX {
+        return Err(format!("it has {size} bytes, more than {FILE_SIZE_MAX}"));
+    }
+    std::fs::read(path).map_err(|error| error.to_string())
+}
+
+fn of_jks(contents: jks::JksContents) -> Result<Contents, String> {
+    let certificates = |all: Vec<Vec<u8>>| all.into_iter().map(CertificateDer::from).collect();
+    let keys = contents
+        .keys
+        .into_iter()
+        .map(|(key, chain)| Ok((PrivateKeyDer::Pkcs8(key.into()), certificates(chain))));
+    let keys = keys.collect::<Result<_, String>>()?;
+    Ok(Contents { keys, certificates: certificates(contents.trusted) })
+}
+
+fn of_pkcs12(bytes: &[u8], password: &str) -> Result<Contents, String> {
+    let store = KeyStore::from_pkcs12(bytes, password, Pkcs12ImportPolicy::Relaxed);
+    let store = store.map_err(|error| format!("not opened: {error}"))?;
+    let certificate = |certificate: &p12_keystore::Certificate| {
+        CertificateDer::from(certificate.as_der().to_vec())
+    };
+    let mut contents = Contents::default();
+    for (_, entry) in store.entries() {
+        match entry {
+            KeyStoreEntry::PrivateKeyChain(chain) => {
+                let key = PrivateKeyDer::Pkcs8(chain.key().as_der().to_vec().into());
+                contents.keys.push((key, chain.certs().iter().map(certificate).collect()));
+            }
+            KeyStoreEntry::Certificate(trusted) => contents.certificates.push(certificate(trusted)),
+            KeyStoreEntry::Secret(_) => {}
+        }
+    }
+    Ok(contents)
+}
+
+fn of_pem(bytes: &[u8], key_password: &str) -> Result<Contents, String> {
+    let pem::PemContents { key, certificates } =
+        pem::read(&String::from_utf8_lossy(bytes), key_password)?;
+    match key {
+        Some(key) => Ok(Contents { keys: vec![(key, certificates)], certificates: Vec::new() }),
+        None if certificates.is_empty() => {
+            Err("neither PEM, nor PKCS12, nor JKS, or nothing is in it".to_owned())
+        }
+        None => Ok(Contents { keys: Vec::new(), certificates }),
+    }
+}
