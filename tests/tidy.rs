@@ -121,7 +121,9 @@ const BROKER: Order = &[
 const CLI: Order = &[
     ("output", &[]),
     ("files", &["output"]),
-    ("context", &["files"]),
+    ("secrets", &["files"]),
+    ("properties", &["secrets"]),
+    ("context", &["properties"]),
     ("commands", &["context"]),
     ("kafka_tools", &["commands"]),
 ];

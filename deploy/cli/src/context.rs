@@ -1,6 +1,8 @@
 //! The global flags, the connection to the cluster, and the runtime of each command.
 
 use std::future::Future;
+use std::path::PathBuf;
+use std::sync::Arc;
 
 use clap::Args;
 use ottla_client::admin::Admin;
@@ -8,6 +10,7 @@ use ottla_client::cluster::{Cluster, ClusterOptions};
 use ottla_common::kafka::client::ClientError;
 
 use crate::output::{Output, refuse};
+use crate::properties::Properties;
 
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Global options")]
@@ -22,6 +25,10 @@ pub struct GlobalArguments {
     // has, which is a number.
     #[arg(short, long, global = true, value_name = "ADDRESSES")]
     coordinators: Option<String>,
+    /// Client properties, Java's or librdkafka's: TLS, login, bootstrap.servers, coordinator.connect
+    /// [default: $OTTLA_COMMAND_CONFIG, or ~/.config/ottla/client.properties if it exists]
+    #[arg(long, global = true, value_name = "FILE")]
+    command_config: Option<PathBuf>,
     /// Print JSON, one object per line
     #[arg(long, global = true)]
     json: bool,
@@ -32,6 +39,7 @@ impl GlobalArguments {
     pub fn check_for_broker(&self) -> anyhow::Result<()> {
         let advice = "a broker finds its cluster through the coordinators (--coordinators)";
         refuse("--bootstrap-server", self.bootstrap_server.is_some(), advice)?;
+        self.check_without_client()?;
         refuse("--json", self.json, "a server writes a log")
     }
 
@@ -40,15 +48,29 @@ impl GlobalArguments {
         let advice = "--members names the members of the ensemble";
         refuse("--coordinators", self.coordinators.is_some(), advice)?;
         refuse("--bootstrap-server", self.bootstrap_server.is_some(), advice)?;
+        self.check_without_client()?;
         refuse("--json", self.json, "set log.format=json in the file of --config")
+    }
+
+    /// Fails if --command-config was given to a command that is no client of a cluster.
+    pub fn check_without_client(&self) -> anyhow::Result<()> {
+        refuse("--command-config", self.command_config.is_some(), "this command is not a client")
+    }
+
+    pub fn output(&self) -> Output {
+        Output { json: self.json }
     }
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Context {
     pub bootstrap_servers: Vec<String>,
     pub coordinators: Vec<String>,
     pub output: Output,
+    /// From --command-config or the profile; empty without either.
+    pub properties: Arc<Properties>,
+    /// The file of `properties`, if the command line does not name it.
+    profile: Option<PathBuf>,
 }
 
 /// Runs a command on its own runtime.
@@ -60,27 +82,36 @@ pub fn block_on(command: impl Future<Output = anyhow::Result<()>>) -> anyhow::Re
 }
 
 impl Context {
-    pub fn new(arguments: &GlobalArguments) -> Self {
-        let chosen = |flag: &Option<String>, variable: &str, default: &str, port| {
-            let text = flag.clone().or_else(|| std::env::var(variable).ok());
-            addresses(text.as_deref().unwrap_or(default), port)
+    /// Reads the client properties. Addresses come from the first of: their flag, the file of
+    /// --command-config, their environment variable, the profile.
+    pub fn new(arguments: &GlobalArguments) -> anyhow::Result<Self> {
+        let profile = if arguments.command_config.is_some() { None } else { profile() };
+        let file = arguments.command_config.as_deref().or(profile.as_deref());
+        let properties = Properties::new(file, [])?;
+        let chosen = |flag: &Option<String>, key: &str, variable: &str, port| {
+            let (in_file, in_variable) = (properties.get(key), std::env::var(variable).ok());
+            let found = match profile {
+                Some(_) => in_variable.or(in_file),
+                None => in_file.or(in_variable),
+            };
+            addresses(flag.clone().or(found).as_deref().unwrap_or("127.0.0.1"), port)
         };
-        let bootstrap_server = &arguments.bootstrap_server;
-        Self {
-            bootstrap_servers: chosen(
-                bootstrap_server,
-                "OTTLA_BOOTSTRAP_SERVER",
-                "127.0.0.1",
-                9092,
-            ),
-            coordinators: chosen(&arguments.coordinators, "OTTLA_COORDINATORS", "127.0.0.1", 2181),
-            output: Output { json: arguments.json },
-        }
+        let GlobalArguments { bootstrap_server, coordinators, .. } = arguments;
+        let bootstrap_servers =
+            chosen(bootstrap_server, "bootstrap.servers", "OTTLA_BOOTSTRAP_SERVER", 9092);
+        let coordinators = chosen(coordinators, "coordinator.connect", "OTTLA_COORDINATORS", 2181);
+        let (output, properties) = (arguments.output(), Arc::new(properties));
+        Ok(Self { bootstrap_servers, coordinators, output, properties, profile })
+    }
+
+    /// The same context with other coordinator members.
+    pub fn with_coordinators(&self, coordinators: Vec<String>) -> Self {
+        Self { coordinators, ..self.clone() }
     }
 
     /// Connects to the cluster.
     pub async fn cluster(&self) -> anyhow::Result<Cluster> {
-        connect(&self.bootstrap_servers, cluster_options()).await
+        self.connect(cluster_options()).await
     }
 
     /// Connects to the cluster as an administrator.
@@ -90,9 +121,33 @@ impl Context {
 
     /// Connects as a producer. Lets the brokers create missing topics.
     pub async fn cluster_for_producer(&self) -> anyhow::Result<Cluster> {
-        let options = ClusterOptions { allow_auto_topic_creation: true, ..cluster_options() };
-        connect(&self.bootstrap_servers, options).await
+        self.connect(ClusterOptions { allow_auto_topic_creation: true, ..cluster_options() }).await
     }
+
+    async fn connect(&self, defaults: ClusterOptions) -> anyhow::Result<Cluster> {
+        let connected = async {
+            let options = self.properties.cluster_options(defaults)?;
+            self.properties.warn_of_unused(&[]);
+            connect(&self.bootstrap_servers, options).await
+        };
+        // A profile is easy to forget.
+        connected.await.map_err(|error| match &self.profile {
+            Some(profile) => error.context(format!("with the profile {}", profile.display())),
+            None => error,
+        })
+    }
+}
+
+/// The file of client properties that applies without --command-config. An empty variable turns it
+/// off.
+fn profile() -> Option<PathBuf> {
+    let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
+    if std::env::var_os("OTTLA_COMMAND_CONFIG").is_some() {
+        return variable("OTTLA_COMMAND_CONFIG").map(PathBuf::from);
+    }
+    let in_home = || Some(PathBuf::from(variable("HOME")?).join(".config"));
+    let folder = variable("XDG_CONFIG_HOME").map(PathBuf::from).or_else(in_home)?;
+    Some(folder.join("ottla/client.properties")).filter(|file| file.exists())
 }
 
 /// How commands connect to a cluster.

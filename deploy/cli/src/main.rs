@@ -3,14 +3,16 @@
 //! Called under the name of one of Kafka's tools, it takes that tool's flags and prints what that
 //! tool prints.
 //!
-//! Modules from the bottom up: `output`, `files`, `context`, `commands`, `kafka_tools`. A command
-//! builds its own runtime ([`context::block_on`]), because the servers have theirs.
+//! Modules from the bottom up: `output`, `files`, `secrets`, `properties`, `context`, `commands`,
+//! `kafka_tools`. A command builds its own runtime ([`context::block_on`]), because the servers
+//! have theirs.
 
 mod commands;
 mod context;
 mod files;
 mod kafka_tools;
 mod output;
+mod properties;
 
 use std::ffi::OsString;
 use std::path::Path;

@@ -19,8 +19,7 @@ use ottla_coordinator::server::{
     Config as CoordinatorConfig, Error as ServerError, RunningServer, Server,
 };
 
-use crate::context::Context;
-use crate::output::misuse;
+use crate::output::{Output, misuse};
 
 /// How long the coordinator members may take to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -54,7 +53,7 @@ pub struct DevArguments {
 }
 
 /// Runs the cluster until SIGINT or SIGTERM, or until the coordinator fails.
-pub async fn run(context: &Context, arguments: DevArguments) -> anyhow::Result<()> {
+pub async fn run(output: Output, arguments: DevArguments) -> anyhow::Result<()> {
     let began = Instant::now();
     telemetry::start(LogFormat::Text, "warn")?;
     let coordinator_shutdown = Shutdown::new();
@@ -78,7 +77,7 @@ pub async fn run(context: &Context, arguments: DevArguments) -> anyhow::Result<(
         dir: std::path::absolute(&arguments.dir)?,
         startup_ms: u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX),
     };
-    ready.print(context)?;
+    ready.print(output)?;
     let has_failed = tokio::select! {
         signalled = signalled() => signalled.map(|()| false)?,
         // Before `finish` below, only a failed member gives this signal.
@@ -278,11 +277,11 @@ struct Ready {
 }
 
 impl Ready {
-    fn print(&self, context: &Context) -> anyhow::Result<()> {
-        if context.output.json {
-            return context.output.value(self);
+    fn print(&self, output: Output) -> anyhow::Result<()> {
+        if output.json {
+            return output.value(self);
         }
-        let print = |line: String| context.output.line(line);
+        let print = |line: String| output.line(line);
         print(format!("coordinator  {}", self.coordinator))?;
         for (id, address) in &self.brokers {
             print(format!("broker {id}     {address}"))?;

@@ -78,27 +78,29 @@ pub enum Command {
 /// Runs a command.
 pub fn run(arguments: Arguments) -> anyhow::Result<()> {
     let Arguments { global, command } = arguments;
-    let context = Context::new(&global);
+    // Only clients read the profile: a mistake in it must not keep a server from starting.
+    let context = || Context::new(&global);
+    let local_output = || global.check_without_client().map(|()| global.output());
     match command {
-        Command::Dev(arguments) => block_on(dev::run(&context, arguments)),
+        Command::Dev(arguments) => block_on(dev::run(local_output()?, arguments)),
         Command::Broker(arguments) => broker::run(&global, &arguments),
         Command::Coordinator(coordinator::CoordinatorCommand::Serve(arguments)) => {
             global.check_for_coordinator()?;
             ottla_coordinator::serve::run(&arguments)
         }
-        Command::Coordinator(command) => block_on(coordinator::run(&context, command)),
-        Command::Produce(arguments) => block_on(produce::run(&context, &arguments)),
-        Command::Consume(arguments) => block_on(consume::run(&context, &arguments)),
-        Command::Topics(command) => block_on(topics::run(&context, command)),
-        Command::Configs(command) => block_on(configs::run(&context, command)),
-        Command::Quotas(command) => block_on(quotas::run(&context, command)),
-        Command::Groups(command) => block_on(groups::run(&context, command)),
-        Command::Lag(arguments) => block_on(groups::lag(&context, &arguments)),
-        Command::Transactions(command) => block_on(transactions::run(&context, command)),
-        Command::Cluster(command) => block_on(cluster::run(&context, command)),
-        Command::Bench(command) => block_on(bench::run(&context, command)),
-        Command::Log(command) => log::run(context.output, &command),
+        Command::Coordinator(command) => block_on(coordinator::run(&context()?, command)),
+        Command::Produce(arguments) => block_on(produce::run(&context()?, &arguments)),
+        Command::Consume(arguments) => block_on(consume::run(&context()?, &arguments)),
+        Command::Topics(command) => block_on(topics::run(&context()?, command)),
+        Command::Configs(command) => block_on(configs::run(&context()?, command)),
+        Command::Quotas(command) => block_on(quotas::run(&context()?, command)),
+        Command::Groups(command) => block_on(groups::run(&context()?, command)),
+        Command::Lag(arguments) => block_on(groups::lag(&context()?, &arguments)),
+        Command::Transactions(command) => block_on(transactions::run(&context()?, command)),
+        Command::Cluster(command) => block_on(cluster::run(&context()?, command)),
+        Command::Bench(command) => block_on(bench::run(&context()?, command)),
+        Command::Log(command) => log::run(global.output(), &command),
         Command::Completions(arguments) => completions::run(&arguments),
-        Command::KafkaLinks(arguments) => kafka_links::run(context.output, &arguments),
+        Command::KafkaLinks(arguments) => kafka_links::run(global.output(), &arguments),
     }
 }

@@ -14,11 +14,12 @@ use ottla_client::membership::GroupProtocol;
 use ottla_common::shutdown::signalled;
 
 use super::TopicPattern;
-use super::client_options::{CommonArguments, Properties};
+use super::client_options::CommonArguments;
 use crate::commands::consume::{
     GroupRole, PARTITION_FETCH_BYTES, Reading, Shown, Start, read, read_as_member,
 };
 use crate::output::{Output, misuse};
+use crate::properties::Properties;
 use formatter::Formatter;
 
 /// This tool helps to read data from Kafka topics and outputs it to standard output.

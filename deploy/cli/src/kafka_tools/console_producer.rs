@@ -7,11 +7,12 @@ use clap::Parser;
 use ottla_client::producer::{ProducerOptions, ProducerRecord};
 use ottla_common::kafka::records::RecordHeader;
 
-use super::client_options::{CommonArguments, Properties};
+use super::client_options::CommonArguments;
 use crate::commands::produce::{
     Chunks, Delimiter, PRODUCER_KEYS, Sender, options_from_properties, parse_acks,
 };
 use crate::output::{Output, misuse, refuse};
+use crate::properties::Properties;
 
 /// This tool helps to read data from standard input and publish it to Kafka.
 #[derive(Debug, Parser)]

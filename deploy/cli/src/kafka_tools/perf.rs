@@ -13,11 +13,12 @@ use ottla_client::cluster::{Cluster, Isolation};
 use ottla_client::consumer::Position;
 use ottla_client::membership::GroupProtocol;
 
-use super::client_options::{CommonArguments, Properties};
+use super::client_options::CommonArguments;
 use crate::commands::bench::{ConsumePlan, Counters, ProducePlan, Summary};
 use crate::commands::consume::{GroupRole, Reading, Shown, Start, read_as_member};
 use crate::commands::produce::PRODUCER_KEYS;
 use crate::output::{Output, refuse};
+use crate::properties::Properties;
 
 const METRICS_ADVICE: &str = "the brokers serve metrics (http.listen, /metrics); leave it out here";
 

@@ -131,10 +131,7 @@ pub async fn run(context: &Context, arguments: ImportArguments) -> anyhow::Resul
 
 /// Fails if a member is too old to apply the log records of an import, which would stop it.
 async fn check_members(context: &Context, members: &[String]) -> anyhow::Result<()> {
-    let (coordinators, output) = (members.to_vec(), context.output);
-    let bootstrap_servers = context.bootstrap_servers.clone();
-    let mut ensemble =
-        EnsembleClient::open(&Context { bootstrap_servers, coordinators, output }).await?;
+    let mut ensemble = EnsembleClient::open(&context.with_coordinators(members.to_vec())).await?;
     for status in ensemble.statuses().await {
         if !status.applies_imports {
             bail!(

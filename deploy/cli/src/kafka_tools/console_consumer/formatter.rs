@@ -4,10 +4,10 @@ use std::io::{self, Write};
 
 use ottla_common::kafka::record_batch::TimestampType;
 
-use super::super::client_options::Properties;
 use super::deserializer::Deserializer;
 use crate::commands::consume::Shown;
 use crate::output::misuse;
+use crate::properties::Properties;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {

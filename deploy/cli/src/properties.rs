@@ -1,0 +1,128 @@
+//! The properties of Kafka's clients, from the file of `--command-config` or the profile, and from
+//! the flags of Kafka's tools.
+
+use std::path::Path;
+
+use ottla_client::cluster::ClusterOptions;
+use ottla_common::config::{Settings, Source};
+
+use crate::output::misuse;
+
+/// The properties that every client uses.
+const CLIENT_KEYS: [&str; 8] = [
+    "bootstrap.servers",
+    "client.id",
+    "default.api.timeout.ms",
+    "request.timeout.ms",
+    "retry.backoff.max.ms",
+    "retry.backoff.ms",
+    "security.protocol",
+    "socket.connection.setup.timeout.ms",
+];
+
+/// The keys that `ottla coordinator` reads, from the same file.
+const COORDINATOR_PREFIX: &str = "coordinator.";
+
+/// The properties of a file and of `--…-property key=value` flags. Flags override the file.
+#[derive(Debug, Default)]
+pub struct Properties(Settings);
+
+impl Properties {
+    pub fn new<'a>(
+        file: Option<&Path>,
+        texts: impl IntoIterator<Item = &'a String>,
+    ) -> anyhow::Result<Self> {
+        let mut settings = Settings::new();
+        if let Some(file) = file {
+            settings.add_file(file)?;
+        }
+        for text in texts {
+            let Some((key, value)) = text.split_once('=') else {
+                return Err(misuse(format!("expected key=value, not {text:?}")));
+            };
+            // Not trimmed: many separators are white space.
+            let (key, value) = (key.trim().to_owned(), value.to_owned());
+            settings.set(key, value, Source::Flag, "a property flag".to_owned());
+        }
+        Ok(Self(settings))
+    }
+
+    pub fn get(&self, key: &str) -> Option<String> {
+        self.0.get(key).map(|setting| setting.value.clone())
+    }
+
+    pub fn text(&self, key: &str, default: &str) -> String {
+        self.0.text(key, default)
+    }
+
+    /// Parses a boolean like Java: everything except `true` is false.
+    pub fn is_true(&self, key: &str, default: bool) -> bool {
+        self.get(key).map_or(default, |value| value.trim().eq_ignore_ascii_case("true"))
+    }
+
+    pub fn pairs(&self) -> Vec<(String, String)> {
+        self.0.iter().map(|(key, setting)| (key.to_owned(), setting.value.clone())).collect()
+    }
+
+    /// Prints a warning that names the properties that neither the client nor the caller reads.
+    pub fn warn_of_unused(&self, used: &[&str]) {
+        let unused = self.unused(used);
+        if !unused.is_empty() {
+            eprintln!("Warning: properties without effect here: {}", unused.join(", "));
+        }
+    }
+
+    fn unused(&self, used: &[&str]) -> Vec<&str> {
+        let keys = self.0.iter().map(|(key, _)| key);
+        let keys = keys.filter(|key| !key.starts_with(COORDINATOR_PREFIX));
+        keys.filter(|key| !CLIENT_KEYS.contains(key) && !used.contains(key)).collect()
+    }
+
+    pub fn cluster_options(&self, defaults: ClusterOptions) -> anyhow::Result<ClusterOptions> {
+        let protocol = self.text("security.protocol", "PLAINTEXT");
+        if !protocol.eq_ignore_ascii_case("PLAINTEXT") {
+            return Err(misuse(format!(
+                "security.protocol={protocol} is not offered here yet, only PLAINTEXT"
+            )));
+        }
+        let mut options = defaults;
+        options.client.client_id = self.text("client.id", &options.client.client_id);
+        let client = &mut options.client;
+        for (key, value) in [
+            ("default.api.timeout.ms", &mut options.api_timeout_ms),
+            ("request.timeout.ms", &mut client.request_timeout_ms),
+            ("retry.backoff.max.ms", &mut options.retry_backoff_max_ms),
+            ("retry.backoff.ms", &mut options.retry_backoff_ms),
+            ("socket.connection.setup.timeout.ms", &mut client.connect_timeout_ms),
+        ] {
+            if let Some(text) = self.get(key) {
+                let number = text.trim().parse();
+                *value = number.map_err(|_| misuse(format!("{key}={text}: expected a number")))?;
+            }
+        }
+        Ok(options)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn properties_have_an_effect_or_are_named() {
+        let texts = ["client.id=me", "request.timeout.ms=7", "acks=1", "partitioner.class=P"];
+        let texts = texts.map(str::to_owned);
+        let properties = Properties::new(None, &texts).unwrap();
+        let options = properties.cluster_options(ClusterOptions::default()).unwrap();
+        assert_eq!(
+            (options.client.client_id.as_str(), options.client.request_timeout_ms),
+            ("me", 7)
+        );
+        assert_eq!(properties.unused(&["acks"]), ["partitioner.class"]);
+        for wrong in ["request.timeout.ms=soon", "security.protocol=SSL"] {
+            let properties = Properties::new(None, &[wrong.to_owned()]).unwrap();
+            let error = properties.cluster_options(ClusterOptions::default()).unwrap_err();
+            assert!(error.to_string().starts_with(wrong), "{error}");
+        }
+    }
+}
