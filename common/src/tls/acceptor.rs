@@ -62,8 +62,8 @@ impl Acceptor {
     /// Performs the handshake. The caller limits its duration.
     pub async fn accept(&self, socket: TcpStream) -> Result<Stream, HandshakeError> {
         let config = Arc::clone(&self.0.current.load().config);
-        // No read buffer: a server has many idle connections.
-        let socket = BufReader::with_capacity(0, socket);
+        // Every read bypasses a buffer of one byte: a server has many idle connections.
+        let socket = BufReader::with_capacity(1, socket);
         let stream = TlsAcceptor::from(config).accept(socket).await?;
         Ok(Stream::Tls(Box::new(stream.into())))
     }
