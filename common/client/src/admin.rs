@@ -5,13 +5,16 @@
 //! request.
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
+mod acls;
 mod configs;
 mod groups;
 mod partitions;
 mod quotas;
 mod replicas;
+mod tokens;
 mod topics;
 mod transactions;
+mod users;
 
 use ottla_common::kafka::client::ClientError;
 use ottla_common::kafka::error_code::ErrorCode;
@@ -30,11 +33,13 @@ pub use configs::{
 pub use groups::{CommittedOffset, GroupDescription, GroupMember, ListedGroup};
 pub use quotas::{ClientQuotaEntity, ClientQuotas, QuotaMatch, QuotaPart};
 pub use replicas::{ElectionType, OngoingReassignment};
+pub use tokens::{DelegationToken, NewToken};
 pub use topics::{CreatedTopic, NewPartitions, NewTopic};
 pub use transactions::{
     FencedProducer, HangingTransaction, ListedTransaction, OpenTransaction, TransactionDescription,
     TransactionFilter,
 };
+pub use users::{NewCredential, UserCredentials};
 
 /// One result per item, in the order of the broker's response.
 pub type Results<K, T> = Vec<(K, Result<T, ClientError>)>;

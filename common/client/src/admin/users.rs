@@ -1,0 +1,96 @@
+//! The SCRAM credentials of users (KIP-554).
+
+use std::collections::BTreeMap;
+
+use ottla_common::kafka::client::ClientError;
+use ottla_common::kafka::error_code::ErrorCode;
+use ottla_common::kafka::messages::alter_user_scram_credentials::AlterUserScramCredentialsRequest;
+use ottla_common::kafka::messages::alter_user_scram_credentials::request::{
+    ScramCredentialDeletion, ScramCredentialUpsertion,
+};
+use ottla_common::kafka::messages::describe_user_scram_credentials::DescribeUserScramCredentialsRequest;
+use ottla_common::kafka::messages::describe_user_scram_credentials::request::UserName;
+use ottla_common::scram::ScramMechanism;
+
+use super::{Admin, check};
+
+/// The iterations of each mechanism for which a user has a credential.
+pub type UserCredentials = BTreeMap<ScramMechanism, i32>;
+
+/// A new credential. The password itself is never sent.
+#[derive(Clone, Copy)]
+pub struct NewCredential<'a> {
+    pub mechanism: ScramMechanism,
+    pub password: &'a str,
+    pub salt: &'a [u8],
+    pub iterations: u32,
+}
+
+impl Admin {
+    /// Returns the credentials of one user, or of all. A user without any is left out.
+    pub async fn describe_users(
+        &self,
+        user: Option<&str>,
+    ) -> Result<BTreeMap<String, UserCredentials>, ClientError> {
+        let users = user.map(|name| vec![UserName { name: name.into(), ..Default::default() }]);
+        let request = DescribeUserScramCredentialsRequest { users, ..Default::default() };
+        let response = self.cluster.send_to_any(&request).await?;
+        check("listing users", response.error_code, response.error_message.as_ref())?;
+        let mut described = BTreeMap::new();
+        for result in response.results {
+            if ErrorCode::from_code(result.error_code) == ErrorCode::ResourceNotFound {
+                continue;
+            }
+            check(&subject(&result.user), result.error_code, result.error_message.as_ref())?;
+            let credentials = result.credential_infos.iter().filter_map(|credential| {
+                Some((ScramMechanism::from_code(credential.mechanism)?, credential.iterations))
+            });
+            described.insert(result.user.to_string(), credentials.collect());
+        }
+        Ok(described)
+    }
+
+    /// Creates or replaces a credential. Kafka takes only one for each user and request.
+    pub async fn set_credential(
+        &self,
+        user: &str,
+        credential: NewCredential<'_>,
+    ) -> Result<(), ClientError> {
+        let NewCredential { mechanism, password, salt, iterations } = credential;
+        let upsertions = vec![ScramCredentialUpsertion {
+            name: user.into(),
+            mechanism: mechanism.code(),
+            iterations: i32::try_from(iterations).unwrap_or(i32::MAX),
+            salt: salt.to_vec().into(),
+            salted_password: mechanism
+                .salted_password(password.as_bytes(), salt, iterations)
+                .into(),
+            ..Default::default()
+        }];
+        self.alter_user(AlterUserScramCredentialsRequest { upsertions, ..Default::default() }).await
+    }
+
+    pub async fn delete_credential(
+        &self,
+        user: &str,
+        mechanism: ScramMechanism,
+    ) -> Result<(), ClientError> {
+        let (name, mechanism) = (user.into(), mechanism.code());
+        let deletions = vec![ScramCredentialDeletion { name, mechanism, ..Default::default() }];
+        self.alter_user(AlterUserScramCredentialsRequest { deletions, ..Default::default() }).await
+    }
+
+    async fn alter_user(
+        &self,
+        request: AlterUserScramCredentialsRequest,
+    ) -> Result<(), ClientError> {
+        let response = self.cluster.send_to_any(&request).await?;
+        response.results.iter().try_for_each(|result| {
+            check(&subject(&result.user), result.error_code, result.error_message.as_ref())
+        })
+    }
+}
+
+fn subject(user: &str) -> String {
+    format!("user {user:?}")
+}
