@@ -13,6 +13,7 @@ mod files;
 mod kafka_tools;
 mod output;
 mod properties;
+mod secrets;
 
 use std::ffi::OsString;
 use std::path::Path;

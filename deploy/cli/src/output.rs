@@ -3,11 +3,14 @@
 //! Results go to standard output, everything else to standard error. A closed pipe
 //! (`ottla consume … | head`) ends the command without an error.
 
+use std::borrow::Cow;
 use std::fmt::Display;
 use std::io::{self, BufRead, IsTerminal, Write};
 use std::process::ExitCode;
 
 use comfy_table::{ContentArrangement, Table, presets};
+use ottla_common::kafka::client::ClientError;
+use ottla_common::kafka::error_code::ErrorCode;
 use serde::Serialize;
 
 /// The command line is wrong. Its exit code differs from that of a failure.
@@ -102,13 +105,44 @@ impl Output {
 fn cell_text(value: &serde_json::Value) -> String {
     match value {
         serde_json::Value::Null => "-".to_owned(),
-        serde_json::Value::String(text) => text.clone(),
+        serde_json::Value::String(text) => printable(text).into_owned(),
         serde_json::Value::Array(items) => {
             let items: Vec<String> = items.iter().map(cell_text).collect();
             if items.is_empty() { "-".to_owned() } else { items.join(",") }
         }
         other => other.to_string(),
     }
+}
+
+/// Escapes control characters, so that a name cannot forge lines or command the terminal.
+pub fn printable(text: &str) -> Cow<'_, str> {
+    if !text.contains(char::is_control) {
+        return text.into();
+    }
+    let escaped = |c: char| if c.is_control() { c.escape_debug().to_string() } else { c.into() };
+    text.chars().map(escaped).collect()
+}
+
+/// The next step after a refusal for reasons of security.
+fn advice(error: &anyhow::Error) -> Option<&'static str> {
+    let mut causes = error.chain().filter_map(|cause| cause.downcast_ref::<ClientError>());
+    Some(match causes.find_map(ClientError::code)? {
+        ErrorCode::TopicAuthorizationFailed
+        | ErrorCode::GroupAuthorizationFailed
+        | ErrorCode::ClusterAuthorizationFailed
+        | ErrorCode::TransactionalIdAuthorizationFailed
+        | ErrorCode::DelegationTokenAuthorizationFailed => {
+            "this user lacks a permission; an administrator grants it with \"ottla acls add\""
+        }
+        ErrorCode::SecurityDisabled => "ACLs need authorizer.class.name in the brokers' config",
+        ErrorCode::DelegationTokenAuthDisabled => {
+            "tokens need delegation.token.secret.key in the brokers' config"
+        }
+        ErrorCode::DelegationTokenRequestNotAllowed => {
+            "log in with a password or a certificate, not with a token"
+        }
+        _ => return None,
+    })
 }
 
 /// Prints the error and returns the exit code: 0 success, 1 failure, 2 wrong usage, 130
@@ -121,7 +155,10 @@ pub fn exit_code(program: &str, result: anyhow::Result<()>) -> ExitCode {
     if error.downcast_ref::<Interrupted>().is_some() {
         return ExitCode::from(130);
     }
-    eprintln!("{program}: {error:#}");
+    match advice(&error) {
+        Some(advice) => eprintln!("{program}: {error:#} ({advice})"),
+        None => eprintln!("{program}: {error:#}"),
+    }
     if error.downcast_ref::<Misuse>().is_some() { ExitCode::from(2) } else { ExitCode::FAILURE }
 }
 

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use ottla_client::cluster::ClusterOptions;
 use ottla_common::config::{Settings, Source};
+use ottla_common::kafka::client::ClientSecurity;
 
 use crate::output::misuse;
 
@@ -19,6 +20,33 @@ const CLIENT_KEYS: [&str; 8] = [
     "security.protocol",
     "socket.connection.setup.timeout.ms",
 ];
+
+/// The properties of a client with TLS, in Java's and librdkafka's spelling.
+const TLS_KEYS: [&str; 19] = [
+    "ssl.ca.location",
+    "ssl.ca.pem",
+    "ssl.certificate.location",
+    "ssl.certificate.pem",
+    "ssl.cipher.suites",
+    "ssl.enabled.protocols",
+    "ssl.endpoint.identification.algorithm",
+    "ssl.key.location",
+    "ssl.key.password",
+    "ssl.key.pem",
+    "ssl.keystore.certificate.chain",
+    "ssl.keystore.key",
+    "ssl.keystore.location",
+    "ssl.keystore.password",
+    "ssl.keystore.type",
+    "ssl.truststore.certificates",
+    "ssl.truststore.location",
+    "ssl.truststore.password",
+    "ssl.truststore.type",
+];
+
+/// The properties of a client with SASL.
+const SASL_KEYS: [&str; 5] =
+    ["sasl.jaas.config", "sasl.mechanism", "sasl.mechanisms", "sasl.password", "sasl.username"];
 
 /// The keys that `ottla coordinator` reads, from the same file.
 const COORDINATOR_PREFIX: &str = "coordinator.";
@@ -73,21 +101,19 @@ impl Properties {
     }
 
     fn unused(&self, used: &[&str]) -> Vec<&str> {
+        let protocol = self.text("security.protocol", "").to_ascii_uppercase();
+        let tls: &[&str] = if protocol.contains("SSL") { &TLS_KEYS } else { &[] };
+        let sasl: &[&str] = if protocol.contains("SASL") { &SASL_KEYS } else { &[] };
+        let known = [&CLIENT_KEYS, tls, sasl, used].concat();
         let keys = self.0.iter().map(|(key, _)| key);
-        let keys = keys.filter(|key| !key.starts_with(COORDINATOR_PREFIX));
-        keys.filter(|key| !CLIENT_KEYS.contains(key) && !used.contains(key)).collect()
+        keys.filter(|key| !known.contains(key) && !key.starts_with(COORDINATOR_PREFIX)).collect()
     }
 
     pub fn cluster_options(&self, defaults: ClusterOptions) -> anyhow::Result<ClusterOptions> {
-        let protocol = self.text("security.protocol", "PLAINTEXT");
-        if !protocol.eq_ignore_ascii_case("PLAINTEXT") {
-            return Err(misuse(format!(
-                "security.protocol={protocol} is not offered here yet, only PLAINTEXT"
-            )));
-        }
         let mut options = defaults;
         options.client.client_id = self.text("client.id", &options.client.client_id);
         let client = &mut options.client;
+        client.security = ClientSecurity::from_properties(&self.0)?;
         for (key, value) in [
             ("default.api.timeout.ms", &mut options.api_timeout_ms),
             ("request.timeout.ms", &mut client.request_timeout_ms),
@@ -109,6 +135,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_login_without_its_security_protocol_is_named_as_unused() {
+        let mut texts = ["sasl.username=u", "ssl.ca.location=ca.pem"].map(str::to_owned).to_vec();
+        assert_eq!(Properties::new(None, &texts).unwrap().unused(&[]).len(), 2);
+        texts.push("security.protocol=ssl".to_owned());
+        assert_eq!(Properties::new(None, &texts).unwrap().unused(&[]), ["sasl.username"]);
+    }
+
+    #[test]
     fn properties_have_an_effect_or_are_named() {
         let texts = ["client.id=me", "request.timeout.ms=7", "acks=1", "partitioner.class=P"];
         let texts = texts.map(str::to_owned);
@@ -119,10 +153,10 @@ mod tests {
             ("me", 7)
         );
         assert_eq!(properties.unused(&["acks"]), ["partitioner.class"]);
-        for wrong in ["request.timeout.ms=soon", "security.protocol=SSL"] {
+        for wrong in ["request.timeout.ms=soon", "security.protocol=TLS"] {
             let properties = Properties::new(None, &[wrong.to_owned()]).unwrap();
             let error = properties.cluster_options(ClusterOptions::default()).unwrap_err();
-            assert!(error.to_string().starts_with(wrong), "{error}");
+            assert!(error.to_string().contains(wrong.split_once('=').unwrap().0), "{error}");
         }
     }
 }

@@ -19,10 +19,14 @@ use ottla_coordinator::server::{
     Config as CoordinatorConfig, Error as ServerError, RunningServer, Server,
 };
 
+use super::secure::{Addresses, LocalSecurity};
 use crate::output::{Output, misuse};
 
 /// How long the coordinator members may take to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Names the settings of this command in errors.
+const ORIGIN: &str = "ottla dev";
 
 /// Flags of `ottla dev`.
 #[derive(Args, Debug)]
@@ -50,6 +54,9 @@ pub struct DevArguments {
     /// A property of all brokers, with Kafka's name; can be repeated.
     #[arg(long, value_name = "KEY=VALUE")]
     config: Vec<String>,
+    /// Require TLS, logins and ACLs, as "ottla secure init" does. The data folder stays secure.
+    #[arg(long)]
+    secure: bool,
 }
 
 /// Runs the cluster until SIGINT or SIGTERM, or until the coordinator fails.
@@ -57,27 +64,39 @@ pub async fn run(output: Output, arguments: DevArguments) -> anyhow::Result<()> 
     let began = Instant::now();
     telemetry::start(LogFormat::Text, "warn")?;
     let coordinator_shutdown = Shutdown::new();
-    let coordinators = start_coordinators(&arguments, &coordinator_shutdown).await?;
-    let addresses = coordinators.iter().map(|member| member.client_address.to_string());
+    let is_secure = arguments.secure || LocalSecurity::exists(&arguments.dir);
+    let security = is_secure.then(|| LocalSecurity::open(&arguments.dir)).transpose()?;
+    let security = security.as_ref();
+    let coordinators = start_coordinators(&arguments, security, &coordinator_shutdown).await?;
+    let addresses = coordinators
+        .iter()
+        .map(|member| member.secure_address.unwrap_or(member.client_address).to_string());
     let coordinator_address = addresses.collect::<Vec<_>>().join(",");
     let http_address = coordinators.first().and_then(|member| member.http_address);
     let mut brokers = Vec::new();
     for id in 1..=broker_count(&arguments) {
-        let config = broker_config(&arguments, id, &coordinator_address)?;
+        let config = broker_config(&arguments, security, id, &coordinator_address)?;
         let broker = Broker::start(config, Shutdown::new()).await;
         let broker =
             broker.map_err(|error| startup_error(&format!("broker {id}"), "--port", error))?;
         brokers.push(broker);
     }
-    let ready = Ready {
+    let mut ready = Ready {
         coordinator: coordinator_address,
         metrics: http_address.map(|address| format!("http://{address}/metrics")),
         brokers: brokers.iter().flat_map(addresses_of).collect(),
         broker_metrics: brokers.iter().filter_map(metrics_of).collect(),
         dir: std::path::absolute(&arguments.dir)?,
         startup_ms: u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX),
+        command_config: None,
     };
-    ready.print(output)?;
+    if let Some(security) = security {
+        let secure = brokers.iter().filter_map(|broker| broker.addresses.get("SASL_SSL"));
+        let brokers = secure.map(ToString::to_string).collect::<Vec<_>>().join(",");
+        let addresses = Addresses { brokers, coordinators: ready.coordinator.clone() };
+        ready.command_config = Some(security.write_client_files(&addresses)?);
+    }
+    ready.print(output, security)?;
     let has_failed = tokio::select! {
         signalled = signalled() => signalled.map(|()| false)?,
         // Before `finish` below, only a failed member gives this signal.
@@ -172,6 +191,7 @@ fn peer_addresses(dir: &Path, count: u16) -> anyhow::Result<Vec<String>> {
 
 async fn start_coordinators(
     arguments: &DevArguments,
+    security: Option<&LocalSecurity>,
     coordinator_shutdown: &Shutdown,
 ) -> anyhow::Result<Vec<RunningServer>> {
     let count = coordinator_count(arguments)?;
@@ -184,7 +204,7 @@ async fn start_coordinators(
     }
     let mut running = Vec::new();
     for id in 1..=count {
-        let config = coordinator_config(arguments, id, &members)?;
+        let config = coordinator_config(arguments, security, id, &members)?;
         let server = Server::start(config, coordinator_shutdown.clone()).await;
         let server = server.map_err(|error| {
             startup_error(&format!("coordinator member {id}"), "--coordinator-port", error)
@@ -197,15 +217,26 @@ async fn start_coordinators(
 /// `members` is empty if there is only one member, which needs no peer address.
 fn coordinator_config(
     arguments: &DevArguments,
+    security: Option<&LocalSecurity>,
     id: u16,
     members: &BTreeMap<MemberId, ConfiguredMember>,
 ) -> anyhow::Result<CoordinatorConfig> {
     let port = port_of("coordinator member", id, "--coordinator-port", arguments.coordinator_port)?;
     let is_single = members.is_empty();
     let name = if is_single { "coordinator".to_owned() } else { format!("coordinator-{id}") };
-    let mut config = CoordinatorConfig::new(arguments.dir.join(name));
+    let (dir, address) = (arguments.dir.join(name), format!("127.0.0.1:{port}"));
+    let mut config = match security {
+        Some(security) => {
+            let mut settings = Settings::new();
+            settings.add_properties(ORIGIN, &security.coordinator_properties()?)?;
+            for (key, value) in [("data.dir", path_text(&dir)?), ("tls.listen", address)] {
+                settings.set(key.to_owned(), value, Source::File, ORIGIN.to_owned());
+            }
+            CoordinatorConfig::from_settings(&settings)?
+        }
+        None => CoordinatorConfig { listen: address, ..CoordinatorConfig::new(dir) },
+    };
     config.member_id = MemberId(u64::from(id));
-    config.listen = format!("127.0.0.1:{port}");
     if id == 1 {
         config.http_listen = Some(format!("127.0.0.1:{}", arguments.http_port));
     }
@@ -228,22 +259,27 @@ fn port_of(server: &str, id: u16, flag: &str, first: u16) -> anyhow::Result<u16>
 
 fn broker_config(
     arguments: &DevArguments,
+    security: Option<&LocalSecurity>,
     id: u16,
     coordinator_address: &str,
 ) -> anyhow::Result<BrokerConfig> {
     let port = port_of("broker", id, "--port", arguments.port)?;
     let mut settings = Settings::new();
     let dir = arguments.dir.join(format!("broker-{id}"));
+    if let Some(security) = security {
+        settings.add_properties(ORIGIN, &security.broker_properties()?)?;
+    }
+    let protocol = if security.is_some() { "SASL_SSL" } else { "PLAINTEXT" };
     let defaults = [
         ("node.id", id.to_string()),
         ("log.dirs", path_text(&dir)?),
-        ("listeners", format!("PLAINTEXT://127.0.0.1:{port}")),
+        ("listeners", format!("{protocol}://127.0.0.1:{port}")),
         ("coordinator.connect", coordinator_address.to_owned()),
         ("http.listen", "127.0.0.1:0".to_owned()),
     ];
     for (key, value) in defaults {
         // As if from a file, so that --config can override them.
-        settings.set(key.to_owned(), value, Source::File, "ottla dev".to_owned());
+        settings.set(key.to_owned(), value, Source::File, ORIGIN.to_owned());
     }
     for property in &arguments.config {
         settings.add_flag("--config", property)?;
@@ -274,10 +310,13 @@ struct Ready {
     broker_metrics: Vec<String>,
     dir: PathBuf,
     startup_ms: u64,
+    /// The administrator's client properties, with `--secure`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    command_config: Option<PathBuf>,
 }
 
 impl Ready {
-    fn print(&self, output: Output) -> anyhow::Result<()> {
+    fn print(&self, output: Output, security: Option<&LocalSecurity>) -> anyhow::Result<()> {
         if output.json {
             return output.value(self);
         }
@@ -293,7 +332,14 @@ impl Ready {
             print(format!("             {metrics} (broker {id})"))?;
         }
         print(format!("data         {}", self.dir.display()))?;
+        print(match security {
+            Some(_) => "security     TLS, SCRAM logins and ACLs".to_owned(),
+            None => "security     none, for this machine only (--secure turns it on)".to_owned(),
+        })?;
         print(format!("ready in {} ms, stop it with Ctrl-C\n", self.startup_ms))?;
+        if let Some(security) = security {
+            return print(security.first_steps());
+        }
         let bootstrap = self.brokers.values().next().cloned().unwrap_or_default();
         let flag = match bootstrap.as_str() {
             "127.0.0.1:9092" => String::new(),

@@ -10,7 +10,8 @@ use clap::Args;
 use crate::output::Output;
 
 /// Called by one of these names, this program takes the flags of that tool.
-pub const KAFKA_TOOLS: [&str; 24] = [
+pub const KAFKA_TOOLS: [&str; 26] = [
+    "kafka-acls",
     "kafka-broker-api-versions",
     "kafka-cluster",
     "kafka-configs",
@@ -18,6 +19,7 @@ pub const KAFKA_TOOLS: [&str; 24] = [
     "kafka-console-producer",
     "kafka-consumer-groups",
     "kafka-consumer-perf-test",
+    "kafka-delegation-tokens",
     "kafka-delete-records",
     "kafka-dump-log",
     "kafka-features",

@@ -1,5 +1,6 @@
 //! The commands of `ottla`, one file for each.
 
+pub mod acls;
 pub mod bench;
 pub mod broker;
 pub mod cluster;
@@ -13,8 +14,11 @@ pub mod kafka_links;
 pub mod log;
 pub mod produce;
 pub mod quotas;
+pub mod secure;
+pub mod tokens;
 pub mod topics;
 pub mod transactions;
+pub mod users;
 
 use clap::{Parser, Subcommand};
 
@@ -52,6 +56,18 @@ pub enum Command {
     /// Show and change client quotas.
     #[command(subcommand)]
     Quotas(quotas::QuotasCommand),
+    /// Create the certificates and config files of a secure cluster.
+    #[command(subcommand)]
+    Secure(secure::SecureCommand),
+    /// List, create and delete users, and change their passwords.
+    #[command(subcommand)]
+    Users(users::UsersCommand),
+    /// List, add and remove ACLs, and explain decisions.
+    #[command(subcommand)]
+    Acls(acls::AclsCommand),
+    /// Create, list, renew and expire delegation tokens.
+    #[command(subcommand)]
+    Tokens(tokens::TokensCommand),
     /// Show consumer groups, reset and delete their offsets.
     #[command(subcommand)]
     Groups(groups::GroupsCommand),
@@ -94,6 +110,10 @@ pub fn run(arguments: Arguments) -> anyhow::Result<()> {
         Command::Topics(command) => block_on(topics::run(&context()?, command)),
         Command::Configs(command) => block_on(configs::run(&context()?, command)),
         Command::Quotas(command) => block_on(quotas::run(&context()?, command)),
+        Command::Secure(command) => secure::run(local_output()?, &command),
+        Command::Users(command) => block_on(users::run(&context()?, command)),
+        Command::Acls(command) => block_on(acls::run(&context()?, command)),
+        Command::Tokens(command) => block_on(tokens::run(&context()?, command)),
         Command::Groups(command) => block_on(groups::run(&context()?, command)),
         Command::Lag(arguments) => block_on(groups::lag(&context()?, &arguments)),
         Command::Transactions(command) => block_on(transactions::run(&context()?, command)),

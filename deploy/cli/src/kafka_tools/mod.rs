@@ -4,11 +4,14 @@
 //!
 //! There is one file for each tool, with its flags and texts; `commands` does the work.
 
+mod acls;
 mod client_options;
 mod configs;
 mod console_consumer;
 mod console_producer;
 mod consumer_groups;
+mod credentials;
+mod delegation_tokens;
 mod dump_log;
 mod features;
 mod groups;
@@ -71,6 +74,7 @@ pub fn run(tool: &'static str, arguments: Vec<OsString>) -> ExitCode {
 
 async fn run_client(tool: &'static str, arguments: Vec<OsString>) -> anyhow::Result<()> {
     match tool {
+        "kafka-acls" => with(arguments, async |flags| acls::run(&flags).await).await,
         "kafka-broker-api-versions" => {
             with(arguments, async |flags| inspection::broker_api_versions(&flags).await).await
         }
@@ -90,6 +94,9 @@ async fn run_client(tool: &'static str, arguments: Vec<OsString>) -> anyhow::Res
         }
         "kafka-consumer-perf-test" => {
             with(arguments, async |flags| perf::consumer(&flags).await).await
+        }
+        "kafka-delegation-tokens" => {
+            with(arguments, async |flags| delegation_tokens::run(&flags).await).await
         }
         "kafka-delete-records" => {
             with(arguments, async |flags| inspection::delete_records(&flags).await).await
@@ -273,10 +280,12 @@ mod tests {
     #[test]
     fn no_tool_has_two_flags_of_one_name() {
         for command in [
+            acls::Acls::command(),
             configs::Configs::command(),
             console_consumer::ConsoleConsumer::command(),
             console_producer::ConsoleProducer::command(),
             consumer_groups::ConsumerGroups::command(),
+            delegation_tokens::DelegationTokens::command(),
             dump_log::DumpLog::command(),
             features::Features::command(),
             groups::Groups::command(),

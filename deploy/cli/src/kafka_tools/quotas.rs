@@ -5,7 +5,7 @@ use ottla_client::admin::{
 };
 
 use super::configs::print;
-use super::message_of;
+use super::{credentials, message_of};
 use crate::commands::quotas;
 use crate::output::misuse;
 
@@ -76,9 +76,23 @@ impl Entities {
         parts.collect()
     }
 
-    /// Changes quotas.
+    /// The name of the entity if it is only a user: `None` for all, empty for the default.
+    fn user(&self) -> Option<Option<&str>> {
+        match self.parts.as_slice() {
+            [(QuotaPart::User, name)] => Some(name.as_deref()),
+            _ => None,
+        }
+    }
+
+    /// Changes quotas, or the credentials of a user.
     pub async fn alter(&self, admin: &Admin, changes: &[ConfigChange]) -> anyhow::Result<()> {
         let entity = self.entity()?;
+        if changes.iter().any(credentials::is_credential) {
+            let Some(user) = self.user().flatten().filter(|name| !name.is_empty()) else {
+                return Err(misuse("SCRAM credentials belong to one user: name only that user"));
+            };
+            return credentials::alter(admin, user, changes).await;
+        }
         let changes = self.quota_changes(changes)?;
         let set = quotas::values(admin, &entity).await?;
         let removed = changes.iter().filter(|(_, value)| value.is_none());
@@ -134,7 +148,7 @@ impl Entities {
         changed.collect()
     }
 
-    /// Prints the quotas of entities with exactly these parts.
+    /// Prints the quotas of entities with exactly these parts, and the credentials of users.
     pub async fn describe(&self, admin: &Admin) -> anyhow::Result<()> {
         let wanted = self.parts.iter().map(|(part, name)| {
             let wanted = match name {
@@ -144,7 +158,11 @@ impl Entities {
             (*part, wanted)
         });
         let described = admin.describe_client_quotas(&wanted.collect(), true).await?;
-        described.iter().try_for_each(|found| print(line(found)))
+        described.iter().try_for_each(|found| print(line(found)))?;
+        match self.user() {
+            None | Some(Some("")) => Ok(()),
+            Some(user) => credentials::describe(admin, user).await,
+        }
     }
 }
 

@@ -1,0 +1,263 @@
+//! `ottla acls`: lists, adds and removes ACLs, and explains decisions.
+
+mod explain;
+pub mod selection;
+
+use clap::{Args, Subcommand};
+use ottla_common::acl::{
+    AclBinding, AclEntry, AclFilter, HostPattern, PatternFilter, PatternType, Permission,
+    ResourcePattern, ResourceType, WILDCARD,
+};
+use ottla_common::principal::Principal;
+
+use self::selection::{OperationArguments, ResourceArguments};
+use super::users::principal;
+use crate::context::Context;
+use crate::output::{Output, confirm, count_of, misuse};
+
+#[derive(Debug, Subcommand)]
+pub enum AclsCommand {
+    /// List ACLs. With a resource, lists all that apply to it, including prefixes and *.
+    List {
+        /// Only the ACLs that name this user: alice, or User:alice.
+        #[arg(value_parser = principal)]
+        user: Option<Principal>,
+        #[command(flatten)]
+        resources: ResourceArguments,
+    },
+    /// Allow or deny operations on resources.
+    Add(RuleArguments),
+    /// Remove ACLs. Takes the flags of "add"; one that is left out selects everything, but only
+    /// --deny selects denials.
+    Remove {
+        #[command(flatten)]
+        rule: RuleArguments,
+        /// Do not ask for confirmation.
+        #[arg(short, long)]
+        yes: bool,
+    },
+    /// Say whether a user may perform an operation, and which rule decides.
+    Explain(explain::ExplainArguments),
+}
+
+#[derive(Args, Debug)]
+pub struct RuleArguments {
+    /// The user: alice, User:alice, or * for everyone.
+    #[arg(value_parser = principal)]
+    user: Principal,
+    #[command(flatten)]
+    resources: ResourceArguments,
+    /// The names are prefixes.
+    #[arg(long, conflicts_with = "cluster")]
+    prefix: bool,
+    #[command(flatten)]
+    operations: OperationArguments,
+    /// Deny instead of allow. A denial wins over every permission.
+    #[arg(long)]
+    deny: bool,
+    /// Only for clients at this IP address or in this CIDR range; can be repeated.
+    #[arg(long, value_name = "ADDRESS")]
+    host: Vec<String>,
+}
+
+impl RuleArguments {
+    fn permission(&self) -> Permission {
+        if self.deny { Permission::Deny } else { Permission::Allow }
+    }
+
+    fn pattern_type(&self) -> PatternType {
+        if self.prefix { PatternType::Prefixed } else { PatternType::Literal }
+    }
+
+    fn bindings(&self) -> anyhow::Result<Vec<AclBinding>> {
+        let resources = self.resources.named();
+        if resources.is_empty() {
+            return Err(misuse(
+                "name a resource: --topic, --group, --transactional-id or --cluster",
+            ));
+        }
+        if self.operations.is_empty() {
+            return Err(misuse("name the operations: --producer, --consumer or --operation"));
+        }
+        let hosts = or_all(self.host.iter().map(HostPattern::new));
+        let hosts: Vec<_> =
+            hosts.into_iter().map(|host| host.unwrap_or(HostPattern::any())).collect();
+        if let Some(host) = hosts.iter().find(|host| !host.can_match()) {
+            return Err(misuse(format!("--host {host}: expected an IP address or a CIDR range")));
+        }
+        let (permission, pattern_type) = (self.permission(), self.pattern_type());
+        let mut acls = Vec::new();
+        for (resource_type, name) in resources {
+            check_name(resource_type, name)?;
+            let pattern = ResourcePattern { resource_type, pattern_type, name: name.to_owned() };
+            for operation in self.operations.on(resource_type)? {
+                acls.extend(hosts.iter().cloned().map(|host| {
+                    let principal = self.user.to_string();
+                    let entry = AclEntry { principal, host, operation, permission };
+                    AclBinding { pattern: pattern.clone(), entry }
+                }));
+            }
+        }
+        acls.iter().try_for_each(AclBinding::validate).map_err(misuse)?;
+        Ok(acls)
+    }
+
+    fn filters(&self) -> anyhow::Result<Vec<AclFilter>> {
+        let mut filters = Vec::new();
+        for resource in or_all(self.resources.named()) {
+            let (operations, pattern_type) = match resource {
+                Some((kind, _)) => (self.operations.on(kind)?, Some(self.pattern_type())),
+                None => {
+                    (self.operations.operation.clone(), self.prefix.then(|| self.pattern_type()))
+                }
+            };
+            for operation in or_all(operations) {
+                filters.extend(or_all(self.host.clone()).into_iter().map(|host| AclFilter {
+                    resource_type: resource.map(|(kind, _)| kind),
+                    name: resource.map(|(_, name)| name.to_owned()),
+                    pattern_type: pattern_type.map_or(PatternFilter::Any, PatternFilter::Only),
+                    principal: Some(self.user.to_string()),
+                    host,
+                    operation,
+                    permission: Some(self.permission()),
+                }));
+            }
+        }
+        Ok(filters)
+    }
+}
+
+/// No topic has a star in its name, so an ACL for `orders*` would never apply.
+fn check_name(resource_type: ResourceType, name: &str) -> anyhow::Result<()> {
+    if resource_type == ResourceType::Topic && name != WILDCARD && name.contains('*') {
+        return Err(misuse(format!(
+            "--topic {name}: a star matches only on its own; for names that begin alike, give the \
+             beginning and --prefix"
+        )));
+    }
+    Ok(())
+}
+
+/// The values for filters: each item, or one `None` if there are no items.
+pub fn or_all<T>(items: impl IntoIterator<Item = T>) -> Vec<Option<T>> {
+    let items: Vec<Option<T>> = items.into_iter().map(Some).collect();
+    if items.is_empty() { vec![None] } else { items }
+}
+
+/// Runs `ottla acls`.
+pub async fn run(context: &Context, command: AclsCommand) -> anyhow::Result<()> {
+    let output = context.output;
+    match command {
+        AclsCommand::List { user, resources } => {
+            let filters = or_all(resources.named()).into_iter().map(|resource| AclFilter {
+                resource_type: resource.map(|(kind, _)| kind),
+                name: resource.map(|(_, name)| name.to_owned()),
+                pattern_type: PatternFilter::Match,
+                principal: user.as_ref().map(ToString::to_string),
+                ..AclFilter::default()
+            });
+            let filters: Vec<AclFilter> = filters.collect();
+            print(output, &matching(&context.admin().await?, &filters).await?)
+        }
+        AclsCommand::Add(rule) => {
+            let acls = rule.bindings()?;
+            context.admin().await?.create_acls(&acls).await?;
+            print(output, &acls)?;
+            output.done(format_args!("Added {}", count_of(acls.len(), "ACL")))
+        }
+        AclsCommand::Remove { rule, yes } => {
+            let filters = rule.filters()?;
+            let admin = context.admin().await?;
+            let found = matching(&admin, &filters).await?;
+            anyhow::ensure!(!found.is_empty(), "no ACL matches (\"ottla acls list\" shows all)");
+            if !yes {
+                found.iter().for_each(|acl| eprintln!("{acl}"));
+                confirm(&format!("Remove {}?", count_of(found.len(), "ACL")))?;
+            }
+            // Exactly those that were confirmed, even if others have been added since.
+            let exact: Vec<AclFilter> = found.into_iter().map(AclFilter::from).collect();
+            let removed = admin.delete_acls(&exact).await?;
+            print(output, &removed)?;
+            output.done(format_args!("Removed {}", count_of(removed.len(), "ACL")))
+        }
+        AclsCommand::Explain(arguments) => explain::run(context, &arguments).await,
+    }
+}
+
+/// The ACLs that any of the filters selects, sorted by resource.
+pub async fn matching(
+    admin: &ottla_client::admin::Admin,
+    filters: &[AclFilter],
+) -> anyhow::Result<Vec<AclBinding>> {
+    let mut acls = Vec::new();
+    for filter in filters {
+        acls.extend(admin.describe_acls(filter).await?);
+    }
+    acls.sort();
+    acls.dedup();
+    Ok(acls)
+}
+
+fn print(output: Output, acls: &[AclBinding]) -> anyhow::Result<()> {
+    let rows = acls.iter().map(|AclBinding { pattern, entry }| {
+        [
+            entry.principal.as_str(),
+            entry.permission.name(),
+            entry.operation.name(),
+            pattern.resource_type.name(),
+            pattern.name.as_str(),
+            pattern.pattern_type.name(),
+            entry.host.as_str(),
+        ]
+        .map(Into::into)
+    });
+    output.rows(["principal", "permission", "operation", "type", "name", "pattern", "host"], rows)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        rule: RuleArguments,
+    }
+
+    fn rule(line: &str) -> RuleArguments {
+        Line::try_parse_from(["add"].into_iter().chain(line.split(' '))).unwrap().rule
+    }
+
+    #[test]
+    fn roles_stand_for_the_operations_of_kafkas_tool() {
+        let acls = rule("alice --producer --consumer --topic t --group g").bindings().unwrap();
+        let short = |acl: &AclBinding| format!("{} {}", acl.entry.operation, acl.pattern.name);
+        let acls: Vec<String> = acls.iter().map(short).collect();
+        assert_eq!(acls, ["Read t", "Write t", "Create t", "Describe t", "Read g"]);
+    }
+
+    #[test]
+    fn an_acl_that_could_never_apply_is_refused() {
+        for (line, reason) in [
+            ("alice --operation write --group g", "has no operation Write"),
+            ("alice --operation read --topic orders*", "--prefix"),
+            ("alice --operation read --topic t --host db1", "expected an IP address"),
+            ("alice --producer --topic t --group g", "grants nothing"),
+            ("alice --topic t", "name the operations"),
+        ] {
+            let error = rule(line).bindings().unwrap_err().to_string();
+            assert!(error.contains(reason), "{line}: {error}");
+        }
+    }
+
+    #[test]
+    fn removing_a_users_acls_keeps_denials_unless_they_are_named() {
+        let denial = rule("alice --deny --operation read --topic t").bindings().unwrap().remove(0);
+        let selects = |line| rule(line).filters().unwrap().iter().any(|one| one.matches(&denial));
+        assert!(selects("alice --deny") && selects("alice --deny --topic t"));
+        assert!(!selects("alice") && !selects("bob --deny"));
+        assert!(!selects("alice --deny --topic t --prefix"));
+    }
+}

@@ -1,0 +1,108 @@
+//! The folder that `ottla secure init` fills: where each file is, and how it is written.
+//!
+//! ```text
+//! ca.pem, ca.key                       the authority
+//! client.properties, kcat.properties   the first administrator
+//! servers/HOST/                        all that one server needs
+//! clients/NAME.pem                     certificates of clients
+//! ```
+
+use std::fs::{DirBuilder, OpenOptions};
+use std::io::Write;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+
+use super::authority::Authority;
+use crate::files;
+
+pub const CA_CERTIFICATE: &str = "ca.pem";
+pub const CA_KEY: &str = "ca.key";
+pub const SERVER_KEY_STORE: &str = "server.pem";
+pub const CLIENT_PROPERTIES: &str = "client.properties";
+pub const KCAT_PROPERTIES: &str = "kcat.properties";
+
+#[derive(Debug)]
+pub struct SecureFolder {
+    /// Absolute, because the config files name other files by it.
+    root: PathBuf,
+}
+
+impl SecureFolder {
+    pub fn new(root: &Path) -> anyhow::Result<Self> {
+        Ok(Self { root: std::path::absolute(root)? })
+    }
+
+    pub fn root(&self) -> &Path {
+        &self.root
+    }
+
+    pub fn file(&self, name: &str) -> PathBuf {
+        self.root.join(name)
+    }
+
+    pub fn servers(&self) -> PathBuf {
+        self.root.join("servers")
+    }
+
+    pub fn server(&self, host: &str) -> PathBuf {
+        self.servers().join(host)
+    }
+
+    pub fn client(&self, name: &str) -> PathBuf {
+        self.root.join("clients").join(format!("{name}.pem"))
+    }
+
+    pub fn create_authority(&self) -> anyhow::Result<Authority> {
+        let authority = Authority::generate()?;
+        create(&self.file(CA_KEY), &authority.key_pem())?;
+        create_public(&self.file(CA_CERTIFICATE), &authority.certificate_pem()?)?;
+        Ok(authority)
+    }
+
+    pub fn authority(&self) -> anyhow::Result<Authority> {
+        let path = self.file(CA_KEY);
+        let text = files::text(&path).context("--dir must be a folder of \"ottla secure init\"")?;
+        Authority::from_key_pem(&text).with_context(|| path.display().to_string())
+    }
+}
+
+/// Creates a file that only its owner can read. Fails if it exists.
+pub fn create(path: &Path, text: &str) -> anyhow::Result<()> {
+    write_new(path, text, 0o600)
+}
+
+pub fn create_public(path: &Path, text: &str) -> anyhow::Result<()> {
+    write_new(path, text, 0o644)
+}
+
+/// Like [`create`], but replaces an existing file in one step, because a server may be reading it.
+/// The file keeps its owner, who may be the server's account.
+pub fn replace(path: &Path, text: &str) -> anyhow::Result<()> {
+    let temporary = path.with_extension(format!("{:08x}.tmp", fastrand::u32(..)));
+    create(&temporary, text)?;
+    let renamed = || {
+        if let Ok(old) = path.metadata()
+            && old.uid() != temporary.metadata()?.uid()
+        {
+            std::os::unix::fs::chown(&temporary, Some(old.uid()), Some(old.gid()))?;
+        }
+        std::fs::rename(&temporary, path)
+    };
+    renamed()
+        .inspect_err(|_| drop(std::fs::remove_file(&temporary)))
+        .with_context(|| format!("cannot replace {}", path.display()))
+}
+
+fn write_new(path: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
+    let written = || {
+        if let Some(parent) = path.parent() {
+            DirBuilder::new().recursive(true).mode(0o700).create(parent)?;
+        }
+        let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path)?;
+        file.write_all(text.as_bytes())?;
+        file.sync_all()
+    };
+    written().with_context(|| format!("cannot create {}", path.display()))
+}

@@ -1,0 +1,134 @@
+//! `ottla users`: lists, sets and deletes the users that log in with SCRAM.
+
+use std::convert::Infallible;
+
+use clap::{Args, Subcommand};
+use ottla_client::admin::{Admin, NewCredential};
+use ottla_common::config::Secret;
+use ottla_common::principal::Principal;
+use ottla_common::scram::{ITERATIONS, ITERATIONS_DEFAULT, ScramMechanism, random_salt};
+use serde_json::json;
+
+use crate::context::Context;
+use crate::secrets;
+
+#[derive(Debug, Subcommand)]
+pub enum UsersCommand {
+    /// List users and their mechanisms.
+    List,
+    /// Create a user, or change a password. Asks for the password unless a flag supplies it.
+    Set(SetArguments),
+    /// Delete a user. Its ACLs and quotas stay.
+    Delete {
+        /// The user's name.
+        #[arg(value_parser = user_name)]
+        name: String,
+    },
+}
+
+#[derive(Args, Debug)]
+pub struct SetArguments {
+    /// The user's name.
+    #[arg(value_parser = user_name)]
+    name: String,
+    /// Generate a password and print it.
+    #[arg(long, conflicts_with = "password_stdin")]
+    generate: bool,
+    /// Read the password from the first line of standard input.
+    #[arg(long)]
+    password_stdin: bool,
+    /// The iterations of the password's hash, from 4096 to 16384.
+    #[arg(long, default_value_t = ITERATIONS_DEFAULT, value_parser = iterations)]
+    iterations: u32,
+}
+
+/// Parses `alice` or `User:alice`. A name with a colon needs its type.
+pub fn principal(text: &str) -> Result<Principal, Infallible> {
+    Ok(text.parse().unwrap_or_else(|_| Principal::user(text)))
+}
+
+/// Takes `User:alice` too, which would otherwise become the principal `User:User:alice`.
+fn user_name(text: &str) -> Result<String, String> {
+    match text.strip_prefix("User:").unwrap_or(text) {
+        "" => Err("the name is empty".to_owned()),
+        name => Ok(name.to_owned()),
+    }
+}
+
+pub fn iterations(text: &str) -> Result<u32, String> {
+    let number = text.parse().ok().filter(|number| ITERATIONS.contains(number));
+    let (min, max) = (ITERATIONS.start(), ITERATIONS.end());
+    number.ok_or_else(|| format!("iterations must be a number from {min} to {max}"))
+}
+
+/// Runs `ottla users`.
+pub async fn run(context: &Context, command: UsersCommand) -> anyhow::Result<()> {
+    let output = context.output;
+    match command {
+        UsersCommand::List => {
+            let users = context.admin().await?.describe_users(None).await?;
+            let rows = users.into_iter().map(|(name, credentials)| {
+                let mechanisms = credentials.keys().map(|mechanism| mechanism.name());
+                [name.into(), mechanisms.collect(), credentials.into_values().collect()]
+            });
+            output.rows(["user", "mechanisms", "iterations"], rows)
+        }
+        UsersCommand::Set(arguments) => set(context, &arguments).await,
+        UsersCommand::Delete { name } => {
+            let admin = context.admin().await?;
+            let Some(credentials) = admin.describe_users(Some(&name)).await?.remove(&name) else {
+                anyhow::bail!("user {name:?} does not exist (\"ottla users list\" shows who does)");
+            };
+            for mechanism in credentials.into_keys() {
+                admin.delete_credential(&name, mechanism).await?;
+            }
+            output.done(format_args!("Deleted user {}", name.escape_debug()))
+        }
+    }
+}
+
+/// Sets all mechanisms, so that an old password does not stay valid with one of them.
+async fn set(context: &Context, arguments: &SetArguments) -> anyhow::Result<()> {
+    let SetArguments { name, generate, password_stdin, iterations } = arguments;
+    let admin = context.admin().await?;
+    let password = match (generate, password_stdin) {
+        (true, _) => secrets::generate()?,
+        (_, true) => secrets::from_stdin()?,
+        _ => secrets::ask_twice(&format!("Password for {}", name.escape_debug()))?,
+    };
+    for mechanism in ScramMechanism::ALL {
+        set_password(&admin, name, mechanism, &password, *iterations).await?;
+    }
+    let (output, shown) = (context.output, name.escape_debug());
+    match (generate, output.json) {
+        (true, true) => output.value(&json!({ "user": name, "password": password.expose() })),
+        (true, false) => output.line(format_args!("Password of {shown}: {}", password.expose())),
+        (false, _) => output.done(format_args!("Set the password of {shown}")),
+    }
+}
+
+pub async fn set_password(
+    admin: &Admin,
+    user: &str,
+    mechanism: ScramMechanism,
+    password: &Secret,
+    iterations: u32,
+) -> anyhow::Result<()> {
+    let (password, salt) = (password.expose(), &random_salt()?);
+    Ok(admin.set_credential(user, NewCredential { mechanism, password, salt, iterations }).await?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_user_is_named_with_or_without_its_type() {
+        for text in ["alice", "User:alice"] {
+            assert_eq!(principal(text).unwrap(), Principal::user("alice"));
+            assert_eq!(user_name(text).unwrap(), "alice");
+        }
+        assert_eq!(principal("Group:ops").unwrap().to_string(), "Group:ops");
+        assert!(user_name("User:").is_err() && iterations("100").is_err());
+    }
+}
