@@ -20,7 +20,6 @@ use ottla_common::clock::{Clock, wall_time_ms};
 use ottla_common::cluster_tree::{BrokerRegistration, ClusterId, InterBrokerSecret, PARENT_PATHS};
 use ottla_common::coordination::client::{Client, ClientConfig, CoordinationClientError};
 use ottla_common::coordination::protocol::{CoordinationError, CreateMode};
-use ottla_common::kafka::client::ClientOptions;
 use ottla_common::net::{ConnectionLimits, LimitKeys, Listener};
 use ottla_common::shutdown::Shutdown;
 use ottla_common::types::{BrokerId, Uuid};
@@ -39,7 +38,7 @@ use crate::controller::repair::TreeRepair;
 use crate::error::Error;
 use crate::groups;
 use crate::handlers::context::{Parts, Services};
-use crate::limits::{CLOCK_COMPARISON_INTERVAL, FRAME_SIZE_MAX, HTTP_CONNECTIONS_MAX};
+use crate::limits::{CLOCK_COMPARISON_INTERVAL, HTTP_CONNECTIONS_MAX};
 use crate::metadata::contact;
 use crate::metadata::features;
 use crate::metadata::image::MetadataImage;
@@ -68,7 +67,7 @@ use crate::transactions;
 use crate::transactions::marker_sender::MarkerSender;
 use crate::transactions::peers::BrokerPeers;
 use crate::transactions::verification::Verifier;
-use listeners::{bind, serve_all};
+use listeners::{bind, dialler, serve_all};
 use live::{ListenerLimits, LiveConfig, cleaner_config};
 use waiting::CoordinatorWait;
 
@@ -133,6 +132,7 @@ impl Broker {
         let cluster_id =
             coordinator.until_answered(async || agree_on_cluster(&client).await).await?;
         let secret = coordinator.until_answered(async || agree_on_secret(&client).await).await?;
+        let dialler = dialler(&config, &listeners, secret)?;
         let stored =
             coordinator.until_answered(async || live::stored(&config, &client).await).await?;
         let logs = open_logs(&stored, cluster_id).await?;
@@ -143,7 +143,7 @@ impl Broker {
         let (registered, lease) = RegistrationLease::new(&client);
         let broker_epoch = lease.broker_epoch();
         let Built { parts, limits, seen } =
-            build_parts(&config, &client, logs, secret, lease, &background).await?;
+            build_parts(&config, &client, logs, dialler, lease, &background).await?;
         let addresses: BTreeMap<String, SocketAddr> =
             listeners.iter().map(|bound| (bound.name.clone(), bound.address)).collect();
         let resignation = Resignation { client: client.clone(), broker_id: config.broker_id };
@@ -413,15 +413,14 @@ async fn build_parts(
     config: &Arc<BrokerConfig>,
     client: &Client,
     logs: Arc<LogManager>,
-    secret: Secret,
+    dialler: Dialler,
     lease: RegistrationLease,
     background: &Shutdown,
 ) -> Result<Built, Error> {
     let ((at_once, seen), (applied, image)) = (image_channel(), image_channel());
     let rate = |name| rate_source(config.clone(), image.clone(), name);
     let throttles = Throttles::new(rate(LEADER_RATE), rate(FOLLOWER_RATE));
-    let fetching =
-        fetching(config, &image, secret.clone(), lease.broker_epoch(), throttles.clone());
+    let fetching = fetching(config, &image, &dialler, lease.broker_epoch(), throttles.clone());
     let fetchers = usize::try_from(config.replication.num_replica_fetchers).unwrap_or(1);
     let replicas = ReplicaManager::new(ReplicaManagerParts {
         broker_id: config.broker_id,
@@ -444,7 +443,7 @@ async fn build_parts(
     let tree_repair = TreeRepair {
         client: client.clone(),
         broker_id: config.broker_id,
-        secret: secret.in_tree(),
+        secret: dialler.secret.in_tree(),
     };
     let callbacks = TreeCallbacks { apply, repair: tree_repair.into_callback() };
     let publishers = Publishers { known: at_once, applied };
@@ -459,7 +458,7 @@ async fn build_parts(
     let settings = &config.transactions;
     let transactions = transactions::start(settings, image.clone(), replicas.clone());
     background.spawn(transactions.clone().run(background.clone()));
-    let peers = BrokerPeers::new(dialler(config, secret.clone(), "verifier"), image.clone());
+    let peers = BrokerPeers::new(dialler.for_purpose("verifier"), image.clone());
     let verifier = Verifier::new(image.clone(), transactions.clone(), peers, settings);
     let parts = Parts::new(
         config.clone(),
@@ -471,17 +470,17 @@ async fn build_parts(
             groups,
             transactions,
             verifier,
-            peer_images: PeerImages::new(dialler(config, secret.clone(), "admin")),
-            secret,
+            peer_images: PeerImages::new(dialler.for_purpose("admin")),
+            secret: dialler.secret.clone(),
         },
     );
     let parts = Arc::new(Parts { quotas, ..parts });
-    background.spawn(marker_sender(&parts).run(background.clone()));
+    background.spawn(marker_sender(&parts, &dialler).run(background.clone()));
     Ok(Built { parts, limits, seen })
 }
 
-fn marker_sender(parts: &Parts) -> MarkerSender {
-    let dialler = dialler(&parts.config, parts.secret.clone(), "markers");
+fn marker_sender(parts: &Parts, dialler: &Dialler) -> MarkerSender {
+    let dialler = dialler.for_purpose("markers");
     MarkerSender {
         broker_id: parts.broker_id,
         image: parts.image.clone(),
@@ -497,13 +496,13 @@ fn marker_sender(parts: &Parts) -> MarkerSender {
 fn fetching(
     config: &BrokerConfig,
     image: &ImageHandle,
-    secret: Secret,
+    dialler: &Dialler,
     broker_epoch: watch::Receiver<Option<i64>>,
     throttles: Arc<Throttles>,
 ) -> Fetching {
     let rules = &config.replication;
     Fetching {
-        dialler: dialler(config, secret, "fetcher"),
+        dialler: dialler.for_purpose("fetcher"),
         rules: FetchRules {
             min_bytes: rules.replica_fetch_min_bytes,
             partition_max_bytes: rules.replica_fetch_max_bytes,
@@ -514,26 +513,6 @@ fn fetching(
         image: image.clone(),
         throttles,
         broker_epoch,
-    }
-}
-
-/// Connects to other brokers, which know the connection by its purpose.
-fn dialler(config: &BrokerConfig, secret: Secret, purpose: &str) -> Dialler {
-    let rules = &config.replication;
-    let response_max = usize::try_from(rules.replica_fetch_response_max_bytes).unwrap_or(0);
-    let defaults = ClientOptions::named(format!("broker-{}-{purpose}", config.broker_id));
-    let connect_timeout_ms = config.network.socket_connection_setup_timeout_ms;
-    let options = ClientOptions {
-        connect_timeout_ms: connect_timeout_ms.unwrap_or(defaults.connect_timeout_ms),
-        request_timeout_ms: u64::from(rules.replica_socket_timeout_ms),
-        response_bytes_max: response_max.saturating_add(FRAME_SIZE_MAX),
-        ..defaults
-    };
-    Dialler {
-        broker_id: config.broker_id,
-        secret,
-        listener: config.inter_broker_listener.clone(),
-        options,
     }
 }
 

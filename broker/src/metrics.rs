@@ -1,9 +1,11 @@
 //! The broker's counters. `monitoring` exports them under their public names.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ottla_common::kafka::ApiKey;
 use ottla_common::metrics::Histogram;
+use ottla_common::tls::Acceptor;
 
 /// Every API key is below this.
 const API_KEYS_MAX: usize = 128;
@@ -36,6 +38,8 @@ pub struct Metrics {
     pub markers_without_leader: Gauge,
     /// Written transaction markers that the transaction's coordinator has not stored yet.
     pub unreported_markers: Gauge,
+    /// Those of the listeners with TLS, for the expiry of their certificates.
+    pub acceptors: OnceLock<Vec<Acceptor>>,
     requests: Vec<Histogram>,
 }
 
@@ -84,6 +88,7 @@ impl Default for Metrics {
             unclean_leader_elections: Counter::default(),
             markers_without_leader: Gauge::default(),
             unreported_markers: Gauge::default(),
+            acceptors: OnceLock::new(),
             requests,
         }
     }

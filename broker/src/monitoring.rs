@@ -18,6 +18,7 @@ use ottla_common::http::{Pages, encode_durations};
 use ottla_common::kafka::ApiKey;
 use ottla_common::metrics::Durations;
 use ottla_common::net::SharedLimits;
+use ottla_common::tls::Acceptor;
 use ottla_common::types::TopicPartition;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet, text};
@@ -161,6 +162,11 @@ impl Figures {
         lags.truncate(METRICS_GROUP_SERIES_MAX);
         let mut gauges = gauges(pages);
         gauges.extend(transactions::gauges(parts));
+        let acceptors = metrics.acceptors.get().into_iter().flatten();
+        gauges.extend(acceptors.map(Acceptor::expiry_s).min().map(|expiry_s| {
+            let help = "When the first of the listeners' certificates expires, as Unix time";
+            ("tls_certificate_expiry_timestamp_seconds", help, expiry_s as f64)
+        }));
         gauges.push(("series_left_out", "Partition and lag series omitted", left_out as f64));
         let took = |key: ApiKey| metrics.requests(key).map(|took| (key.name(), took.get()));
         let requests = APIS.iter().filter_map(|api| took(api.key));

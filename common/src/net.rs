@@ -126,7 +126,7 @@ impl Listener {
     /// the future, for instance on a stop signal, without losing a connection.
     pub async fn accept(&mut self) -> (TcpStream, SocketAddr, ConnectionPermit) {
         loop {
-            let (stream, peer) = match self.listener.accept().await {
+            let (stream, mut peer) = match self.listener.accept().await {
                 Ok(accepted) => accepted,
                 Err(error) => {
                     self.after_failure(&error).await;
@@ -134,6 +134,9 @@ impl Listener {
                 }
             };
             self.backoff = BACKOFF_MIN;
+            // On `[::]`, IPv4 peers arrive as `::ffff:a.b.c.d`. Limits, quotas and ACLs name them
+            // as `a.b.c.d`.
+            peer.set_ip(peer.ip().to_canonical());
             // Requests and responses are small: waiting to fill a packet (Nagle) would only add
             // delay.
             let _ = stream.set_nodelay(true);

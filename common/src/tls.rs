@@ -14,6 +14,7 @@ mod pem;
 pub mod properties;
 mod protocols;
 mod reload;
+mod session;
 mod stores;
 mod stream;
 mod subject;
@@ -26,6 +27,7 @@ pub use options::{
     AcceptorOptions, ClientAuth, ConnectorOptions, ReloadChecks, Store, StoreSource,
 };
 pub use protocols::TlsProtocols;
+pub use session::TlsSession;
 pub use stream::{Stream, StreamReader, StreamWriter};
 
 #[cfg(test)]

@@ -5,24 +5,31 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_common::clock::monotonic_ms;
+use ottla_common::kafka::client::ClientOptions;
 use ottla_common::net::{BACKLOG_MIN, SocketOptions};
 use ottla_common::security_protocol::SecurityProtocol;
 use ottla_common::shutdown::Shutdown;
+use ottla_common::tls::{Acceptor, TlsError};
 use tokio::net::TcpListener;
 
 use super::live::ListenerLimits;
-use crate::config::broker::BrokerConfig;
+use crate::config::broker::{BrokerConfig, TlsConfig};
 use crate::config::listeners::protocol_of;
 use crate::error::Error;
 use crate::handlers::Handlers;
 use crate::handlers::context::Parts;
+use crate::limits::FRAME_SIZE_MAX;
 use crate::network::connection::ConnectionRules;
 use crate::network::listener::{Gate, ListenerConfig, serve};
 use crate::network::memory::MemoryBudget;
+use crate::network::transport::ListenerTls;
+use crate::replication::peer::Dialler;
+use crate::security::inter_broker::Secret;
 
 pub struct Bound {
     pub name: String,
     protocol: SecurityProtocol,
+    tls: Option<Arc<ListenerTls>>,
     listener: TcpListener,
     pub address: SocketAddr,
 }
@@ -35,6 +42,8 @@ pub async fn bind(config: &BrokerConfig) -> Result<Vec<Bound>, Error> {
         receive_buffer_size: config.network.socket_receive_buffer_bytes,
     };
     for endpoint in &config.listeners {
+        let tls = config.tls.get(&endpoint.listener).map(load_tls).transpose();
+        let tls = tls.map_err(|error| tls_error(&endpoint.listener, &error))?;
         let host = if endpoint.host.is_empty() { "0.0.0.0" } else { endpoint.host.as_str() };
         let listener = options.listen(host, endpoint.port).await.map_err(|error| {
             let text = format!("cannot listen on {host}:{}: {error}", endpoint.port);
@@ -42,9 +51,39 @@ pub async fn bind(config: &BrokerConfig) -> Result<Vec<Bound>, Error> {
         })?;
         let address = listener.local_addr().map_err(Error::Listen)?;
         let (name, protocol) = (endpoint.listener.clone(), protocol_of(endpoint));
-        bound.push(Bound { name, protocol, listener, address });
+        bound.push(Bound { name, protocol, tls, listener, address });
     }
     Ok(bound)
+}
+
+fn load_tls(config: &TlsConfig) -> Result<Arc<ListenerTls>, TlsError> {
+    let acceptor = Acceptor::new(&config.acceptor)?;
+    Ok(Arc::new(ListenerTls { acceptor, principal_mapping: config.principal_mapping.clone() }))
+}
+
+fn tls_error(listener: &str, error: &TlsError) -> Error {
+    Error::Config(format!("TLS of the listener {listener}: {error}"))
+}
+
+/// Connects to other brokers, with the stores of the inter-broker listener if that uses TLS.
+pub fn dialler(config: &BrokerConfig, bound: &[Bound], secret: Secret) -> Result<Dialler, Error> {
+    let rules = &config.replication;
+    let response_max = usize::try_from(rules.replica_fetch_response_max_bytes).unwrap_or(0);
+    let defaults = ClientOptions::default();
+    let connect_timeout_ms = config.network.socket_connection_setup_timeout_ms;
+    let mut options = ClientOptions {
+        connect_timeout_ms: connect_timeout_ms.unwrap_or(defaults.connect_timeout_ms),
+        request_timeout_ms: u64::from(rules.replica_socket_timeout_ms),
+        response_bytes_max: response_max.saturating_add(FRAME_SIZE_MAX),
+        ..defaults
+    };
+    let listener = config.inter_broker_listener.clone();
+    let own = bound.iter().find(|bound| bound.name == listener).and_then(|own| own.tls.as_ref());
+    if let Some((own, tls)) = own.zip(config.tls.get(&listener)) {
+        let connector = own.acceptor.connector(tls.checks_names);
+        options.security.tls = Some(connector.map_err(|error| tls_error(&listener, &error))?);
+    }
+    Ok(Dialler { broker_id: config.broker_id, secret, listener, options })
 }
 
 pub fn serve_all(
@@ -59,10 +98,15 @@ pub fn serve_all(
         None => MemoryBudget::of_this_machine(),
     };
     let handlers = Arc::new(Handlers::new(parts.clone()));
+    let acceptors = listeners.iter().filter_map(|bound| Some(bound.tls.as_ref()?.acceptor.clone()));
+    for acceptor in parts.metrics.acceptors.get_or_init(|| acceptors.collect()) {
+        serving.spawn(acceptor.clone().watch(serving.clone()));
+    }
     for bound in listeners {
         let own = limits.each.get(&bound.name.to_ascii_lowercase()).cloned().unwrap_or_default();
         let listener = ListenerConfig {
             protocol: bound.protocol,
+            tls: bound.tls,
             rules: connection_rules(config),
             connections: limits.connections.clone(),
             own_connections: own.connections,

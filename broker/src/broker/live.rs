@@ -123,6 +123,9 @@ impl LiveConfig {
         let own = image.broker_overrides(self.started_with.broker_id);
         let all = image.default_broker_overrides();
         let config = self.started_with.with_overrides(&own, &all);
+        if config.tls != self.started_with.tls {
+            warn!("ssl.* configs that were set at run time have no effect; move them to the file");
+        }
         self.limit_connections(&config.network);
         let logs = self.replicas.logs();
         if let Err(error) = logs.set_cleaner_config(cleaner_config(&config.logs)) {

@@ -17,9 +17,11 @@ mod groups;
 mod nearest;
 mod no_effect;
 mod older_keys;
+mod tls;
 mod transactions;
 
 pub use groups::{ConsumerGroupsConfig, GroupsConfig};
+pub use tls::TlsConfig;
 pub use transactions::{TransactionTopicConfig, TransactionsConfig};
 
 use check::Endpoints;
@@ -47,6 +49,8 @@ pub struct BrokerConfig {
     pub advertised_listeners: Vec<Endpoint>,
     /// `inter.broker.listener.name`, or the first listener of `security.inter.broker.protocol`.
     pub inter_broker_listener: String,
+    /// By the names of the listeners that use TLS.
+    pub tls: BTreeMap<String, TlsConfig>,
     /// `log.dirs`, or else `log.dir`.
     pub log_dirs: Vec<PathBuf>,
     pub http_listen: Option<String>,
@@ -265,17 +269,24 @@ impl BrokerConfig {
         advertised.iter().map(resolve).collect()
     }
 
+    /// Whether two sets of configs differ in what they say about the TLS of a listener.
+    pub(super) fn differ_in_tls(one: &BrokerLayers<'_>, other: &BrokerLayers<'_>) -> bool {
+        Self::read(one).0.tls != Self::read(other).0.tls
+    }
+
     /// The effective values and all problems with them. If there are any problems, the config must
     /// not be used.
     fn read(layers: &BrokerLayers<'_>) -> (Self, Vec<Problem>) {
         let read = Read { layers, problems: RefCell::default() };
         let Endpoints { listeners, advertised } = read.checked(check::endpoints(&read));
+        let inter_broker_listener = read.checked(check::inter_broker_listener(&read, &listeners));
         let config = Self {
             properties: layers.file.clone(),
             warnings: Vec::new(),
             broker_id: BrokerId(read.checked(check::broker_id(&read))),
             rack: read.optional("broker.rack"),
-            inter_broker_listener: read.checked(check::inter_broker_listener(&read, &listeners)),
+            tls: tls::read(&read, &listeners, &inter_broker_listener),
+            inter_broker_listener,
             listeners,
             advertised_listeners: advertised,
             http_listen: read.optional("http.listen"),

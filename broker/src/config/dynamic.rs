@@ -343,8 +343,8 @@ fn check_broker(scope: BrokerScope, settings: &Overrides) -> Result<(), Refusal>
 }
 
 /// Whether a running broker can apply a new value. Kafka supports more: it can open listeners and
-/// load Java classes. The security configs of listeners count as changeable: they have no effect
-/// here, just as they have none in Kafka on a listener without TLS.
+/// load Java classes. The security configs of listeners count as changeable, as in Kafka, but
+/// [`check_reconfiguration`] refuses those that would change a listener with TLS.
 pub(super) fn changes_at_run_time(key: &ConfigKey) -> bool {
     const NOT_HERE: [&str; 5] = [
         "config.providers",

@@ -28,6 +28,7 @@ pub mod dynamic;
 pub mod keys;
 pub mod listeners;
 pub mod loggers;
+pub mod principal_mapping;
 pub mod quotas;
 pub mod reference;
 pub mod relations;

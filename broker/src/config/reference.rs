@@ -76,7 +76,7 @@ fn section<'a>(
 
 fn broker_update(key: &ConfigKey) -> &'static str {
     match key.update {
-        _ if !changes_at_run_time(key) => "no",
+        _ if !changes_at_run_time(key) || key.name.starts_with("ssl.") => "no",
         Update::PerBroker => "one broker",
         Update::ClusterWide | Update::ReadOnly => "yes",
     }

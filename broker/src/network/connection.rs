@@ -16,8 +16,6 @@ use ottla_common::kafka::request::{RequestHeader, decode_header};
 use ottla_common::kafka::wire::{KafkaString, Reader};
 use ottla_common::shutdown::Shutdown;
 use rustix::net::sockopt::set_socket_linger;
-use tokio::io::ReadBuf;
-use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::frame_reader::FrameReader;
@@ -25,6 +23,7 @@ use super::frame_writer::FrameWriter;
 use super::memory::{MemoryBudget, Reservation};
 use super::reply::{Close, Reply};
 use super::reply_queue::ReplyQueue;
+use super::transport::Transport;
 use super::unread_replies::{Supply, UnreadReplies};
 use super::{ConnectionInfo, Dispatch};
 use crate::limits;
@@ -69,13 +68,13 @@ pub struct SharedState {
 
 /// Serves a connection until it closes. Returns the reason.
 pub async fn run<D: Dispatch>(
-    socket: TcpStream,
+    transport: Transport,
     info: Arc<ConnectionInfo>,
     dispatch: Arc<D>,
     rules: ConnectionRules,
     shared: SharedState,
 ) -> Close {
-    let mut connection = Connection::new(socket, Arc::clone(&info), rules, &shared);
+    let mut connection = Connection::new(transport, Arc::clone(&info), rules, &shared);
     let shutdown = shared.shutdown;
     let start = |header, body| dispatch.dispatch(&info, header, body);
     let mut dispatching = pin!(None);
@@ -92,8 +91,9 @@ pub async fn run<D: Dispatch>(
     if let Close::NotReading { .. } = close {
         // Otherwise the kernel would keep the unsent data for as long as the client stays
         // connected.
-        let _ = set_socket_linger(&connection.socket, Some(Duration::ZERO));
+        let _ = set_socket_linger(connection.transport.socket(), Some(Duration::ZERO));
     }
+    connection.transport.close();
     close
 }
 
@@ -111,7 +111,7 @@ enum Need {
 }
 
 struct Connection {
-    socket: TcpStream,
+    transport: Transport,
     info: Arc<ConnectionInfo>,
     reader: FrameReader,
     writer: FrameWriter,
@@ -135,14 +135,14 @@ const ROUNDS_PER_POLL: usize = 32;
 
 impl Connection {
     fn new(
-        socket: TcpStream,
+        transport: Transport,
         info: Arc<ConnectionInfo>,
         rules: ConnectionRules,
         shared: &SharedState,
     ) -> Self {
         let now = Instant::now();
         Self {
-            socket,
+            transport,
             info,
             reader: FrameReader::new(rules.frame_size_max, shared.requests.account()),
             writer: FrameWriter::default(),
@@ -180,7 +180,7 @@ impl Connection {
         for _ in 0..ROUNDS_PER_POLL {
             let need = self.poll_dispatch(context, dispatching.as_mut(), start);
             self.poll_waiting(context);
-            let written = self.writer.poll_write(context, &self.socket);
+            let written = self.writer.poll_write(context, &mut self.transport);
             self.held.set(self.unread_size());
             if let Poll::Ready(Err(close)) = written {
                 return Poll::Ready(close);
@@ -206,7 +206,7 @@ impl Connection {
                 }
             }
             self.reader.resume();
-            match self.reader.poll_read(context, &mut self.socket) {
+            match self.reader.poll_read(context, &mut self.transport) {
                 Poll::Pending => return self.poll_timer(context, need),
                 Poll::Ready(Ok(())) => {}
                 // Nothing more can be sent either.
@@ -325,13 +325,8 @@ impl Connection {
 
     /// Whether a client that is not being read from has disconnected. Not detected while earlier
     /// requests of the client are still buffered.
-    fn has_disconnected(&self, context: &mut Context<'_>) -> bool {
-        if self.reader.has_bytes() {
-            return false;
-        }
-        let mut byte = [0];
-        let peeked = self.socket.poll_peek(context, &mut ReadBuf::new(&mut byte));
-        matches!(peeked, Poll::Ready(Ok(0) | Err(_)))
+    fn has_disconnected(&mut self, context: &mut Context<'_>) -> bool {
+        !self.reader.has_bytes() && self.transport.has_ended(context)
     }
 
     /// The reason for closing, if the client has disconnected, or if reading has stopped and

@@ -1,21 +1,31 @@
 //! Sends responses: in-memory parts by vectored writes, log file regions by `sendfile` from the
-//! page cache.
+//! page cache. With TLS, both are copied into a chunk, which is encrypted when the socket has taken
+//! the one before.
 
+use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::os::fd::AsFd;
+use std::os::unix::fs::FileExt;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes};
 use ottla_common::kafka::frame::EncodedFrame;
 use ottla_common::kafka::wire::{FileRegion, Segment};
+use ottla_common::tls::TlsSession;
 use rustix::net::{SendAncillaryBuffer, SendFlags};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 use super::reply::Close;
+use super::transport::Transport;
 use crate::limits;
+
+thread_local! {
+    /// The plaintext of a chunk. It is needed only until it is encrypted, so connections share it.
+    static CHUNK: RefCell<Vec<u8>> = RefCell::new(vec![0; limits::TLS_CHUNK_SIZE]);
+}
 
 #[derive(Debug)]
 pub struct FrameWriter {
@@ -30,6 +40,8 @@ pub struct FrameWriter {
     steady_at: Instant,
     /// Bytes accepted since `steady_at`.
     accepted: usize,
+    /// Whether the socket has not taken all of the last encrypted chunk.
+    has_encrypted: bool,
 }
 
 /// A part of a response.
@@ -52,6 +64,7 @@ impl Default for FrameWriter {
             progress_at: now,
             steady_at: now,
             accepted: 0,
+            has_encrypted: false,
         }
     }
 }
@@ -71,7 +84,7 @@ fn segment_size(segment: &Segment) -> usize {
 
 impl FrameWriter {
     pub fn push(&mut self, frame: EncodedFrame) {
-        if self.pieces.is_empty() {
+        if self.is_empty() {
             self.progress_at = Instant::now();
             self.steady_at = self.progress_at;
             self.accepted = 0;
@@ -87,7 +100,7 @@ impl FrameWriter {
 
     /// Whether everything has been passed to the kernel.
     pub fn is_empty(&self) -> bool {
-        self.pieces.is_empty()
+        self.pieces.is_empty() && !self.has_encrypted
     }
 
     /// Responses that are not completely sent.
@@ -112,6 +125,74 @@ impl FrameWriter {
 
     /// Writes until everything is sent (ready) or the socket is full (pending).
     pub fn poll_write(
+        &mut self,
+        context: &mut Context<'_>,
+        transport: &mut Transport,
+    ) -> Poll<Result<(), Close>> {
+        match transport {
+            Transport::Plain(socket) => self.poll_write_plain(context, socket),
+            Transport::Tls(session) => self.poll_write_tls(context, session),
+        }
+    }
+
+    fn poll_write_tls(
+        &mut self,
+        context: &mut Context<'_>,
+        session: &mut TlsSession,
+    ) -> Poll<Result<(), Close>> {
+        loop {
+            while session.has_unsent() {
+                let sent = ready!(session.poll_send(context))?;
+                self.note_progress(sent);
+            }
+            self.has_encrypted = !self.pieces.is_empty();
+            if !self.has_encrypted {
+                return Poll::Ready(Ok(()));
+            }
+            CHUNK.with_borrow_mut(|chunk| {
+                let plaintext = self.take_chunk(chunk)?;
+                session.encrypt(plaintext).map_err(Close::Socket)
+            })?;
+        }
+    }
+
+    /// Moves as much as fits from the front of the queue into `chunk`. Returns the part in use.
+    fn take_chunk<'a>(&mut self, chunk: &'a mut [u8]) -> Result<&'a [u8], Close> {
+        let mut filled = 0;
+        while let Some(room @ [_, ..]) = chunk.get_mut(filled..)
+            && let Some(piece) = self.pieces.front_mut()
+        {
+            let left = match &mut piece.segment {
+                Segment::Bytes(bytes) => {
+                    let (part, _) = room.split_at_mut(room.len().min(bytes.len()));
+                    bytes.copy_to_slice(part);
+                    filled += part.len();
+                    bytes.len()
+                }
+                Segment::File(region) => {
+                    let (part, _) = room.split_at_mut(room.len().min(region.length));
+                    let read = region.file.read_at(part, region.position)?;
+                    if read == 0 && region.length > 0 {
+                        if filled == 0 {
+                            return Err(Close::FileEnded { missing: region.length });
+                        }
+                        // Earlier responses are still sent; the next call fails.
+                        break;
+                    }
+                    region.position += read as u64;
+                    region.length -= read;
+                    filled += read;
+                    region.length
+                }
+            };
+            if left == 0 {
+                self.pop();
+            }
+        }
+        Ok(chunk.split_at(filled).0)
+    }
+
+    fn poll_write_plain(
         &mut self,
         context: &mut Context<'_>,
         socket: &TcpStream,
@@ -229,7 +310,6 @@ fn send_file(socket: &TcpStream, region: &FileRegion) -> io::Result<usize> {
 /// Reads the start of a region, at most [`limits::FILE_COPY_SIZE`] bytes, for platforms without
 /// `sendfile`.
 pub fn read_region(region: &FileRegion) -> io::Result<Bytes> {
-    use std::os::unix::fs::FileExt;
     let mut bytes = vec![0; region.length.min(limits::FILE_COPY_SIZE)];
     let read = region.file.read_at(&mut bytes, region.position)?;
     bytes.truncate(read);

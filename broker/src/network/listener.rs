@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use super::accept_rate::{AcceptRate, CreationRate};
 use super::connection::{self, ConnectionRules, SharedState};
 use super::memory::MemoryBudget;
+use super::transport::{ListenerTls, Transport};
 use super::unread_replies::UnreadReplies;
 use super::{Close, ConnectionInfo, Dispatch};
 
@@ -31,6 +32,8 @@ pub type Gate = Arc<dyn Fn(IpAddr) -> Result<(), Duration> + Send + Sync>;
 pub struct ListenerConfig {
     pub name: Arc<str>,
     pub protocol: SecurityProtocol,
+    /// Present if the protocol has TLS.
+    pub tls: Option<Arc<ListenerTls>>,
     /// The limit on connections, shared with other listeners.
     pub connections: SharedLimits,
     /// The limit on this listener's own connections.
@@ -52,6 +55,7 @@ impl ListenerConfig {
         Self {
             name: name.into(),
             protocol: SecurityProtocol::Plaintext,
+            tls: None,
             connections: unlimited(),
             own_connections: unlimited(),
             rules,
@@ -74,6 +78,7 @@ pub async fn serve<D: Dispatch>(
     let mut listener = listener.within(config.own_connections.clone());
     let mut rate: Option<AcceptRate> = None;
     let (delays, refusals) = (LogThrottle::new(LOGGED_EVERY), LogThrottle::new(LOGGED_EVERY));
+    let tls_failures = Arc::new(LogThrottle::new(LOGGED_EVERY));
     for id in 0_u64.. {
         let (socket, peer, permit) = tokio::select! {
             () = shutdown.stopped() => return,
@@ -102,7 +107,7 @@ pub async fn serve<D: Dispatch>(
         let info =
             Arc::new(ConnectionInfo::new(id, peer, Arc::clone(&config.name), config.protocol));
         let dispatch = Arc::clone(&dispatch);
-        start(&config, Accepted { socket, info, permit }, dispatch, &shutdown);
+        start(&config, Accepted { socket, info, permit }, dispatch, &tls_failures, &shutdown);
     }
 }
 
@@ -129,6 +134,7 @@ fn start<D: Dispatch>(
     config: &ListenerConfig,
     accepted: Accepted,
     dispatch: Arc<D>,
+    tls_failures: &Arc<LogThrottle>,
     shutdown: &Shutdown,
 ) {
     let Accepted { socket, info, permit } = accepted;
@@ -138,11 +144,34 @@ fn start<D: Dispatch>(
         shutdown: shutdown.clone(),
     };
     let (rules, unread) = (config.rules.clone(), config.unread.clone());
-    let connection = connection::run(socket, Arc::clone(&info), dispatch, rules, shared);
+    let (tls, tls_failures) = (config.tls.clone(), Arc::clone(tls_failures));
     shutdown.spawn(async move {
+        let connection = async {
+            let transport =
+                match tls {
+                    None => Ok(Transport::Plain(socket)),
+                    // Boxed, so that the connection does not keep the memory of its handshake.
+                    Some(tls) => Box::pin(async {
+                        tokio::select! {
+                            accepted = tls.accept(socket, &info, rules.frame_timeout) => accepted,
+                            () = shared.shutdown.stopped() => Err(Close::Stopping),
+                        }
+                    })
+                    .await,
+                };
+            match transport {
+                Ok(transport) => {
+                    connection::run(transport, Arc::clone(&info), dispatch, rules, shared).await
+                }
+                Err(close) => close,
+            }
+        };
         // A panic in a handler is a bug, but it only costs the connection that triggered it.
         match AssertUnwindSafe(connection).catch_unwind().await {
             Ok(close @ Close::NotReading { .. }) => unread.log_closed(&info, &close),
+            Ok(close @ (Close::Tls(_) | Close::OtherProtocol("TLS"))) => {
+                log_tls_failure(&info, &close, &tls_failures);
+            }
             Ok(close) => log_end(&info, &close),
             Err(_) => {
                 let (peer, listener) = (info.peer, &info.listener);
@@ -151,6 +180,15 @@ fn start<D: Dispatch>(
         }
         drop(permit);
     });
+}
+
+/// A client with wrong settings tries again many times a second.
+fn log_tls_failure(info: &ConnectionInfo, close: &Close, throttle: &LogThrottle) {
+    let (peer, listener) = (info.peer, &info.listener);
+    match throttle.count() {
+        Some(failures) => tracing::warn!(%peer, %listener, failures, "connection closed: {close}"),
+        None => tracing::debug!(%peer, %listener, "connection closed: {close}"),
+    }
 }
 
 fn log_end(info: &ConnectionInfo, close: &Close) {

@@ -2,6 +2,7 @@
 //! [`Dispatch`] in order, and sends the responses in order.
 //!
 //! - [`listener`] accepts connections within the configured limits;
+//! - [`transport`] is the socket, with or without TLS;
 //! - [`connection`] runs one connection as one task, with [`frame_reader`] for requests and
 //!   [`frame_writer`] for responses;
 //! - [`memory`] bounds the memory of all requests in flight, [`unread_replies`] that of all
@@ -39,6 +40,7 @@ pub mod memory;
 pub mod reply;
 pub mod reply_queue;
 pub mod request_queue;
+pub mod transport;
 pub mod unread_replies;
 
 #[cfg(test)]

@@ -48,6 +48,9 @@ pub enum Close {
     /// The first bytes belong to another protocol.
     #[error("client speaks {0} to a Kafka listener: check its port and security.protocol")]
     OtherProtocol(&'static str),
+    /// No TLS session came about.
+    #[error("{0}")]
+    Tls(String),
     /// The announced size of a request is out of range.
     #[error("request size {size} is out of range: {min} to {max} bytes are allowed")]
     FrameSize { size: i64, min: usize, max: usize },
@@ -82,6 +85,7 @@ impl Close {
     pub fn is_ordinary(&self) -> bool {
         match self {
             Self::ByClient | Self::Stopping | Self::Socket(_) => true,
+            Self::Tls(_) => false,
             Self::TimedOut(_) | Self::OtherProtocol(_) | Self::FrameSize { .. } => false,
             Self::UnknownApi { .. } | Self::UnsupportedVersion { .. } | Self::Malformed(_) => false,
             Self::FileEnded { .. } | Self::Refused(_) | Self::NotReading { .. } => false,

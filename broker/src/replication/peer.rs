@@ -43,6 +43,13 @@ pub struct Dialler {
 }
 
 impl Dialler {
+    /// A copy whose client ID tells other brokers what its connections are for.
+    pub fn for_purpose(&self, purpose: &str) -> Self {
+        let mut dialler = self.clone();
+        dialler.options.client_id = format!("broker-{}-{purpose}", self.broker_id);
+        dialler
+    }
+
     /// Connects to a broker and authenticates both sides.
     pub async fn connect(
         &self,

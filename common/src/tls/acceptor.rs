@@ -12,7 +12,7 @@ use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::server::NoServerSessionStorage;
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 
-use super::connector::{client_config, client_config_trusting};
+use super::connector::{Connector, client_config, client_config_trusting};
 use super::error::{HandshakeError, TlsError};
 use super::options::{AcceptorOptions, ClientAuth, ConnectorOptions};
 use super::reload::{self, CHECKED_EVERY, Stamps};
@@ -37,6 +37,8 @@ struct Shared {
     current: ArcSwap<Loaded>,
     /// The files that were last tried. Held during a reload.
     seen: Mutex<Stamps>,
+    /// Reloaded whenever replaced files have passed the checks.
+    connectors: Mutex<Vec<Connector>>,
 }
 
 struct Loaded {
@@ -56,7 +58,16 @@ impl Acceptor {
     pub fn new(options: &AcceptorOptions) -> Result<Self, TlsError> {
         let seen = Mutex::new(stamps(options));
         let current = ArcSwap::from_pointee(load(options)?);
-        Ok(Self(Arc::new(Shared { options: options.clone(), current, seen })))
+        let connectors = Mutex::default();
+        Ok(Self(Arc::new(Shared { options: options.clone(), current, seen, connectors })))
+    }
+
+    /// A connector with the same stores, for servers that dial each other. It uses replaced files
+    /// only if this acceptor does.
+    pub fn connector(&self, checks_name: bool) -> Result<Connector, TlsError> {
+        let connector = Connector::passive(&dialling(&self.0.options, checks_name))?;
+        self.0.connectors.lock().push(connector.clone());
+        Ok(connector)
     }
 
     /// Performs the handshake. The caller limits its duration.
@@ -118,6 +129,9 @@ impl Acceptor {
         let refused = |reason| TlsError::store(&options.key_store, reason);
         reload::check_successor(options.reload_checks, was, is).map_err(refused)?;
         try_out(options, &new)?;
+        for connector in self.0.connectors.lock().iter() {
+            connector.reload()?;
+        }
         self.0.current.store(Arc::new(new));
         Ok(true)
     }
@@ -125,6 +139,15 @@ impl Acceptor {
 
 fn stamps(options: &AcceptorOptions) -> Stamps {
     Stamps::of(Some(&options.key_store), options.trust_store.as_ref())
+}
+
+fn dialling(options: &AcceptorOptions, checks_name: bool) -> ConnectorOptions {
+    ConnectorOptions {
+        trust_store: options.trust_store.clone(),
+        key_store: Some(options.key_store.clone()),
+        checks_name,
+        protocols: options.protocols.clone(),
+    }
 }
 
 fn load(options: &AcceptorOptions) -> Result<Loaded, TlsError> {
@@ -166,18 +189,12 @@ fn server_config(
 /// Performs a handshake with new stores, before any client depends on them.
 fn try_out(options: &AcceptorOptions, new: &Loaded) -> Result<(), TlsError> {
     let (client, server) = if options.reload_checks.trusts_itself {
-        let dialling = ConnectorOptions {
-            trust_store: options.trust_store.clone(),
-            key_store: Some(options.key_store.clone()),
-            checks_name: false,
-            protocols: options.protocols.clone(),
-        };
-        (client_config(&dialling)?, Arc::clone(&new.config))
+        (client_config(&dialling(options, false))?, Arc::clone(&new.config))
     } else {
-        let dialling = ConnectorOptions { checks_name: false, ..ConnectorOptions::default() };
+        let any = ConnectorOptions { checks_name: false, ..ConnectorOptions::default() };
         let own = vec![new.key.end_entity_cert()?.clone().into_owned()];
         let server = server_config(options, ClientAuth::None, &new.key)?;
-        (client_config_trusting(&dialling, own)?, server)
+        (client_config_trusting(&any, own)?, server)
     };
     reload::try_handshake(client, server).map_err(|why| TlsError::store(&options.key_store, why))
 }

@@ -32,7 +32,8 @@ struct Shared {
     config: ArcSwap<ClientConfig>,
     /// The files that were last tried. Held during a reload.
     seen: Mutex<Stamps>,
-    checked_at: Mutex<Instant>,
+    /// `None` if an acceptor decides when to reload.
+    checked_at: Option<Mutex<Instant>>,
 }
 
 impl std::fmt::Debug for Connector {
@@ -52,9 +53,20 @@ impl Eq for Connector {}
 impl Connector {
     /// Reads the stores.
     pub fn new(options: &ConnectorOptions) -> Result<Self, TlsError> {
+        Self::load(options, Some(Mutex::new(Instant::now())))
+    }
+
+    /// A connector that reloads only when [`Self::reload`] is called.
+    pub(super) fn passive(options: &ConnectorOptions) -> Result<Self, TlsError> {
+        Self::load(options, None)
+    }
+
+    fn load(
+        options: &ConnectorOptions,
+        checked_at: Option<Mutex<Instant>>,
+    ) -> Result<Self, TlsError> {
         let seen = Mutex::new(stamps(options));
         let config = ArcSwap::from_pointee(client_config(options)?);
-        let checked_at = Mutex::new(Instant::now());
         Ok(Self(Arc::new(Shared { options: options.clone(), config, seen, checked_at })))
     }
 
@@ -79,7 +91,9 @@ impl Connector {
     }
 
     fn is_check_due(&self) -> bool {
-        let mut checked_at = self.0.checked_at.lock();
+        let Some(mut checked_at) = self.0.checked_at.as_ref().map(Mutex::lock) else {
+            return false;
+        };
         let is_due = checked_at.elapsed() >= CHECKED_EVERY;
         if is_due {
             *checked_at = Instant::now();

@@ -19,6 +19,11 @@ pub struct TlsProtocols {
 }
 
 impl TlsProtocols {
+    /// Fails if no version or no cipher suite remains.
+    pub fn check(&self) -> Result<(), TlsError> {
+        self.provider().map(drop)
+    }
+
     pub(super) fn versions(&self) -> Result<Vec<&'static SupportedProtocolVersion>, TlsError> {
         let is_allowed = |name| self.versions.is_empty() || self.versions.iter().any(|v| v == name);
         let known = [("TLSv1.3", &TLS13), ("TLSv1.2", &TLS12)].into_iter();

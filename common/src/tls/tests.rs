@@ -140,6 +140,23 @@ async fn a_client_picks_up_its_replaced_certificate() {
 }
 
 #[tokio::test]
+async fn a_server_dials_only_with_certificates_that_it_serves() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("key.pem");
+    replace(&path, "broker.pem");
+    let mut own = options("", "ca.pem", ClientAuth::Need);
+    own.key_store = Store::file(&path);
+    own.reload_checks.trusts_itself = true;
+    let acceptor = Acceptor::new(&own).unwrap();
+    let connector = acceptor.connector(true).unwrap();
+    for (name, subject) in [("stranger.pem", "CN=broker"), ("server.pem", "CN=localhost")] {
+        replace(&path, name);
+        let _ = acceptor.reload();
+        assert_eq!(connect(&acceptor, &connector, "localhost").await.unwrap().unwrap(), subject);
+    }
+}
+
+#[tokio::test]
 async fn every_kind_of_store_is_read() {
     for (key, trust) in [
         ("server.pem", "ca.pem"),

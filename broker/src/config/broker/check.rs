@@ -94,11 +94,11 @@ pub(super) fn endpoints(read: &Read<'_>) -> Result<Endpoints, Problem> {
             "all of them are named in controller.listener.names",
         ));
     }
-    if let Some(end) = all.iter().find(|end| end.security_protocol != "PLAINTEXT") {
+    if let Some(end) = all.iter().find(|end| listeners::protocol_of(end).has_sasl()) {
         let Endpoint { listener, security_protocol, .. } = end;
         let reason = format!(
-            "the listener {listener} asks for {security_protocol}, but this broker has no TLS and \
-             no SASL yet; leave it out, or make it PLAINTEXT on a network that you trust"
+            "the listener {listener} asks for {security_protocol}, but this broker has no SASL \
+             yet; leave it out, or make it SSL"
         );
         return Err(Problem::new("listeners", reason));
     }

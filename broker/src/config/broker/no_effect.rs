@@ -4,7 +4,7 @@
 use ottla_common::cluster_tree::Endpoint;
 use ottla_common::config::{Setting, Settings, line_of};
 
-use super::RACK_AWARE_SELECTOR;
+use super::{RACK_AWARE_SELECTOR, tls};
 use crate::config::keys::retired::{self, Retired};
 use crate::config::keys::{self, ConfigKey, Effect};
 
@@ -81,7 +81,8 @@ fn list(keys: &[Named]) -> String {
 /// Returns why a setting has no effect; `None` if it has one.
 fn reason(name: &str, setting: &Setting, listeners: &[Endpoint]) -> Option<String> {
     if let Some(key) = keys::broker_key(name) {
-        return reason_of_key(key, setting);
+        return reason_of_key(key, setting)
+            .or_else(|| reason_of_tls(key, setting, None, listeners));
     }
     let Some(key) = keys::listener_key(name) else {
         return match retired::find(name) {
@@ -94,6 +95,7 @@ fn reason(name: &str, setting: &Setting, listeners: &[Endpoint]) -> Option<Strin
         return Some(format!("there is no listener {}", listener.to_ascii_uppercase()));
     }
     match key.effect {
+        Effect::Works if is_of_tls(key) => reason_of_tls(key, setting, Some(listener), listeners),
         Effect::Works if !OF_LISTENERS.contains(&key.name) => {
             Some(format!("{} holds for all listeners alike", key.name))
         }
@@ -101,13 +103,30 @@ fn reason(name: &str, setting: &Setting, listeners: &[Endpoint]) -> Option<Strin
     }
 }
 
-fn reason_of_key(key: &ConfigKey, setting: &Setting) -> Option<String> {
-    let is_default = match key.default {
+fn is_of_tls(key: &ConfigKey) -> bool {
+    key.name.starts_with("ssl.")
+}
+
+fn reason_of_tls(
+    key: &ConfigKey,
+    setting: &Setting,
+    listener: Option<&str>,
+    listeners: &[Endpoint],
+) -> Option<String> {
+    let is_set = is_of_tls(key) && !is_default(key, setting);
+    is_set.then(|| tls::unused(key.name, listener, listeners)).flatten()
+}
+
+fn is_default(key: &ConfigKey, setting: &Setting) -> bool {
+    match key.default {
         Some(default) => key.parse(&setting.value) == key.parse(default),
         None => setting.value.trim().is_empty(),
-    };
+    }
+}
+
+fn reason_of_key(key: &ConfigKey, setting: &Setting) -> Option<String> {
     match key.effect {
-        _ if is_default => None,
+        _ if is_default(key, setting) => None,
         Effect::Ignored(reason) => Some(reason.to_owned()),
         Effect::Works if key.name == "replica.selector.class" => {
             let is_known = [RACK_AWARE_SELECTOR, LEADER_SELECTOR].contains(&setting.value.trim());

@@ -72,9 +72,9 @@ fn there_is_one_warning_for_each_reason_with_all_its_keys_in_the_order_of_the_fi
         [
             "num.network.threads (server.properties line 3), num.io.threads (line 5) have no \
              effect: the broker sizes its thread pools itself",
-            "ssl.key.password (server.properties line 4), listener.name.plaintext.ssl.key.password \
-             (line 6) have no effect: this broker has no TLS, SASL or ACLs yet; any client that \
-             can connect has full access",
+            "ssl.key.password (server.properties line 4) has no effect: no listener uses TLS",
+            "listener.name.plaintext.ssl.key.password (server.properties line 6) has no effect: \
+             the listener PLAINTEXT does not use TLS",
         ]
     );
     let defaults = "authorizer.class.name=\nclient.quota.callback.class=\nnum.io.threads= 8";
@@ -123,7 +123,7 @@ fn mistakes_are_named_with_their_place() {
         ("process.roles=controller", "line 3: process.roles: this file is for a KRaft controller"),
         ("authorizer.class.name=A", "line 3: authorizer.class.name: this broker has no ACLs yet"),
         ("create.topic.policy.class.name=A", "clients could do what the policy forbids"),
-        ("listeners=SSL://:1", "line 3: listeners: the listener SSL asks for SSL, but this broker"),
+        ("listeners=SSL://:1", "TLS needs a key and a certificate"),
         ("group.consumer.assignors=x", "line 3: group.consumer.assignors: there is no assignor"),
         ("broker.id=2", "line 3: broker.id: is not the same as node.id, 1"),
         ("listeners=X://:1", "line 3: listeners: listener.security.protocol.map does not say"),

@@ -2,6 +2,7 @@
 //! checks compare the effective values before and after. The error messages are Kafka's.
 
 use super::super::BrokerLayers;
+use super::super::broker::BrokerConfig;
 use super::super::relations::{number, violations};
 use super::Refusal;
 
@@ -23,6 +24,7 @@ pub fn check_reconfiguration(
     let check = Check { before, after };
     THREADS.iter().try_for_each(|name| check.threads(name))?;
     check.cleaner()?;
+    check.tls()?;
     check.relations()
 }
 
@@ -69,6 +71,17 @@ impl Check<'_> {
             )),
             _ => Ok(()),
         }
+    }
+
+    /// Setting a store's location to what it is, which makes Kafka reload it, is accepted: replaced
+    /// files are noticed anyway.
+    fn tls(&self) -> Result<(), Refusal> {
+        if BrokerConfig::differ_in_tls(&self.before, &self.after) {
+            let message = "The ssl.* configs of a TLS listener cannot be updated dynamically. To \
+                           change certificates, replace their files: the broker reloads them";
+            return refuse(message.to_owned());
+        }
+        Ok(())
     }
 
     /// Refuses changes that violate a constraint. A violation that existed before does not prevent

@@ -37,6 +37,7 @@ pub const GROUP_PROTOCOLS: Effect =
 pub const GROUP_SHARDS: Effect =
     Ignored("the group coordinator has no threads or buffers of its own, nor an append delay");
 pub const JAVA: Effect = Ignored("Ottla loads no Java classes");
+pub const JAVA_TLS: Effect = Ignored("TLS is provided by rustls, not by Java");
 pub const KRAFT: Effect =
     Ignored("Ottla has no KRaft controllers; coordinator.connect names its coordinators");
 pub const LISTENERS_TOGETHER: Effect = Ignored("all listeners open at the same time");
@@ -61,6 +62,8 @@ pub const THREADS: Effect = Ignored("the broker sizes its thread pools itself");
 pub const THROTTLES: Effect =
     Ignored("throttled replication is paced byte by byte, without sample windows");
 pub const TIERED: Effect = Ignored("Ottla has no tiered storage");
+pub const TLS_VERSIONS: Effect =
+    Ignored("the newest TLS version in ssl.enabled.protocols is tried first");
 pub const TWO_PHASE_COMMIT: Effect =
     Ignored("two-phase commits (KIP-939) are not final in Kafka and not offered");
 

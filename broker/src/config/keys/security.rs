@@ -135,51 +135,51 @@ config_keys! {
         "Security protocol between brokers, if no listener is named for it.";
     String "security.providers" = null, Any, ReadOnly, SECURITY:
         "Java security providers; Ottla loads no Java classes.";
-    Boolean "ssl.allow.dn.changes" = "false", Any, ReadOnly, SECURITY:
+    Boolean "ssl.allow.dn.changes" = "false", Any, ReadOnly, Works:
         "Whether a new certificate may bear another distinguished name.";
-    Boolean "ssl.allow.san.changes" = "false", Any, ReadOnly, SECURITY:
+    Boolean "ssl.allow.san.changes" = "false", Any, ReadOnly, Works:
         "Whether a new certificate may drop alternative names.";
-    List "ssl.cipher.suites" = "", Any, PerBroker, SECURITY:
+    List "ssl.cipher.suites" = "", Any, PerBroker, Works:
         "TLS cipher suites that may be used; all if empty.";
     String "ssl.client.auth" = "none", OneOf(&["required", "requested", "none"]),
-        PerBroker, SECURITY:
-        "Whether clients must or may show a certificate.";
-    List "ssl.enabled.protocols" = "TLSv1.2,TLSv1.3", Any, PerBroker, SECURITY:
+        PerBroker, Works:
+        "Whether clients must or may show a certificate; on SASL_SSL only with a listener's prefix.";
+    List "ssl.enabled.protocols" = "TLSv1.2,TLSv1.3", Any, PerBroker, Works:
         "TLS versions that may be used.";
-    String "ssl.endpoint.identification.algorithm" = "https", Any, PerBroker, SECURITY:
-        "How a server's host name is checked against its certificate.";
-    Class "ssl.engine.factory.class" = null, Any, PerBroker, SECURITY:
+    String "ssl.endpoint.identification.algorithm" = "https", Any, PerBroker, Works:
+        "Whether other brokers' certificates must name their hosts: https, or empty for no check.";
+    Class "ssl.engine.factory.class" = null, Any, PerBroker, JAVA:
         "Java class that makes TLS engines; Ottla loads no Java classes.";
-    Password "ssl.key.password" = null, Any, PerBroker, SECURITY:
-        "Password of the private key.";
-    String "ssl.keymanager.algorithm" = "SunX509", Any, PerBroker, SECURITY:
+    Password "ssl.key.password" = null, Any, PerBroker, Works:
+        "Password of the private key, if it is not that of the key file.";
+    String "ssl.keymanager.algorithm" = "SunX509", Any, PerBroker, JAVA_TLS:
         "Java's key manager algorithm.";
-    Password "ssl.keystore.certificate.chain" = null, Any, PerBroker, SECURITY:
+    Password "ssl.keystore.certificate.chain" = null, Any, PerBroker, Works:
         "The certificate chain in PEM format.";
-    Password "ssl.keystore.key" = null, Any, PerBroker, SECURITY:
+    Password "ssl.keystore.key" = null, Any, PerBroker, Works:
         "The private key in PEM format.";
-    String "ssl.keystore.location" = null, Any, PerBroker, SECURITY:
-        "File of the private key and its certificate.";
-    Password "ssl.keystore.password" = null, Any, PerBroker, SECURITY:
+    String "ssl.keystore.location" = null, Any, PerBroker, Works:
+        "File of the private key and its certificates. It is read again when it is replaced.";
+    Password "ssl.keystore.password" = null, Any, PerBroker, Works:
         "Password of the key file.";
-    String "ssl.keystore.type" = "JKS", Any, PerBroker, SECURITY:
-        "Format of the key file.";
-    String "ssl.principal.mapping.rules" = "DEFAULT", Any, ReadOnly, SECURITY:
+    String "ssl.keystore.type" = "JKS", Any, PerBroker, Works:
+        "Format of the key file: PEM, PKCS12 or JKS. Among these, the content decides.";
+    String "ssl.principal.mapping.rules" = "DEFAULT", Any, ReadOnly, Works:
         "Rules that turn a certificate's name into a principal.";
-    String "ssl.protocol" = "TLSv1.3", Any, PerBroker, SECURITY:
+    String "ssl.protocol" = "TLSv1.3", Any, PerBroker, TLS_VERSIONS:
         "TLS version that is tried first.";
-    String "ssl.provider" = null, Any, PerBroker, SECURITY:
+    String "ssl.provider" = null, Any, PerBroker, JAVA_TLS:
         "Java's TLS provider.";
-    String "ssl.secure.random.implementation" = null, Any, PerBroker, SECURITY:
+    String "ssl.secure.random.implementation" = null, Any, PerBroker, JAVA_TLS:
         "Java's random generator for TLS.";
-    String "ssl.trustmanager.algorithm" = "PKIX", Any, PerBroker, SECURITY:
+    String "ssl.trustmanager.algorithm" = "PKIX", Any, PerBroker, JAVA_TLS:
         "Java's trust manager algorithm.";
-    Password "ssl.truststore.certificates" = null, Any, PerBroker, SECURITY:
+    Password "ssl.truststore.certificates" = null, Any, PerBroker, Works:
         "The trusted certificates in PEM format.";
-    String "ssl.truststore.location" = null, Any, PerBroker, SECURITY:
-        "File of the trusted certificates.";
-    Password "ssl.truststore.password" = null, Any, PerBroker, SECURITY:
+    String "ssl.truststore.location" = null, Any, PerBroker, Works:
+        "File of the trusted certificates. It is read again when it is replaced.";
+    Password "ssl.truststore.password" = null, Any, PerBroker, Works:
         "Password of the file of trusted certificates.";
-    String "ssl.truststore.type" = "JKS", Any, PerBroker, SECURITY:
-        "Format of the file of trusted certificates.";
+    String "ssl.truststore.type" = "JKS", Any, PerBroker, Works:
+        "Format of the file of trusted certificates: PEM, PKCS12 or JKS.";
 }

@@ -81,6 +81,14 @@ fn file_for(key: &ConfigKey) -> Overrides {
         ]
         .map(|(key, value)| (key.to_owned(), value.to_owned())),
     );
+    if key.name.starts_with("ssl.") {
+        let tls = [
+            ("listener.security.protocol.map", "OTHER:SSL"),
+            ("ssl.keystore.location", "/key"),
+            ("ssl.truststore.location", "/trust"),
+        ];
+        file.extend(tls.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    }
     // Remove the name with higher precedence, which would hide the other.
     match key.name {
         "log.dir" => file.remove("log.dirs"),

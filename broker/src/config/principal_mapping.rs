@@ -1,0 +1,180 @@
+//! `ssl.principal.mapping.rules` (KIP-371): turns the subject of a client's certificate into a user
+//! name. The rules are `RULE:pattern/replacement/[L|U]` and `DEFAULT`, separated by commas. The
+//! first rule whose pattern matches the whole subject decides.
+
+use regex::{Captures, Regex};
+
+#[derive(Clone, Debug)]
+pub struct PrincipalMapping {
+    text: String,
+    rules: Vec<Rule>,
+}
+
+impl PartialEq for PrincipalMapping {
+    fn eq(&self, other: &Self) -> bool {
+        self.text == other.text
+    }
+}
+
+#[derive(Clone, Debug)]
+enum Rule {
+    /// The subject is the name.
+    Default,
+    Replace {
+        pattern: Regex,
+        replacement: String,
+        case: Case,
+    },
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Case {
+    Kept,
+    Lower,
+    Upper,
+}
+
+impl PrincipalMapping {
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let mut rules = Vec::new();
+        let mut rest = text.trim();
+        while !rest.is_empty() {
+            let (rule, after) = parse_rule(rest)?;
+            rules.push(rule);
+            rest = match after.trim_start() {
+                "" => "",
+                after => after.strip_prefix(',').ok_or_else(|| malformed(rest))?.trim_start(),
+            };
+        }
+        if rules.is_empty() {
+            rules.push(Rule::Default);
+        }
+        Ok(Self { text: text.to_owned(), rules })
+    }
+
+    /// The user name; `None` if no rule matches.
+    pub fn apply(&self, subject: &str) -> Option<String> {
+        self.rules.iter().find_map(|rule| match rule {
+            Rule::Default => Some(subject.to_owned()),
+            Rule::Replace { pattern, replacement, case } => {
+                let name = expand(replacement, &pattern.captures(subject)?);
+                Some(match case {
+                    Case::Kept => name,
+                    Case::Lower => name.to_lowercase(),
+                    Case::Upper => name.to_uppercase(),
+                })
+            }
+        })
+    }
+}
+
+fn malformed(text: &str) -> String {
+    format!("expected DEFAULT or RULE:pattern/replacement/[L|U] at {text:?}")
+}
+
+/// The first rule, and the text after it.
+fn parse_rule(text: &str) -> Result<(Rule, &str), String> {
+    if let Some(rest) = text.strip_prefix("DEFAULT") {
+        return Ok((Rule::Default, rest));
+    }
+    let first = text.strip_prefix("RULE:").and_then(split_at_slash);
+    let (pattern, rest) = first.ok_or_else(|| malformed(text))?;
+    let (replacement, rest) = split_at_slash(rest).ok_or_else(|| malformed(text))?;
+    let (case, rest) = match rest.split_at_checked(1) {
+        Some(("L", rest)) => (Case::Lower, rest),
+        Some(("U", rest)) => (Case::Upper, rest),
+        _ => (Case::Kept, rest),
+    };
+    // Compiled alone first: unbalanced parentheses could escape the anchors.
+    let whole = Regex::new(pattern).and_then(|_| Regex::new(&format!(r"\A(?:{pattern})\z")));
+    let pattern = whole.map_err(|error| {
+        let error = error.to_string();
+        format!("cannot use the pattern {pattern:?}: {}", error.lines().last().unwrap_or_default())
+    })?;
+    Ok((Rule::Replace { pattern, replacement: replacement.to_owned(), case }, rest))
+}
+
+/// Splits at the first slash that no backslash escapes.
+fn split_at_slash(text: &str) -> Option<(&str, &str)> {
+    let mut is_escaped = false;
+    text.split_once(|c| {
+        let is_end = c == '/' && !is_escaped;
+        is_escaped = c == '\\' && !is_escaped;
+        is_end
+    })
+}
+
+/// Fills in `$1` and `${name}` as Java does. A number without a group stays as it is.
+fn expand(replacement: &str, groups: &Captures<'_>) -> String {
+    let mut name = String::new();
+    let mut chars = replacement.chars();
+    while let Some(c) = chars.next() {
+        match c {
+            '\\' => name.extend(chars.next()),
+            '$' => match group(chars.as_str(), groups) {
+                Some((value, rest)) => {
+                    name.push_str(value);
+                    chars = rest.chars();
+                }
+                None => name.push(c),
+            },
+            _ => name.push(c),
+        }
+    }
+    name
+}
+
+/// The value of the group that is named at the start of `text`, and the text after its name. Of
+/// several digits, as many count as still name a group.
+fn group<'a>(text: &'a str, groups: &Captures<'a>) -> Option<(&'a str, &'a str)> {
+    if let Some((name, rest)) = text.strip_prefix('{').and_then(|text| text.split_once('}')) {
+        return Some((groups.name(name).map_or("", |found| found.as_str()), rest));
+    }
+    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
+    (1..=digits).rev().find_map(|length| {
+        let (number, rest) = text.split_at(length);
+        let number = number.parse().ok().filter(|number| *number < groups.len())?;
+        Some((groups.get(number).map_or("", |found| found.as_str()), rest))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn apply(rules: &str, subject: &str) -> Option<String> {
+        PrincipalMapping::parse(rules).unwrap().apply(subject)
+    }
+
+    #[test]
+    fn the_first_rule_that_matches_the_whole_subject_decides() {
+        let rules =
+            "RULE:^CN=(.*?),OU=Services.*$/$1/L, RULE:CN=(\\w{1,3}),O=(.*)/$1@$2/U ,DEFAULT";
+        assert_eq!(apply(rules, "CN=Shop,OU=Services,O=x").unwrap(), "shop");
+        assert_eq!(apply(rules, "CN=ann,O=x").unwrap(), "ANN@X");
+        assert_eq!(apply(rules, "CN=annie,O=x").unwrap(), "CN=annie,O=x");
+        assert_eq!(apply("", "CN=a").unwrap(), "CN=a");
+        assert_eq!(apply("RULE:CN=admin|CN=root/admin/", "CN=admin2"), None);
+        assert_eq!(apply("RULE:CN=admin/admin/", "OU=x,CN=admin"), None);
+    }
+
+    #[test]
+    fn replacements_follow_java() {
+        for (rule, name) in [
+            (r"RULE:CN=(.)\/(.)/$2\/$1/", "b/a"),
+            (r"RULE:CN=(.).*/$12-$3-\$1/", "a2-$3-$1"),
+            (r"RULE:CN=(?<first>.).*/${first}_x/", "a_x"),
+            (r"RULE:CN=(z)?.*/[$1]$0/", "[]CN=a/b"),
+        ] {
+            assert_eq!(apply(rule, "CN=a/b").unwrap(), name, "{rule}");
+        }
+    }
+
+    #[test]
+    fn malformed_rules_are_refused() {
+        for rules in ["default", "DEFAULTS", "RULE:a/b", "RULE:a/b/X", "RULE:a)|(b/c/", "DEFAULT,,"]
+        {
+            assert!(PrincipalMapping::parse(rules).is_err(), "{rules}");
+        }
+    }
+}
