@@ -15,6 +15,7 @@ pub mod properties;
 mod protocols;
 mod reload;
 mod session;
+mod store_source;
 mod stores;
 mod stream;
 mod subject;
@@ -23,11 +24,10 @@ mod verifier;
 pub use acceptor::Acceptor;
 pub use connector::Connector;
 pub use error::{HandshakeError, TlsError};
-pub use options::{
-    AcceptorOptions, ClientAuth, ConnectorOptions, ReloadChecks, Store, StoreSource,
-};
+pub use options::{AcceptorOptions, ClientAuth, ConnectorOptions, ReloadChecks};
 pub use protocols::TlsProtocols;
 pub use session::TlsSession;
+pub use store_source::{Store, StoreSource};
 pub use stream::{Stream, StreamReader, StreamWriter};
 
 #[cfg(test)]

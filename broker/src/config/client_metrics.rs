@@ -5,8 +5,8 @@ use regex::RegexBuilder;
 use super::ConfigSource;
 use super::Overrides;
 use super::describe::{ConfigEntry, Synonym};
-use super::dynamic::Refusal;
 use super::keys::ConfigType;
+use super::refusal::Refusal;
 use crate::limits::TELEMETRY_REGEX_SIZE_MAX;
 
 /// The key for the prefixes of metric names.

@@ -13,6 +13,7 @@ use super::{BrokerLayers, Overrides, topic_value};
 
 mod reconfiguration;
 
+pub use super::refusal::Refusal;
 pub use reconfiguration::check_reconfiguration;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,23 +52,6 @@ pub struct Alteration {
     pub op: AlterOp,
     /// The value or list items. Ignored for [`AlterOp::Delete`].
     pub value: Option<String>,
-}
-
-/// The reason why a change is refused.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Refusal {
-    /// Returned to clients as INVALID_CONFIG.
-    InvalidConfig(String),
-    /// Returned to clients as INVALID_REQUEST.
-    InvalidRequest(String),
-}
-
-impl Refusal {
-    pub fn message(&self) -> &str {
-        match self {
-            Self::InvalidConfig(message) | Self::InvalidRequest(message) => message,
-        }
-    }
 }
 
 /// Whether a change applies to a single broker or to all.

@@ -31,6 +31,7 @@ pub mod loggers;
 pub mod principal_mapping;
 pub mod quotas;
 pub mod reference;
+mod refusal;
 pub mod relations;
 pub mod topic;
 

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_common::cluster_tree::{
-    ConfigKind, ConfigOverrides, DeletedTopic, PartitionAssignment, PartitionState, TopicAssignment,
+    BrokerDirectories, ConfigKind, ConfigOverrides, DeletedTopic, PartitionAssignment,
+    PartitionState, TopicAssignment,
 };
 use ottla_common::coordination::client::{Client, CoordinationClientError};
 use ottla_common::coordination::protocol::{Acl, CoordinationError, CreateMode, Op};
@@ -18,13 +19,15 @@ use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::types::{BrokerId, TopicId, Uuid, Zxid};
 use tracing::{info, warn};
 
-use super::known_brokers::KnownBrokers;
+use super::known_brokers::{KnownBrokers, Placed};
 use super::reassignment::target;
 use super::writes::topic_check;
 use crate::config::broker::BrokerConfig;
 use crate::limits::{PARTITIONS_PER_TOPIC_MAX, REPLICATION_FACTOR_MAX};
 use crate::metadata::image::{MetadataImage, Overrides, TopicImage};
 use crate::metadata::watcher::ImageHandle;
+
+pub use super::admin_error::AdminError;
 
 /// How long to wait for this broker's own image to show a completed write.
 const IMAGE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -47,29 +50,6 @@ pub struct CreatedTopic {
     pub id: TopicId,
     pub partitions: i32,
     pub replication_factor: i16,
-}
-
-/// Why a request was rejected or its write failed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{message}")]
-pub struct AdminError {
-    pub code: ErrorCode,
-    pub message: String,
-}
-
-impl AdminError {
-    pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
-        Self { code, message: message.into() }
-    }
-
-    pub(super) fn from_client(error: &CoordinationClientError) -> Self {
-        warn!(%error, "write to the coordinator failed");
-        Self::new(
-            ErrorCode::RequestTimedOut,
-            "The coordinator did not confirm the change: it may or may not have been made. \
-             Check before trying again.",
-        )
-    }
 }
 
 /// The outcome of a write that is guarded by a node version.
@@ -149,6 +129,29 @@ impl ClusterAdmin {
         info!(topic = spec.name, partitions = created.partitions, "created topic");
         self.shown(|image| image.topic_by_id(id).is_some()).await;
         Ok(created)
+    }
+
+    /// Places replicas on live brokers. If there are too few, known brokers that are down count as
+    /// well, as in Kafka: a topic can be created while a broker restarts, and its replica catches
+    /// up later.
+    async fn on_known_brokers(
+        &self,
+        image: &MetadataImage,
+        place: impl Fn(&KnownBrokers<'_>) -> Placed,
+    ) -> Placed {
+        let refusal = match place(&KnownBrokers { image, away: Vec::new() }) {
+            Ok(placed) => return Ok(placed),
+            Err(error) => error,
+        };
+        let (factor, assignment) =
+            (ErrorCode::InvalidReplicationFactor, ErrorCode::InvalidReplicaAssignment);
+        if refusal.code != factor && refusal.code != assignment {
+            return Err(refusal);
+        }
+        let names = self.client.children(BrokerDirectories::PARENT).await;
+        let names = names.map_err(|error| AdminError::from_client(&error))?;
+        let known = names.iter().filter_map(|name| name.parse().ok().map(BrokerId));
+        place(&KnownBrokers { image, away: known.filter(|id| !image.is_electable(*id)).collect() })
     }
 
     /// After a write with an unknown outcome: checks whether the topic in the tree is ours.

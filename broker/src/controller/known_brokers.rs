@@ -3,11 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use ottla_common::cluster_tree::BrokerDirectories;
 use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::types::BrokerId;
 
-use super::admin::{AdminError, ClusterAdmin};
+use super::admin_error::AdminError;
 use super::placement::{PlacementRequest, ReplicaCandidate, place};
 use crate::metadata::image::MetadataImage;
 
@@ -18,32 +17,7 @@ pub struct KnownBrokers<'a> {
 }
 
 /// The replicas of each partition.
-type Placed = Result<Vec<Vec<BrokerId>>, AdminError>;
-
-impl ClusterAdmin {
-    /// Places replicas on live brokers. If there are too few, known brokers that are down count as
-    /// well, as in Kafka: a topic can be created while a broker restarts, and its replica catches
-    /// up later.
-    pub(super) async fn on_known_brokers(
-        &self,
-        image: &MetadataImage,
-        place: impl Fn(&KnownBrokers<'_>) -> Placed,
-    ) -> Placed {
-        let refusal = match place(&KnownBrokers { image, away: Vec::new() }) {
-            Ok(placed) => return Ok(placed),
-            Err(error) => error,
-        };
-        let (factor, assignment) =
-            (ErrorCode::InvalidReplicationFactor, ErrorCode::InvalidReplicaAssignment);
-        if refusal.code != factor && refusal.code != assignment {
-            return Err(refusal);
-        }
-        let names = self.client.children(BrokerDirectories::PARENT).await;
-        let names = names.map_err(|error| AdminError::from_client(&error))?;
-        let known = names.iter().filter_map(|name| name.parse().ok().map(BrokerId));
-        place(&KnownBrokers { image, away: known.filter(|id| !image.is_electable(*id)).collect() })
-    }
-}
+pub type Placed = Result<Vec<Vec<BrokerId>>, AdminError>;
 
 impl KnownBrokers<'_> {
     /// Places partitions. The first replica of each is on a live broker.

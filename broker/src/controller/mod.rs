@@ -10,6 +10,7 @@
 //! If the tree itself is restored from an older copy, the brokers [`repair`] it.
 
 pub mod admin;
+mod admin_error;
 pub mod campaign;
 pub mod configs;
 mod controlled_shutdown;

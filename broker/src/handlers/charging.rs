@@ -13,19 +13,20 @@ use ottla_common::clock::monotonic_ms;
 use ottla_common::kafka::ErrorCode;
 use parking_lot::Mutex;
 
-use super::context::{Context, Parts};
 use crate::config::quotas::QuotaKey;
 use crate::controller::admin::AdminError;
+use crate::metrics::Metrics;
 use crate::network::ConnectionInfo;
 use crate::network::reply::BoxFuture;
-use crate::quotas::{ANONYMOUS, QuotaClient, Usage};
+use crate::quotas::{ANONYMOUS, QuotaClient, Quotas, Usage};
 
 /// One nanosecond as a percentage of a second.
 const PERCENT_OF_A_NANOSECOND: f64 = 100.0 / 1e9;
 
 /// The quota usage of one request.
 pub struct Charge {
-    parts: Arc<Parts>,
+    quotas: Arc<Quotas>,
+    metrics: Arc<Metrics>,
     connection: Arc<ConnectionInfo>,
     client_id: String,
     /// The client's throttle time so far, in milliseconds.
@@ -56,15 +57,17 @@ impl Charge {
     /// Starts to charge a client's request. Returns `None` if no client quotas are set, or the
     /// client is a broker.
     pub fn of(
-        parts: &Arc<Parts>,
+        quotas: &Arc<Quotas>,
+        metrics: &Arc<Metrics>,
         connection: &Arc<ConnectionInfo>,
         client_id: Option<&str>,
     ) -> Option<Arc<Self>> {
-        if !parts.quotas.holds_clients() || connection.peer_broker.get().is_some() {
+        if !quotas.holds_clients() || connection.peer_broker.get().is_some() {
             return None;
         }
         Some(Arc::new(Self {
-            parts: Arc::clone(parts),
+            quotas: Arc::clone(quotas),
+            metrics: Arc::clone(metrics),
             connection: Arc::clone(connection),
             client_id: client_id.unwrap_or_default().to_owned(),
             throttle_ms: AtomicU64::new(0),
@@ -89,7 +92,7 @@ impl Charge {
 
     /// Charges the bytes of a produce request.
     pub fn produced(&self, bytes: u64) {
-        let (quotas, now_ms) = (&self.parts.quotas, monotonic_ms());
+        let (quotas, now_ms) = (&self.quotas, monotonic_ms());
         self.throttle(quotas.record(Usage::Produce, self.client(), bytes as f64, now_ms));
     }
 
@@ -98,7 +101,7 @@ impl Charge {
     /// fetched nothing recently, and the client is throttled afterwards. In Kafka, such a client
     /// would never make progress.
     pub fn fetched(&self, bytes: u64) -> bool {
-        let (quotas, client, now_ms) = (&self.parts.quotas, self.client(), monotonic_ms());
+        let (quotas, client, now_ms) = (&self.quotas, self.client(), monotonic_ms());
         let is_at_rest = quotas.is_at_rest(Usage::Fetch, client, now_ms);
         let throttle_ms = quotas.record(Usage::Fetch, client, bytes as f64, now_ms);
         self.throttle(throttle_ms);
@@ -111,7 +114,7 @@ impl Charge {
 
     /// The maximum number of bytes that a fetch may return.
     pub fn fetch_bytes_max(&self) -> Option<u64> {
-        let most = self.parts.quotas.fetch_bytes_max(self.client())?;
+        let most = self.quotas.fetch_bytes_max(self.client())?;
         // The cast saturates: values outside the range become the nearest limit.
         #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
         Some(most as u64)
@@ -126,8 +129,8 @@ impl Charge {
             if throttle_ms > 0 {
                 // The throttle time starts with the response, as the client expects.
                 self.connection.mute(Duration::from_millis(throttle_ms));
-                self.parts.metrics.throttled_requests.add(1);
-                self.parts.metrics.throttled_ms.add(throttle_ms);
+                self.metrics.throttled_requests.add(1);
+                self.metrics.throttled_ms.add(throttle_ms);
             }
         }
         i32::try_from(self.throttle_ms.load(Ordering::Relaxed)).unwrap_or(i32::MAX)
@@ -139,7 +142,7 @@ impl Charge {
     }
 
     fn charge_time(&self) -> u64 {
-        if !self.parts.quotas.is_used(QuotaKey::RequestPercentage) {
+        if !self.quotas.is_used(QuotaKey::RequestPercentage) {
             return 0;
         }
         let mut time = self.time.lock();
@@ -147,7 +150,7 @@ impl Charge {
         let new = so_far.saturating_sub(time.charged);
         time.charged = so_far;
         let percent = new.as_nanos() as f64 * PERCENT_OF_A_NANOSECOND;
-        self.parts.quotas.record(Usage::Request, self.client(), percent, monotonic_ms())
+        self.quotas.record(Usage::Request, self.client(), percent, monotonic_ms())
     }
 
     /// Delays the client's next request.
@@ -158,12 +161,12 @@ impl Charge {
         }
     }
 
-    fn limits_mutations(&self) -> bool {
-        self.parts.quotas.limits_mutations(self.client())
+    pub(super) fn limits_mutations(&self) -> bool {
+        self.quotas.limits_mutations(self.client())
     }
 
-    fn mutate(&self, partitions: usize, is_strict: bool) -> Result<(), AdminError> {
-        let (quotas, now_ms) = (&self.parts.quotas, monotonic_ms());
+    pub(super) fn mutate(&self, partitions: usize, is_strict: bool) -> Result<(), AdminError> {
+        let (quotas, now_ms) = (&self.quotas, monotonic_ms());
         if !is_strict {
             self.throttle(quotas.mutate_anyway(self.client(), partitions as f64, now_ms));
             return Ok(());
@@ -173,23 +176,6 @@ impl Charge {
             let text = "The throttling quota has been exceeded.";
             AdminError::new(ErrorCode::ThrottlingQuotaExceeded, text)
         })
-    }
-}
-
-impl Context {
-    /// Whether this client has a quota for creating and deleting partitions.
-    pub fn limits_mutations(&self) -> bool {
-        self.charge.as_ref().is_some_and(|charge| charge.limits_mutations())
-    }
-
-    /// Charges partitions that are about to be created or deleted (KIP-599). If the client has
-    /// exceeded its quota, returns THROTTLING_QUOTA_EXCEEDED, or only throttles clients below
-    /// version `strict_from`, which do not know that error.
-    pub fn charge_mutation(&self, partitions: usize, strict_from: i16) -> Result<(), AdminError> {
-        match &self.charge {
-            Some(charge) => charge.mutate(partitions, self.version() >= strict_from),
-            None => Ok(()),
-        }
     }
 }
 

@@ -14,7 +14,7 @@ use ottla_common::types::BrokerId;
 use super::authorization::{Operation, Resource};
 use super::charging::Charge;
 use crate::config::BrokerConfig;
-use crate::controller::admin::ClusterAdmin;
+use crate::controller::admin::{AdminError, ClusterAdmin};
 use crate::controller::internal_topics::InternalTopic;
 use crate::controller::producer_ids::ProducerIds;
 use crate::groups::Groups;
@@ -153,6 +153,21 @@ impl Context {
             tracing::warn!(topic = topic.name(), %error, "cannot create an internal topic");
         }
         Self { image: self.parts.image.load(), ..self }
+    }
+
+    /// Whether this client has a quota for creating and deleting partitions.
+    pub fn limits_mutations(&self) -> bool {
+        self.charge.as_ref().is_some_and(|charge| charge.limits_mutations())
+    }
+
+    /// Charges partitions that are about to be created or deleted (KIP-599). If the client has
+    /// exceeded its quota, returns THROTTLING_QUOTA_EXCEEDED, or only throttles clients below
+    /// version `strict_from`, which do not know that error.
+    pub fn charge_mutation(&self, partitions: usize, strict_from: i16) -> Result<(), AdminError> {
+        match &self.charge {
+            Some(charge) => charge.mutate(partitions, self.version() >= strict_from),
+            None => Ok(()),
+        }
     }
 
     /// A broker's endpoint for the listener to which this client is connected.

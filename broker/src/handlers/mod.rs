@@ -315,7 +315,8 @@ impl Dispatch for Handlers {
         body: Reader,
     ) -> Result<Reply, Close> {
         let (key, began) = (header.api_key, Instant::now());
-        let charge = Charge::of(&self.parts, connection, header.client_id.as_deref());
+        let Parts { quotas, metrics, .. } = &*self.parts;
+        let charge = Charge::of(quotas, metrics, connection, header.client_id.as_deref());
         if let Some(charge) = charge.as_ref().filter(|_| key == ApiKey::Produce) {
             charge.produced(body.remaining() as u64);
         }

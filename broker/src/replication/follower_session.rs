@@ -41,6 +41,15 @@ pub struct Position {
 /// A partition in a follower's fetch; an error if it is not on this broker.
 pub type Listed = (Key, Position, Result<Arc<Partition>, ErrorCode>);
 
+/// What to notify followers of.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum FollowerNews {
+    /// More records to send, or an error.
+    MoreToSend,
+    /// The high watermark advanced.
+    MoreCommitted,
+}
+
 /// The fetch session of one follower connection.
 pub struct FollowerSession {
     id: i32,

@@ -19,9 +19,8 @@ use ottla_common::cluster_tree::{BrokerRegistration, PartitionState, TopicAssign
 use ottla_common::coordination::client::{Client, CoordinationClientError};
 use ottla_common::coordination::protocol::Op;
 use ottla_common::shutdown::Shutdown;
-use ottla_common::types::{BrokerId, TopicPartition, Zxid};
-use parking_lot::Mutex;
-use tokio::sync::{Notify, watch};
+use ottla_common::types::{BrokerId, Zxid};
+use tokio::sync::watch;
 use tracing::{info, warn};
 
 use super::leadership::{IsrRound, Outcome, Proposal};
@@ -41,48 +40,6 @@ const ROUND_MAX: Duration = Duration::from_secs(5);
 
 /// The pause before reading a state back again.
 const READ_BACK_PAUSE: Duration = Duration::from_millis(100);
-
-/// Partitions with a replica that has caught up and may join the ISR.
-#[derive(Default)]
-pub struct Candidates {
-    partitions: Mutex<BTreeMap<TopicPartition, Arc<Partition>>>,
-    added: Notify,
-}
-
-impl Candidates {
-    pub fn add(&self, partition: &Arc<Partition>) {
-        let name = partition.topic_partition().clone();
-        self.partitions.lock().insert(name, Arc::clone(partition));
-        self.added.notify_one();
-    }
-
-    fn take(&self) -> Vec<Arc<Partition>> {
-        std::mem::take(&mut *self.partitions.lock()).into_values().collect()
-    }
-}
-
-/// Partitions whose disk has failed, and whose ISRs this broker has to leave.
-#[derive(Default)]
-pub struct Failed {
-    partitions: Mutex<BTreeSet<TopicPartition>>,
-    added: Notify,
-}
-
-impl Failed {
-    pub fn add(&self, partitions: &[TopicPartition]) {
-        self.partitions.lock().extend(partitions.iter().cloned());
-        self.added.notify_one();
-    }
-
-    /// Adds partitions to the next attempt without starting one.
-    fn put_back(&self, partitions: Vec<TopicPartition>) {
-        self.partitions.lock().extend(partitions);
-    }
-
-    pub(super) fn take(&self) -> BTreeSet<TopicPartition> {
-        std::mem::take(&mut *self.partitions.lock())
-    }
-}
 
 /// The task that maintains the ISRs of the partitions that this broker leads.
 pub struct IsrKeeper {

@@ -26,6 +26,7 @@ pub mod fetcher_pool;
 pub mod follower_session;
 pub mod high_watermark;
 pub mod isr_changes;
+pub mod isr_queues;
 pub mod leadership;
 pub mod log_dir_moves;
 pub mod outcome;

@@ -23,7 +23,7 @@ use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::types::{BrokerId, TopicId, TopicPartition, Zxid};
 use parking_lot::{Mutex, RwLock};
 
-use super::follower_session::{FollowerSession, Key};
+use super::follower_session::{FollowerNews, FollowerSession, Key};
 use super::leadership::{Beginning, Ends, Leadership};
 use super::settings::{Durability, PartitionSettings};
 use super::waiting::Waiters;
@@ -39,7 +39,6 @@ pub use super::outcome::{
 pub use crate::storage::producers::verification::{FirstWrite, Verification, VerificationGuard};
 pub use following::FollowError;
 pub use moving::MoveStep;
-use reading::FollowerNews;
 
 /// The `acks` value of a produce that waits for all in-sync replicas.
 pub const ACKS_ALL: i16 = -1;

@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 use tracing::{error, info, warn};
 
 use super::fetcher_pool::FetcherPool;
-use super::isr_changes::{Candidates, Failed};
+use super::isr_queues::{Candidates, Failed};
 use super::leadership::succession::Successor;
 use super::log_dir_moves::{LogDirMoves, RateSource};
 use super::partition::{Lease, Partition, PartitionParts, Shared};

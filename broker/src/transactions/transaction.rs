@@ -21,7 +21,7 @@ use super::requests::{EndOfTransaction, InitTransactions, TransactionRefusal};
 use super::state::TransactionState;
 use crate::internal_topics::Producer;
 use crate::replication::partition::TransactionMarker;
-use crate::storage::producers::verification::EPOCH_BUMPS_FROM;
+use crate::storage::producers::marker::EPOCH_BUMPS_FROM;
 
 /// The highest epoch that a client gets.
 pub const LAST_CLIENT_EPOCH: i16 = i16::MAX - 1;

@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind};
 
 use tokio_rustls::rustls::{self, AlertDescription, CertificateError, InvalidMessage};
 
-use super::options::Store;
+use super::store_source::Store;
 
 /// Why TLS cannot be set up. No message contains a password.
 #[derive(Debug, thiserror::Error)]

@@ -2,8 +2,9 @@
 //! spellings of them.
 
 use super::error::TlsError;
-use super::options::{ConnectorOptions, Store, StoreSource};
+use super::options::ConnectorOptions;
 use super::protocols::TlsProtocols;
+use super::store_source::{Store, StoreSource};
 use crate::config::Secret;
 
 const NAME_CHECK: &str = "ssl.endpoint.identification.algorithm";

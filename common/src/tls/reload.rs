@@ -12,7 +12,8 @@ use tokio_rustls::rustls::{
 };
 
 use super::error::explain;
-use super::options::{ReloadChecks, Store};
+use super::options::ReloadChecks;
+use super::store_source::Store;
 use super::{certificate, subject};
 
 /// How often the files are checked.

@@ -10,7 +10,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::sign::CertifiedKey;
 
 use super::error::TlsError;
-use super::options::{Store, StoreSource};
+use super::store_source::{Store, StoreSource};
 use super::{certificate, jks, pem};
 
 /// Where operating systems keep their roots.

@@ -8,7 +8,7 @@ use ottla_common::coordination::protocol::admin::{AdminReply, AdminRequestFrame}
 use ottla_common::coordination::protocol::{CoordinationError, FRAME_SIZE_MAX};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-use super::native::UnknownRequest;
+use super::unknown_request::UnknownRequest;
 use crate::limits::{ADMIN_DEADLINE_MS, ADMIN_REQUEST_SIZE_MAX};
 use crate::requests::{Administrator, Service};
 

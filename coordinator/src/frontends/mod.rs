@@ -10,6 +10,7 @@ pub mod kafka;
 mod native;
 #[cfg(test)]
 mod tests;
+mod unknown_request;
 pub mod zookeeper;
 
 use std::net::SocketAddr;

@@ -19,11 +19,10 @@ use ottla_common::coordination::protocol::{
 };
 use ottla_common::shutdown::Shutdown;
 use ottla_common::types::SessionId;
-use serde::Deserialize;
-use serde::de::IgnoredAny;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{Semaphore, mpsc};
 
+use super::unknown_request::UnknownRequest;
 use super::{Arrival, StreamReader, StreamWriter, admin};
 use crate::limits::{
     CLOSE_DEADLINE_MS, HELLO_DEADLINE_MS, HELLO_SIZE_MAX, READER_STALL_MS,
@@ -52,14 +51,6 @@ struct Requests {
     read: BytesMut,
     /// Whether there was any request: then the client uses this connection, and no earlier one.
     has_any: Arc<AtomicBool>,
-}
-
-/// A frame with a request that this member does not know.
-#[derive(Deserialize)]
-pub(super) struct UnknownRequest {
-    pub(super) xid: u64,
-    #[serde(rename = "request")]
-    _request: IgnoredAny,
 }
 
 /// Serves a connection from its hello on.

@@ -4,11 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::kafka::messages::join_group::JoinGroupRequest;
 use ottla_common::kafka::messages::records::group_metadata::MemberMetadata;
 
-use super::decision::{DecisionBuilder, sync_error};
 use crate::groups::decision::GroupClient;
 use crate::internal_topics::Ticket;
 
@@ -144,12 +142,5 @@ impl ClassicMember {
     /// Whether no heartbeats are due: a client with a parked request is alive.
     pub fn is_excused(&self) -> bool {
         !self.is_new && (self.joining.is_some() || self.syncing.is_some())
-    }
-
-    /// Answers its SyncGroup with an error, if one is parked.
-    pub(super) fn fail_sync(&mut self, error: ErrorCode, decision: &mut DecisionBuilder<'_>) {
-        if let Some(ticket) = self.syncing.take() {
-            decision.answer_sync(ticket, sync_error(error));
-        }
     }
 }

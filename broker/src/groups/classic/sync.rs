@@ -11,6 +11,15 @@ use super::member::{ClassicMember, MemberId};
 use super::{ClassicGroup, State, expect_heartbeat};
 use crate::internal_topics::Ticket;
 
+impl ClassicMember {
+    /// Answers its SyncGroup with an error, if one is parked.
+    pub(super) fn fail_sync(&mut self, error: ErrorCode, decision: &mut DecisionBuilder<'_>) {
+        if let Some(ticket) = self.syncing.take() {
+            decision.answer_sync(ticket, sync_error(error));
+        }
+    }
+}
+
 impl ClassicGroup {
     /// Handles a SyncGroup that is parked under `ticket`. Answers it now if the group is stable,
     /// else when the leader has sent the assignments.

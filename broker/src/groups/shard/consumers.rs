@@ -8,13 +8,12 @@ use ottla_common::kafka::messages::consumer_group_heartbeat::ConsumerGroupHeartb
 use ottla_common::kafka::wire::KafkaString;
 
 use super::decisions::carry_out;
-use super::offset_requests::{Commit, CommitKind};
 use super::{Group, GroupShard, GroupTurn};
 use crate::groups::consumer::heartbeat::HeartbeatResult;
 use crate::groups::consumer::leave::is_leaving;
 use crate::groups::consumer::member::LEAVE_GROUP_MEMBER_EPOCH;
 use crate::groups::consumer::records::ConsumerGroupRecord;
-use crate::groups::consumer::requests::{Committer, MEMBER_EPOCH_VERSION, validate};
+use crate::groups::consumer::requests::validate;
 use crate::groups::consumer::{
     ConsumerContext, ConsumerGroup, ConsumerGroupSettings, ConsumerTimer, GroupError,
 };
@@ -151,37 +150,6 @@ impl GroupShard {
             self.remove_members(id, &expired, turn);
         }
     }
-}
-
-/// Checks a commit to a consumer group. Returns a result for each offset.
-///
-/// # Errors
-/// The error for all offsets.
-pub(super) fn check_consumer_commit(
-    group: &ConsumerGroup,
-    commit: &Commit<'_>,
-    kind: CommitKind,
-    image: &MetadataImage,
-) -> Result<Vec<Result<(), ErrorCode>>, ErrorCode> {
-    let committer = Committer {
-        member_id: commit.member_id,
-        member_epoch: commit.generation,
-        api_version: match kind {
-            CommitKind::OffsetCommit => commit.api_version,
-            // Each version of TxnOffsetCommit with members can tell their epochs.
-            CommitKind::TxnOffsetCommit => MEMBER_EPOCH_VERSION,
-        },
-    };
-    let committable = group.check_commit(&committer)?;
-    let check = commit.offsets.iter().map(|offset| {
-        let id = if offset.topic_id.is_zero() {
-            image.topic(offset.topic).map_or(offset.topic_id, |topic| topic.id)
-        } else {
-            offset.topic_id
-        };
-        committable.check(id, offset.partition)
-    });
-    Ok(check.collect())
 }
 
 pub(super) fn not_a_consumer_group(group_id: &str) -> GroupError {

@@ -4,10 +4,11 @@ use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::kafka::messages::records::offset_commit::{OffsetCommitKey, OffsetCommitValue};
 use ottla_common::types::TopicId;
 
-use super::consumers::check_consumer_commit;
 use super::decisions::{carry_out, write};
 use super::{Group, GroupShard, GroupTurn};
 use crate::groups::classic::{ClassicContext, ClassicGroup, State};
+use crate::groups::consumer::ConsumerGroup;
+use crate::groups::consumer::requests::{Committer, MEMBER_EPOCH_VERSION};
 use crate::groups::records::GroupRecord;
 use crate::internal_topics::Producer;
 use crate::limits::GROUPS_PER_SHARD_MAX;
@@ -40,7 +41,7 @@ impl Commit<'_> {
 
 /// The request that commits offsets. Each has its own rules for who may.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum CommitKind {
+enum CommitKind {
     OffsetCommit,
     TxnOffsetCommit,
 }
@@ -213,6 +214,37 @@ impl GroupShard {
         }
         Ok(())
     }
+}
+
+/// Checks a commit to a consumer group. Returns a result for each offset.
+///
+/// # Errors
+/// The error for all offsets.
+fn check_consumer_commit(
+    group: &ConsumerGroup,
+    commit: &Commit<'_>,
+    kind: CommitKind,
+    image: &MetadataImage,
+) -> Result<Vec<Result<(), ErrorCode>>, ErrorCode> {
+    let committer = Committer {
+        member_id: commit.member_id,
+        member_epoch: commit.generation,
+        api_version: match kind {
+            CommitKind::OffsetCommit => commit.api_version,
+            // Each version of TxnOffsetCommit with members can tell their epochs.
+            CommitKind::TxnOffsetCommit => MEMBER_EPOCH_VERSION,
+        },
+    };
+    let committable = group.check_commit(&committer)?;
+    let check = commit.offsets.iter().map(|offset| {
+        let id = if offset.topic_id.is_zero() {
+            image.topic(offset.topic).map_or(offset.topic_id, |topic| topic.id)
+        } else {
+            offset.topic_id
+        };
+        committable.check(id, offset.partition)
+    });
+    Ok(check.collect())
 }
 
 /// Checks who may commit offsets of a classic group, by Kafka's rules.

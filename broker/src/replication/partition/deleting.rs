@@ -3,8 +3,8 @@
 use ottla_common::kafka::error_code::ErrorCode;
 use tokio::time::Instant;
 
-use super::reading::FollowerNews;
 use super::{Partition, Role};
+use crate::replication::follower_session::FollowerNews;
 use crate::replication::waiting::FetchWaiter;
 
 impl Partition {

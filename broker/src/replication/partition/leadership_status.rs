@@ -5,8 +5,8 @@ use ottla_common::clock::monotonic_ms;
 use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::types::BrokerId;
 
-use super::reading::FollowerNews;
 use super::{ACKS_ALL, Partition, Role, check_epoch};
+use crate::replication::follower_session::FollowerNews;
 use crate::replication::leadership::succession::{LeadershipStatus, Successor};
 
 impl Partition {

@@ -9,10 +9,10 @@ use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::types::BrokerId;
 use tokio::time::Instant;
 
-use super::reading::FollowerNews;
 use super::{ACKS_ALL, AppendRefused, AppendRequest, Appended, Partition, Role, check_epoch};
 use crate::limits::UNFLUSHED_SIZE_MAX;
 use crate::replication::divergence::LogEnd;
+use crate::replication::follower_session::FollowerNews;
 use crate::replication::leadership::{
     Ends, FetchRefused, FollowerFetch, IsrRound, Leadership, Outcome, Proposal,
 };

@@ -12,22 +12,13 @@ use super::{
     check_epoch,
 };
 use crate::replication::divergence::{DivergingEpoch, LogEnd, divergence, is_prefix};
-use crate::replication::follower_session::{FollowerSession, Key};
+use crate::replication::follower_session::{FollowerNews, FollowerSession, Key};
 use crate::replication::leadership::succession::LeadershipStatus;
 use crate::replication::outcome;
 use crate::replication::waiting::FetchWaiter;
 use crate::storage::error::StorageError;
 use crate::storage::log::Log;
 use crate::storage::log_reader::{LogRead, LogReadError, LogReadRequest, read_region};
-
-/// What to notify followers of.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum FollowerNews {
-    /// More records to send, or an error.
-    MoreToSend,
-    /// The high watermark advanced.
-    MoreCommitted,
-}
 
 impl Partition {
     /// Checks that this replica can serve a client with the given leader epoch: as the leader or,

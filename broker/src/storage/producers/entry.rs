@@ -7,8 +7,7 @@
 use ottla_common::kafka::record_batch::{BatchHeader, increment_sequence};
 
 use super::super::error::ProducerError;
-use super::marker::Marker;
-use super::verification::EPOCH_BUMPS_FROM;
+use super::marker::{EPOCH_BUMPS_FROM, Marker};
 
 /// As many batches as a client may have in flight, so that each retry finds its first offset.
 const BATCHES_REMEMBERED: usize = 5;

@@ -3,6 +3,10 @@
 use ottla_common::kafka::record_batch::{BatchError, RecordBatch};
 use ottla_common::kafka::records::{EndTransactionMarker, RecordLimits};
 
+/// From this `transaction.version` on, each transaction has a producer epoch of its own, and its
+/// marker already has that of the next one.
+pub const EPOCH_BUMPS_FROM: i16 = 2;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Marker {
     pub aborted: bool,

@@ -108,7 +108,7 @@ impl ProducerState {
 
     /// Takes the producers of a log that was cut at `end`; 0 if it is another log.
     pub fn replace(&mut self, producers: Producers, end: i64) {
-        self.transactions.reset(&producers, end);
+        self.transactions.reset(producers.entries(), end);
         self.producers = producers;
         self.verifications.clear();
         self.update_count();

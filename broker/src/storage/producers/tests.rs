@@ -226,7 +226,7 @@ fn truncation_opens_transactions_again_and_keeps_those_that_ended_before() {
     complete(4, 20);
     let mut producers = Producers::default();
     producers.append(&transactional(batch(0, 0, 1, 4)), None);
-    transactions.reset(&producers, 20);
+    transactions.reset(producers.entries(), 20);
     assert_eq!(transactions.first_unstable_offset(), Some(3));
     transactions.advance_high_watermark(11);
     assert_eq!(transactions.first_unstable_offset(), Some(4), "its marker was cut off");

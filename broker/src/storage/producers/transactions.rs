@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 
-use super::entry::CompletedTransaction;
-use super::state::Producers;
+use super::entry::{CompletedTransaction, ProducerEntry};
 
 /// The transactions of one log that are not final yet. The writer records them; fetches ask for the
 /// first unstable offset without waiting for an append.
@@ -65,8 +64,8 @@ impl UnstableTransactions {
 
     /// Starts over with the transactions that are open in `producers`. Of those that have ended,
     /// keeps the ones whose marker is before `end`.
-    pub fn reset(&self, producers: &Producers, end: i64) {
-        let open = producers.entries().values();
+    pub fn reset(&self, producers: &BTreeMap<i64, ProducerEntry>, end: i64) {
+        let open = producers.values();
         let open =
             open.filter_map(|entry| Some((entry.current_txn_first_offset?, entry.last_timestamp)));
         let mut transactions = self.transactions.lock();

@@ -9,10 +9,7 @@ use ottla_common::kafka::record_batch::BatchHeader;
 
 use super::super::error::ProducerError;
 use super::entry::is_before;
-
-/// From this `transaction.version` on, each transaction has a producer epoch of its own, and its
-/// marker already has that of the next one.
-pub const EPOCH_BUMPS_FROM: i16 = 2;
+use super::marker::EPOCH_BUMPS_FROM;
 
 /// A log has at most this many guards, of about 60 bytes each. Only requests that wait for the
 /// coordinator need one, so only a client that invents producer IDs reaches the limit.

@@ -22,7 +22,7 @@ use ottla_client::admin::NewTopic;
 use ottla_common::config::{parse_duration_ms, parse_size_bytes};
 use ottla_common::kafka::compression::Compression;
 
-use super::topics::pairs;
+use super::key_values::pairs;
 use crate::context::Context;
 use crate::output::misuse;
 
@@ -129,6 +129,17 @@ pub struct BenchProduceArguments {
     connections: usize,
     #[command(flatten)]
     commit: CommitArguments,
+}
+
+impl BenchProduceArguments {
+    const DEFAULT_DURATION: Duration = Duration::from_secs(10);
+
+    /// When the benchmark ends, if need be after the default duration.
+    fn extent_or_default(&self) -> ExtentArguments {
+        let ExtentArguments { records, duration } = self.extent;
+        let default = records.is_none().then_some(Self::DEFAULT_DURATION);
+        ExtentArguments { records, duration: duration.or(default) }
+    }
 }
 
 /// Flags of `ottla bench consume`.

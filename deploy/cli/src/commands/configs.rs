@@ -7,7 +7,7 @@ use ottla_client::admin::{
 use ottla_common::kafka::client::ClientError;
 use ottla_common::kafka::error_code::ErrorCode;
 
-use super::topics::pairs;
+use super::key_values::pairs;
 use crate::context::Context;
 use crate::output::{Output, count_of, misuse};
 

@@ -11,6 +11,7 @@ pub mod coordinator;
 pub mod dev;
 pub mod groups;
 pub mod kafka_links;
+pub mod key_values;
 pub mod log;
 pub mod produce;
 pub mod quotas;

@@ -264,7 +264,7 @@ fn is_fenced(error: &ClientError) -> bool {
 }
 
 fn headers(texts: &[String]) -> anyhow::Result<Vec<RecordHeader>> {
-    let split = super::topics::pairs("--header", texts)?.into_iter();
+    let split = super::key_values::pairs("--header", texts)?.into_iter();
     Ok(split.map(|(key, value)| RecordHeader::new(key, value)).collect())
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use clap::{Args, Subcommand};
 use ottla_client::admin::{Admin, ClientQuotaEntity, ClientQuotas, QuotaMatch, QuotaPart};
 
-use super::topics::pairs;
+use super::key_values::pairs;
 use crate::context::Context;
 use crate::output::{Output, count_of, misuse};
 

@@ -2,6 +2,7 @@
 
 pub mod elect;
 pub mod log_dirs;
+pub mod plan;
 pub mod reassign;
 pub mod throttles;
 
@@ -20,8 +21,9 @@ use ottla_common::types::BrokerId;
 use serde_json::{Value, json};
 
 use super::configs;
+use super::key_values::pairs;
 use crate::context::Context;
-use crate::output::{Output, count_of, misuse};
+use crate::output::{Output, count_of};
 
 #[derive(Debug, Subcommand)]
 pub enum TopicsCommand {
@@ -155,15 +157,6 @@ async fn create(output: Output, admin: &Admin, arguments: &CreateArguments) -> a
         }
     }
     fail_if_any(&failures)
-}
-
-/// Splits `key=value` flags.
-pub fn pairs(flag: &str, texts: &[String]) -> anyhow::Result<Vec<(String, String)>> {
-    let split = texts.iter().map(|text| match text.split_once('=') {
-        Some((key, value)) => Ok((key.trim().to_owned(), value.trim().to_owned())),
-        None => Err(misuse(format!("{flag}: expected KEY=VALUE, not {text:?}"))),
-    });
-    split.collect()
 }
 
 async fn list(output: Output, admin: &Admin, all: bool) -> anyhow::Result<()> {

@@ -11,9 +11,8 @@ use ottla_common::acl::{
 };
 use ottla_common::principal::{InvalidPrincipal, Principal};
 
-use super::check_options;
 use super::client_options::CommonArguments;
-use super::configs::print;
+use super::{check_options, print};
 use crate::commands::acls::selection::{OperationArguments, Resource, ResourceArguments};
 use crate::commands::acls::{matching, or_all};
 use crate::output::{misuse, printable};

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
-use std::fmt::Display;
 
 use clap::Parser;
 use ottla_client::admin::{
@@ -14,9 +13,9 @@ use ottla_common::kafka::client::ClientError;
 
 use super::client_options::CommonArguments;
 use super::quotas::Entities;
-use super::{check_options, message_of};
+use super::{check_options, message_of, print};
 use crate::commands::configs::{self, source_name};
-use crate::output::{Output, misuse};
+use crate::output::misuse;
 
 /// This tool helps to manipulate and describe entity config for a topic, client, user, broker, ip,
 /// client-metrics or group.
@@ -288,10 +287,6 @@ async fn alter(
     }
     let resource = ConfigResource { kind: entity.kind, name: name.to_owned() };
     configs::alter(admin, resource, changes).await.map_err(to_error)
-}
-
-pub fn print(line: impl Display) -> anyhow::Result<()> {
-    Output { json: false }.line(line)
 }
 
 fn entity(arguments: &Configs) -> anyhow::Result<Entity> {

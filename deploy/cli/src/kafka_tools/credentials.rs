@@ -4,7 +4,7 @@ use ottla_client::admin::{Admin, ConfigChange};
 use ottla_common::config::Secret;
 use ottla_common::scram::{ITERATIONS, ScramMechanism};
 
-use super::configs::print;
+use super::print;
 use crate::commands::users;
 use crate::output::{misuse, printable};
 

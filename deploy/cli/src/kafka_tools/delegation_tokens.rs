@@ -9,9 +9,8 @@ use ottla_client::admin::{Admin, DelegationToken, NewToken};
 use ottla_common::principal::Principal;
 
 use super::acls::typed_principal;
-use super::check_options;
 use super::client_options::CommonArguments;
-use super::configs::print;
+use super::{check_options, print};
 use crate::output::{misuse, printable};
 
 /// This tool helps to create, renew, expire, or describe delegation tokens.

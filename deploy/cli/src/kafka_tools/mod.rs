@@ -28,6 +28,7 @@ mod topics;
 mod transactions;
 
 use std::ffi::OsString;
+use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -179,6 +180,11 @@ pub fn check_options(action: &str, options: &[(&str, bool, &[&str])]) -> anyhow:
         }
         None => Ok(()),
     }
+}
+
+/// Prints a line as text: these tools have no JSON output.
+pub fn print(line: impl Display) -> anyhow::Result<()> {
+    Output { json: false }.line(line)
 }
 
 /// Prints a table as several tools do: columns as wide as their longest cell, and a tab after each.

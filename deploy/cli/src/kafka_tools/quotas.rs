@@ -4,8 +4,7 @@ use ottla_client::admin::{
     Admin, ClientQuotaEntity, ClientQuotas, ConfigChange, ConfigOperation, QuotaMatch, QuotaPart,
 };
 
-use super::configs::print;
-use super::{credentials, message_of};
+use super::{credentials, message_of, print};
 use crate::commands::quotas;
 use crate::output::misuse;
 

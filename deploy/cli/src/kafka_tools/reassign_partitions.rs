@@ -11,7 +11,8 @@ use serde::Deserialize;
 use super::client_options::CommonArguments;
 use super::{AlreadyPrinted, check_options};
 use crate::commands::topics::log_dirs;
-use crate::commands::topics::reassign::{self, Plan, Progress, list};
+use crate::commands::topics::plan::Plan;
+use crate::commands::topics::reassign::{self, Progress, list};
 use crate::commands::topics::throttles;
 use crate::files;
 use crate::output::{Output, misuse};
@@ -196,7 +197,7 @@ async fn start(arguments: &ReassignPartitions, admin: &Admin, plan: &Plan) -> an
     let names: Vec<TopicPartition> = plan.partitions.iter().map(|placed| placed.name()).collect();
     let s = plural(&names);
     print(format_args!("Successfully started partition reassignment{s} for {}", joined(names)))?;
-    let moves = log_dirs::wanted(plan)?;
+    let moves = plan.wanted_dirs()?;
     if moves.is_empty() {
         return Ok(());
     }
@@ -240,7 +241,7 @@ async fn print_progress(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
             }
         }
     }
-    let moves = log_dirs::progress(admin, &log_dirs::wanted(plan)?).await?;
+    let moves = log_dirs::progress(admin, &plan.wanted_dirs()?).await?;
     // Kafka's tool prints all lines about log directories together: an empty line if there are
     // none.
     if moves.is_empty() {

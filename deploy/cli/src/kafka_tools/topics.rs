@@ -15,8 +15,9 @@ use ottla_common::types::{BrokerId, TopicPartition};
 use super::client_options::CommonArguments;
 use super::{AlreadyPrinted, TopicPattern, check_options, message_of};
 use crate::commands::configs::{self, value_text};
+use crate::commands::key_values::pairs;
 use crate::commands::topics::reassign::list;
-use crate::commands::topics::{self, Partition, Topic, leader, pairs};
+use crate::commands::topics::{self, Partition, Topic, leader};
 use crate::output::{Output, misuse, refuse};
 
 const COLLISION_WARNING: &str = "WARNING: Due to limitations in metric names, topics with a period \

@@ -25,8 +25,6 @@ use crate::commands::topics;
 
 /// The time that a leader may wait for its followers.
 const REPLICATION_TIMEOUT_MS: i32 = 30_000;
-/// The default duration.
-const DEFAULT_DURATION: Duration = Duration::from_secs(10);
 
 /// Runs the benchmark; `counters` can be watched while it runs.
 pub async fn run(
@@ -45,7 +43,7 @@ pub async fn run(
     positive("--in-flight", send.in_flight)?;
     let load = Arc::new(Load::build(load_options(send, leaders.len()))?);
 
-    let extent = extent_of(arguments);
+    let extent = arguments.extent_or_default();
     let pause = (send.rate > 0).then(|| {
         Duration::from_secs_f64((load.batch_records() * leaders.len()) as f64 / send.rate as f64)
     });
@@ -74,13 +72,6 @@ pub async fn run(
     } else {
         summary
     })
-}
-
-/// When the benchmark ends, if need be after the default duration.
-pub fn extent_of(arguments: &BenchProduceArguments) -> ExtentArguments {
-    let ExtentArguments { records, duration } = arguments.extent;
-    let default = records.is_none().then_some(DEFAULT_DURATION);
-    ExtentArguments { records, duration: duration.or(default) }
 }
 
 fn load_options(send: &SendArguments, connections: usize) -> LoadOptions {

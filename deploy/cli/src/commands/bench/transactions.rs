@@ -21,7 +21,6 @@ use tokio::task::JoinSet;
 
 use super::histogram::Histogram;
 use super::leader_connections::Budget;
-use super::produce::extent_of;
 use super::report::{Counters, ProgressDisplay, Summary};
 use super::{BenchProduceArguments, SendArguments, positive};
 use crate::commands::topics;
@@ -129,7 +128,7 @@ pub async fn run(
             latencies: Latencies::default(),
         });
     }
-    let extent = extent_of(arguments);
+    let extent = arguments.extent_or_default();
     let progress = ProgressDisplay::start(Arc::clone(&counters), extent.records);
     let budget = Budget::new(&extent);
     let started = Instant::now();

@@ -15,7 +15,8 @@ use ottla_common::types::{BrokerId, TopicPartition};
 use serde_json::json;
 
 use super::CORDON;
-use crate::commands::topics::reassign::{self, PROGRESS_PAUSE, Placed, Plan};
+use crate::commands::topics::plan::{Placed, Plan};
+use crate::commands::topics::reassign::{self, PROGRESS_PAUSE};
 use crate::commands::topics::{self, Topic, leader};
 use crate::commands::{configs, coordinator};
 use crate::context::Context;

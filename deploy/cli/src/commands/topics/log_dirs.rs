@@ -9,45 +9,10 @@ use ottla_common::kafka::client::ClientError;
 use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::types::{BrokerId, TopicPartition};
 
-use super::reassign::Plan;
-use crate::output::misuse;
+use super::plan::Replica;
 
 /// The time between two attempts to move replicas that do not exist yet.
 const PAUSE: Duration = Duration::from_millis(500);
-
-/// The replica of a partition on one broker.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Replica {
-    pub partition: (String, i32),
-    pub broker: BrokerId,
-}
-
-impl fmt::Display for Replica {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (topic, partition) = &self.partition;
-        write!(f, "{topic}-{partition}-{}", self.broker)
-    }
-}
-
-/// The replicas for which a plan names a log directory.
-pub fn wanted(plan: &Plan) -> anyhow::Result<BTreeMap<Replica, String>> {
-    let mut wanted = BTreeMap::new();
-    for placed in &plan.partitions {
-        if !placed.log_dirs.is_empty() && placed.log_dirs.len() != placed.replicas.len() {
-            return Err(misuse(format!(
-                "Size of replicas list and size of log dirs list differ for partition {}",
-                placed.name()
-            )));
-        }
-        for (broker, dir) in placed.replicas.iter().zip(&placed.log_dirs) {
-            if dir != "any" {
-                let partition = (placed.topic.clone(), placed.partition);
-                wanted.insert(Replica { partition, broker: BrokerId(*broker) }, dir.clone());
-            }
-        }
-    }
-    Ok(wanted)
-}
 
 /// Starts the moves. Returns those whose replica does not exist yet: its broker will create it in
 /// that directory.

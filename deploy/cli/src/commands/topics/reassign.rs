@@ -2,21 +2,19 @@
 //! this code and the format of the JSON file.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::Args;
 use ottla_broker::controller::placement::{PlacementRequest, ReplicaCandidate, place};
-use ottla_broker::handlers::topics::is_valid_name;
 use ottla_client::admin::{Admin, OngoingReassignment};
 use ottla_common::kafka::client::ClientError;
 use ottla_common::types::{BrokerId, TopicPartition};
-use serde::{Deserialize, Serialize};
 
-use super::log_dirs::{self, DirectoryMove, Replica};
-use super::{Partition, Topic, describe, described, throttles};
-use crate::files;
+use super::log_dirs::{self, DirectoryMove};
+use super::plan::{Placed, Plan, Replica};
+use super::{Topic, describe, described, throttles};
 use crate::output::{Output, count_of, misuse};
 
 /// The time between two checks of progress.
@@ -24,110 +22,6 @@ pub const PROGRESS_PAUSE: Duration = Duration::from_millis(500);
 
 /// How long to wait for new replicas before they can be moved to their log directories.
 pub const LOG_DIRS_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The only version of the file, and the default, as for Kafka's tool.
-const FILE_VERSION: i32 = 1;
-
-fn file_version() -> i32 {
-    FILE_VERSION
-}
-
-/// An assignment of replicas, present or proposed: the file that Kafka's tool reads and writes.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Plan {
-    #[serde(default = "file_version")]
-    version: i32,
-    pub partitions: Vec<Placed>,
-}
-
-/// The replicas of one partition.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Placed {
-    pub topic: String,
-    pub partition: i32,
-    /// The preferred leader first.
-    pub replicas: Vec<i32>,
-    /// The log directory of each replica, or `any`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub log_dirs: Vec<String>,
-}
-
-impl Placed {
-    pub fn new(partition: &TopicPartition, replicas: &[BrokerId]) -> Self {
-        Self {
-            topic: partition.topic.to_string(),
-            partition: partition.partition,
-            replicas: replicas.iter().map(|broker| broker.0).collect(),
-            log_dirs: vec!["any".to_owned(); replicas.len()],
-        }
-    }
-
-    /// The present replicas of a partition.
-    pub fn of(topic: &Topic, partition: &Partition) -> Self {
-        let name = topic.name.as_deref().unwrap_or_default();
-        let replicas: Vec<_> = partition.replica_nodes.iter().copied().map(BrokerId).collect();
-        Self::new(&TopicPartition::new(name, partition.partition_index), &replicas)
-    }
-
-    pub fn name(&self) -> TopicPartition {
-        TopicPartition::new(self.topic.as_str(), self.partition)
-    }
-
-    fn brokers(&self) -> Vec<BrokerId> {
-        self.replicas.iter().copied().map(BrokerId).collect()
-    }
-}
-
-impl Plan {
-    pub fn new(partitions: Vec<Placed>) -> Self {
-        Self { version: FILE_VERSION, partitions }
-    }
-
-    /// Reads and checks a file.
-    pub fn read(file: &Path) -> anyhow::Result<Self> {
-        let plan: Self = files::json(file)?;
-        plan.check().map_err(|reason| misuse(format!("{}: {reason}", file.display())))?;
-        Ok(plan)
-    }
-
-    fn check(&self) -> Result<(), String> {
-        if self.version != FILE_VERSION {
-            return Err(format!("version {} is not supported, only {FILE_VERSION}", self.version));
-        }
-        if self.partitions.is_empty() {
-            return Err("the list of partitions is empty".to_owned());
-        }
-        let mut seen = BTreeSet::new();
-        for placed in &self.partitions {
-            if !is_valid_name(&placed.topic) {
-                return Err(format!("{:?} is not a valid topic name", placed.topic));
-            }
-            let name = placed.name();
-            let brokers: BTreeSet<&i32> = placed.replicas.iter().collect();
-            if brokers.is_empty() {
-                return Err(format!("partition {name} has no replicas"));
-            }
-            if brokers.len() != placed.replicas.len() {
-                return Err(format!("partition {name} lists a broker twice"));
-            }
-            if !seen.insert(name.clone()) {
-                return Err(format!("partition {name} is listed twice"));
-            }
-        }
-        log_dirs::wanted(self).map(drop).map_err(|error| error.to_string())
-    }
-
-    pub fn json(&self) -> anyhow::Result<String> {
-        Ok(serde_json::to_string(self)?)
-    }
-
-    pub fn topics(&self) -> Vec<String> {
-        let names: BTreeSet<&str> = self.partitions.iter().map(|p| p.topic.as_str()).collect();
-        names.into_iter().map(str::to_owned).collect()
-    }
-}
 
 /// The progress of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -220,7 +114,7 @@ async fn execute(
         throttles::set(admin, plan, &present, bytes_per_second).await?;
     }
     start(admin, plan).await?;
-    log_dirs::begin_all(admin, &log_dirs::wanted(plan)?, LOG_DIRS_TIMEOUT).await?;
+    log_dirs::begin_all(admin, &plan.wanted_dirs()?, LOG_DIRS_TIMEOUT).await?;
     if !arguments.wait {
         return Ok(());
     }
@@ -263,7 +157,7 @@ async fn print_progress(output: Output, admin: &Admin, plan: &Plan) -> anyhow::R
             [name.topic.to_string().into(), name.partition.into(), text.into()]
         }),
     )?;
-    let moves = log_dirs::progress(admin, &log_dirs::wanted(plan)?).await?;
+    let moves = log_dirs::progress(admin, &plan.wanted_dirs()?).await?;
     if !output.json {
         return moves.iter().try_for_each(|moved| output.line(moved));
     }
@@ -288,7 +182,7 @@ pub fn list(brokers: &[BrokerId]) -> String {
 
 /// Waits until a reassignment is complete, and prints its progress.
 async fn wait(output: Output, admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
-    let dirs = log_dirs::wanted(plan)?;
+    let dirs = plan.wanted_dirs()?;
     let mut printed = None;
     loop {
         let partitions = progress(admin, plan).await?;

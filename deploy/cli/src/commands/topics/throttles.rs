@@ -8,7 +8,7 @@ use ottla_common::kafka::client::ClientError;
 use ottla_common::types::BrokerId;
 
 use super::described;
-use super::reassign::{Placed, Plan};
+use super::plan::{Placed, Plan};
 
 /// Configs of a broker: bytes per second that it sends and fetches of throttled replicas.
 const RATES: [&str; 2] =

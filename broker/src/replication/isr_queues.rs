@@ -1,0 +1,53 @@
+//! The partitions whose ISRs have to change before the next regular check. The replica manager
+//! holds the queues, and the task in [`isr_changes`](super::isr_changes) empties them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use ottla_common::types::TopicPartition;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::partition::Partition;
+
+/// Partitions with a replica that has caught up and may join the ISR.
+#[derive(Default)]
+pub struct Candidates {
+    partitions: Mutex<BTreeMap<TopicPartition, Arc<Partition>>>,
+    pub(super) added: Notify,
+}
+
+impl Candidates {
+    pub fn add(&self, partition: &Arc<Partition>) {
+        let name = partition.topic_partition().clone();
+        self.partitions.lock().insert(name, Arc::clone(partition));
+        self.added.notify_one();
+    }
+
+    pub(super) fn take(&self) -> Vec<Arc<Partition>> {
+        std::mem::take(&mut *self.partitions.lock()).into_values().collect()
+    }
+}
+
+/// Partitions whose disk has failed, and whose ISRs this broker has to leave.
+#[derive(Default)]
+pub struct Failed {
+    partitions: Mutex<BTreeSet<TopicPartition>>,
+    pub(super) added: Notify,
+}
+
+impl Failed {
+    pub fn add(&self, partitions: &[TopicPartition]) {
+        self.partitions.lock().extend(partitions.iter().cloned());
+        self.added.notify_one();
+    }
+
+    /// Adds partitions to the next attempt without starting one.
+    pub(super) fn put_back(&self, partitions: Vec<TopicPartition>) {
+        self.partitions.lock().extend(partitions);
+    }
+
+    pub(super) fn take(&self) -> BTreeSet<TopicPartition> {
+        std::mem::take(&mut *self.partitions.lock())
+    }
+}
