@@ -185,6 +185,7 @@ impl Broker {
         background.spawn(async move { producer_ids.prepare().await });
         background.spawn(confirm_deletions(parts.clone(), background.clone()));
         background.spawn(keep_house(parts.clone(), background.clone()));
+        background.spawn(parts.metrics.clone().forget_idle_names(background.clone()));
         let clock = Arc::clone(parts.replicas.logs().clock());
         background.spawn(compare_clocks(client.clone(), clock, background.clone()));
         let pages = BrokerPages {

@@ -171,6 +171,15 @@ pub const HTTP_CONNECTIONS_MAX: usize = 64;
 /// Partitions with series of their own in the metrics.
 pub const METRICS_PARTITION_SERIES_MAX: usize = 10_000;
 
+/// Topics, and client IDs, whose traffic is counted by name. The rest is counted together.
+pub const METRICS_NAMES_MAX: usize = 10_000;
+
+/// The longest of these names, in bytes. With the limit above, a table takes at most 4 MB.
+pub const METRICS_NAME_SIZE_MAX: usize = 256;
+
+/// After one to two of these periods without traffic, a name's counters are removed.
+pub const METRICS_IDLE_PERIOD: Duration = Duration::from_secs(3600);
+
 /// Series of consumer group lags, one per group and partition.
 pub const METRICS_GROUP_SERIES_MAX: usize = 10_000;
 

@@ -1,11 +1,20 @@
 //! The broker's counters. `monitoring` exports them under their public names.
 
-use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, Ordering};
+mod traffic;
 
-use ottla_common::kafka::ApiKey;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Instant;
+
+use dashmap::DashMap;
+use ottla_common::kafka::traffic::{Traffic, TrafficReport};
+use ottla_common::kafka::{ApiKey, ErrorCode};
 use ottla_common::metrics::Histogram;
+use ottla_common::shutdown::Shutdown;
 use ottla_common::tls::Acceptor;
+use traffic::TrafficTable;
+
+use crate::limits::METRICS_IDLE_PERIOD;
 
 /// Every API key is below this.
 const API_KEYS_MAX: usize = 128;
@@ -40,7 +49,20 @@ pub struct Metrics {
     pub unreported_markers: Gauge,
     /// Those of the listeners with TLS, for the expiry of their certificates.
     pub acceptors: OnceLock<Vec<Acceptor>>,
+    pub topics: TrafficTable,
+    /// By client ID.
+    pub clients: TrafficTable,
+    pub started_at: Instant,
     requests: Vec<Histogram>,
+    errors: DashMap<(ApiKey, i16), u64>,
+}
+
+/// How often the responses of an API contained an error code.
+#[derive(Debug)]
+pub struct ErrorCount {
+    pub api: ApiKey,
+    pub error: ErrorCode,
+    pub count: u64,
 }
 
 #[derive(Debug, Default)]
@@ -89,12 +111,57 @@ impl Default for Metrics {
             markers_without_leader: Gauge::default(),
             unreported_markers: Gauge::default(),
             acceptors: OnceLock::new(),
+            topics: TrafficTable::default(),
+            clients: TrafficTable::default(),
+            started_at: Instant::now(),
             requests,
+            errors: DashMap::new(),
         }
     }
 }
 
 impl Metrics {
+    /// Counts what a producer appended to a partition, or what a consumer got from it.
+    pub fn count_traffic(&self, topic: &str, client_id: Option<&str>, traffic: Traffic) {
+        self.produced_bytes.add(traffic.produced_bytes);
+        self.produced_records.add(traffic.produced_records);
+        self.consumed_bytes.add(traffic.consumed_bytes);
+        self.topics.add(topic, traffic);
+        self.clients.add(client_id.unwrap_or_default(), traffic);
+    }
+
+    /// Removes the counters of topics and clients that are gone, until the broker stops.
+    pub async fn forget_idle_names(self: Arc<Self>, shutdown: Shutdown) {
+        while tokio::time::timeout(METRICS_IDLE_PERIOD, shutdown.stopped()).await.is_err() {
+            self.topics.forget_idle();
+            self.clients.forget_idle();
+        }
+    }
+
+    pub fn traffic(&self) -> TrafficReport {
+        let total = Traffic {
+            produced_bytes: self.produced_bytes.get(),
+            produced_records: self.produced_records.get(),
+            consumed_bytes: self.consumed_bytes.get(),
+        };
+        TrafficReport { total, topics: self.topics.all(), clients: self.clients.all() }
+    }
+
+    /// Counts the error codes of a response.
+    pub fn count_errors(&self, api: ApiKey, codes: &[i16]) {
+        for run in codes.chunk_by(i16::eq) {
+            *self.errors.entry((api, run[0])).or_default() += run.len() as u64;
+        }
+    }
+
+    pub fn errors(&self) -> Vec<ErrorCount> {
+        let counts = self.errors.iter().map(|entry| {
+            let ((api, code), count) = entry.pair();
+            ErrorCount { api: *api, error: ErrorCode::from_code(*code), count: *count }
+        });
+        counts.collect()
+    }
+
     /// The latency of an API's requests, from reading the request to the finished response.
     pub fn requests(&self, key: ApiKey) -> Option<&Histogram> {
         usize::try_from(key.code()).ok().and_then(|key| self.requests.get(key))

@@ -1,5 +1,5 @@
 //! The broker's metrics for Prometheus and its health checks, served at `http.listen`; see
-//! [`ottla_common::http`]. All names begin with `ottla_broker_`; times are in seconds, sizes in
+//! [`ottla_common::http`]. Names begin with `ottla_broker_` or `process_`; times are in seconds, sizes in
 //! bytes.
 //!
 //! They include the lag of each consumer group that this broker coordinates, for partitions that it
@@ -9,6 +9,7 @@
 
 mod clients;
 mod transactions;
+mod usage;
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use ottla_common::http::{Pages, encode_durations};
 use ottla_common::kafka::ApiKey;
 use ottla_common::metrics::Durations;
 use ottla_common::net::SharedLimits;
+use ottla_common::process_metrics::ProcessMetrics;
 use ottla_common::tls::Acceptor;
 use ottla_common::types::TopicPartition;
 use prometheus_client::collector::Collector;
@@ -25,6 +27,7 @@ use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet, text};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 use tokio::sync::watch;
+use usage::UsageFigures;
 
 use crate::handlers::APIS;
 use crate::handlers::context::Parts;
@@ -74,8 +77,10 @@ impl BrokerPages {
 
 impl Pages for BrokerPages {
     fn metrics(&self) -> Result<String, fmt::Error> {
-        let mut registry = Registry::with_prefix("ottla_broker");
-        registry.register_collector(Box::new(Figures::of(self)));
+        let mut registry = Registry::default();
+        registry.register_collector(Box::new(ProcessMetrics));
+        let ours = registry.sub_registry_with_prefix("ottla_broker");
+        ours.register_collector(Box::new(Figures::of(self)));
         let mut text = String::new();
         text::encode(&mut text, &registry)?;
         Ok(text)
@@ -147,6 +152,7 @@ struct Figures {
     transaction_verifications: Durations,
     partitions: Vec<PartitionFigures>,
     lags: Vec<Lag>,
+    usage: UsageFigures,
     telemetry: TelemetryFigures,
 }
 
@@ -214,6 +220,7 @@ impl Figures {
             transaction_verifications: parts.verifier.took.get(),
             partitions,
             lags,
+            usage: UsageFigures::of(parts),
             telemetry: parts.telemetry.figures(),
         }
     }
@@ -243,6 +250,11 @@ fn gauges(pages: &BrokerPages) -> Vec<GaugeFigure> {
     let size: u64 = held.iter().map(|partition| partition.log().size_bytes()).sum();
     let registered = pages.broker_epoch.borrow().is_some();
     vec![
+        (
+            "uptime_seconds",
+            "Time since the start",
+            parts.metrics.started_at.elapsed().as_secs_f64(),
+        ),
         ("registered", "Whether this broker is registered", f64::from(registered)),
         ("controller", "Whether this broker is the controller", f64::from(is_controller)),
         ("coordinator_contact_age_seconds", "Time since the last contact with a coordinator", {
@@ -340,6 +352,7 @@ impl Collector for Figures {
         encode_durations(verifications, &self.transaction_verifications)?;
         self.encode_partitions(&mut encoder)?;
         self.encode_lags(&mut encoder)?;
+        self.usage.encode(&mut encoder)?;
         clients::encode(&self.telemetry, &mut encoder)
     }
 }

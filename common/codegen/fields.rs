@@ -270,6 +270,7 @@ impl Names<'_> {
         match &field.ty {
             Type::Bool => format!("w.bool({value});"),
             Type::I8 => format!("w.i8({value});"),
+            Type::I16 if field.name.ends_with("error_code") => format!("w.error_code({value});"),
             Type::I16 => format!("w.i16({value});"),
             Type::U16 => format!("w.u16({value});"),
             Type::I32 => format!("w.i32({value});"),

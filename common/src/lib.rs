@@ -18,6 +18,7 @@ pub mod metrics;
 pub mod net;
 pub mod open_files;
 pub mod principal;
+pub mod process_metrics;
 pub mod scram;
 pub mod security_protocol;
 pub mod shutdown;

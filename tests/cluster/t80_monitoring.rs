@@ -86,6 +86,7 @@ async fn metrics_include_the_state_of_the_broker_and_the_lag_of_groups() {
         producer.send(record).await.unwrap().await.unwrap();
     }
     producer.close(TIMEOUT).await;
+    admin.create_topic(&NewTopic::new("t", 1, 1)).await.unwrap_err();
     commit(node.client().await.unwrap(), 1).await;
     let text = get(&node, "/metrics").await;
     assert!(text.starts_with("HTTP/1.1 200 OK\r\n") && text.ends_with("# EOF\n"), "{text}");
@@ -93,9 +94,11 @@ async fn metrics_include_the_state_of_the_broker_and_the_lag_of_groups() {
         ("registered", 1.0_f64),
         ("controller", 1.0),
         ("produced_records_total", 3.0),
+        ("topic_produced_records_total{topic=\"t\"}", 3.0),
         ("under_replicated_partitions", 0.0),
         ("offline_partitions", 0.0),
         ("producer_ids", 1.0),
+        ("request_errors_total{api=\"CreateTopics\",error=\"TOPIC_ALREADY_EXISTS\"}", 1.0),
         ("partitions_with_late_transactions", 0.0),
         ("log_end_offset{topic=\"t\",partition=\"0\"}", 3.0),
         ("consumer_group_lag{group=\"readers\",topic=\"t\",partition=\"0\"}", 2.0),
@@ -103,6 +106,9 @@ async fn metrics_include_the_state_of_the_broker_and_the_lag_of_groups() {
         assert_eq!(metric(&text, name).to_bits(), value.to_bits(), "{name}");
     }
     assert!(metric(&text, "request_seconds_count{api=\"OffsetCommit\"}") > 0.5);
+    for name in ["ottla_broker_disk_free_bytes{dir=", "\nprocess_cpu_seconds_total "] {
+        assert!(text.contains(name), "no {name} in {text}");
+    }
     for path in ["/health", "/ready"] {
         assert!(get(&node, path).await.starts_with("HTTP/1.1 200 OK\r\n"), "{path}");
     }
@@ -135,4 +141,37 @@ async fn offsets_of_a_group_can_be_described_reset_and_deleted() {
     }
     ottla(&["groups", "delete", "readers"], "");
     assert_eq!(ottla(&["groups", "list", "--json"], ""), "");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn top_names_the_busy_topic_and_client_and_the_group_that_lags() {
+    let dir = tempfile::tempdir().unwrap();
+    let dev = DevProcess::start(dir.path(), &[]).unwrap();
+    let ottla =
+        |arguments: &[&str], input: &str| printed(&dev.ottla(arguments, input).unwrap()).unwrap();
+    ottla(&["topics", "create", "t", "idle", "-p", "1"], "");
+    ottla(&["produce", "t"], "1\n2\n");
+    commit(RawClient::connect(dev.brokers[0].parse().unwrap()).await.unwrap(), 1).await;
+    let sample = std::thread::scope(|scope| {
+        loop {
+            let top = scope.spawn(|| ottla(&["top", "--json", "--interval-ms", "500"], ""));
+            while !top.is_finished() {
+                ottla(&["produce", "t"], "more\n");
+            }
+            let sample: serde_json::Value = serde_json::from_str(&top.join().unwrap()).unwrap();
+            if sample["total"]["produced_records_per_second"] != 0 {
+                return sample;
+            }
+        }
+    });
+    let names = |list: &str, key: &str| -> Vec<String> {
+        let all = sample[list].as_array().unwrap().iter();
+        all.map(|each| each[key].as_str().unwrap().to_owned()).collect()
+    };
+    assert_eq!(names("topics", "name"), ["t"], "{sample}");
+    assert_eq!(names("clients", "name"), ["ottla-cli"], "{sample}");
+    assert_eq!(names("groups", "group"), ["readers"], "{sample}");
+    assert!(sample["groups"][0]["lag"].as_u64().unwrap() > 1, "{sample}");
+    let screen = ottla(&["top", "-n", "1", "--interval-ms", "100"], "");
+    assert!(screen.contains(" partitions: 0 offline, 0 under-replicated\n"), "{screen}");
 }

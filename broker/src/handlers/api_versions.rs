@@ -25,9 +25,10 @@ use ottla_common::kafka::messages::api_versions::response::{
 };
 use ottla_common::kafka::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 use ottla_common::kafka::request::RequestHeader;
+use ottla_common::kafka::response::encode_response;
 use ottla_common::kafka::{ApiKey, ErrorCode};
 
-use super::context::{Answer, Context};
+use super::context::Context;
 use super::{APIS, Api};
 use crate::metadata::features::FEATURES;
 use crate::network::{ClientSoftware, Close, Reply};
@@ -96,8 +97,7 @@ pub fn refuse_version(header: &RequestHeader) -> Result<Reply, Close> {
         api_keys: own.map(range).collect(),
         ..ApiVersionsResponse::default()
     };
-    let answer = Answer { version: 0, correlation_id: header.correlation_id, charge: None };
-    answer.encode(response).map(Reply::Now)
+    Ok(Reply::Now(encode_response(0, header.correlation_id, &response)?))
 }
 
 fn range(api: &Api) -> ApiVersion {

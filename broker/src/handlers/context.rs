@@ -8,7 +8,7 @@ use ottla_common::clock::Clock;
 use ottla_common::cluster_tree::Endpoint;
 use ottla_common::kafka::frame::EncodedFrame;
 use ottla_common::kafka::request::RequestHeader;
-use ottla_common::kafka::response::{ApiResponse, encode_response};
+use ottla_common::kafka::response::{ApiResponse, encode_with_errors};
 use ottla_common::types::BrokerId;
 
 use super::authorization::{Operation, Resource};
@@ -131,6 +131,7 @@ impl Context {
             version: self.header.api_version,
             correlation_id: self.header.correlation_id,
             charge: self.charge.clone(),
+            metrics: Arc::clone(&self.parts.metrics),
         }
     }
 
@@ -215,6 +216,7 @@ pub struct Answer {
     pub version: i16,
     pub correlation_id: i32,
     pub charge: Option<Arc<Charge>>,
+    pub metrics: Arc<Metrics>,
 }
 
 impl Answer {
@@ -225,6 +227,8 @@ impl Answer {
         if let Some(field) = response.throttle_time_ms_mut().filter(|_| throttle_ms > 0) {
             *field = throttle_ms;
         }
-        Ok(encode_response(self.version, self.correlation_id, &response)?)
+        let (frame, errors) = encode_with_errors(self.version, self.correlation_id, &response)?;
+        self.metrics.count_errors(R::KEY, &errors);
+        Ok(frame)
     }
 }

@@ -4,6 +4,7 @@
 //! - Returns the cluster ID, the controller, and the live brokers with their endpoints for the
 //!   client's listener.
 //! - A broker that cannot reach the coordinators adds the age of its metadata (`metadata_age`).
+//! - A client that may describe the cluster can ask for this broker's traffic (`traffic`).
 //! - Another broker can ask for a response that includes a certain change (`peer_images`).
 //!
 //! Version notes: 1 endpoint type (KIP-919): brokers know only brokers; 2 fenced brokers: there are
@@ -17,10 +18,10 @@ use ottla_common::kafka::messages::describe_cluster::response::DescribeClusterBr
 use ottla_common::kafka::messages::describe_cluster::{
     DescribeClusterRequest, DescribeClusterResponse,
 };
-use ottla_common::kafka::{ErrorCode, metadata_age};
+use ottla_common::kafka::{ErrorCode, metadata_age, traffic};
 
 use super::Served;
-use super::authorization::CLUSTER_OPERATIONS;
+use super::authorization::{CLUSTER_OPERATIONS, Operation, Resource};
 use super::context::Context;
 use crate::replication::peer_images;
 
@@ -81,5 +82,14 @@ fn describe(context: &Context, request: &DescribeClusterRequest) -> DescribeClus
         ..DescribeClusterResponse::default()
     };
     metadata_age::set(&mut response, context.parts.admin.silence());
+    if traffic::is_requested(request)
+        && context.is_authorized(Operation::Describe, Resource::Cluster)
+    {
+        let mut report = context.parts.metrics.traffic();
+        report
+            .topics
+            .retain(|name, _| context.is_authorized(Operation::Describe, Resource::Topic(name)));
+        traffic::add(&mut response, &report);
+    }
     response
 }

@@ -35,6 +35,7 @@ use ottla_common::kafka::messages::produce::response::{
 };
 use ottla_common::kafka::messages::produce::{ProduceRequest, ProduceResponse};
 use ottla_common::kafka::record_batch::BatchHeader;
+use ottla_common::kafka::traffic::Traffic;
 use ottla_common::kafka::wire::Records;
 use ottla_common::types::BrokerId;
 use tokio::time::Instant;
@@ -210,9 +211,9 @@ impl Producing<'_> {
         let size = records.len() as u64;
         let appended = partition.append(AppendRequest { records, acks, verification })?;
         let count = u64::try_from(appended.last_offset - appended.base_offset + 1).unwrap_or(0);
-        let metrics = &self.context.parts.metrics;
-        metrics.produced_bytes.add(size);
-        metrics.produced_records.add(count);
+        let traffic = Traffic { produced_bytes: size, produced_records: count, consumed_bytes: 0 };
+        let client_id = self.context.header.client_id.as_deref();
+        self.context.parts.metrics.count_traffic(&topic.name, client_id, traffic);
         if acks == ACKS_ALL {
             self.uncommitted.push(Uncommitted {
                 place,

@@ -23,6 +23,7 @@ pub mod record_batch;
 pub mod records;
 pub mod request;
 pub mod response;
+pub mod traffic;
 pub mod varint;
 pub mod wire;
 

@@ -22,6 +22,15 @@ pub fn encode_response<R: ApiResponse>(
     correlation_id: i32,
     response: &R,
 ) -> Result<EncodedFrame, WireError> {
+    encode_with_errors(version, correlation_id, response).map(|(frame, _)| frame)
+}
+
+/// Like [`encode_response`], and returns the error codes at all levels of the response.
+pub fn encode_with_errors<R: ApiResponse>(
+    version: i16,
+    correlation_id: i32,
+    response: &R,
+) -> Result<(EncodedFrame, Vec<i16>), WireError> {
     let mut writer = Writer::new();
     writer.i32(0);
     writer.i32(correlation_id);
@@ -29,7 +38,8 @@ pub fn encode_response<R: ApiResponse>(
         writer.unknown_tagged_fields(&[])?;
     }
     response.encode(&mut writer, version)?;
-    EncodedFrame::finish(writer)
+    let errors = writer.take_errors();
+    Ok((EncodedFrame::finish(writer)?, errors))
 }
 
 /// Decodes the header of a response to a request of `version`. Returns the correlation id.

@@ -24,7 +24,7 @@ struct MemberPages {
 
 impl Pages for MemberPages {
     fn metrics(&self) -> Result<String, fmt::Error> {
-        Exposition::new(&self.front_ends).text()
+        Exposition::new(&self.front_ends, &self.disk).text()
     }
 
     fn health(&self) -> Result<(), String> {

@@ -3,7 +3,7 @@
 # that this script starts.
 # usage: run.sh OTTLA [TEST…]     OTTLA: the program `ottla`; TEST: a number such as 0011
 # Without numbers it runs all tests that need a broker, but no security. The sources come with the crate rdkafka-sys.
-# Needs cmake, make, a C and a C++ compiler and the headers of zlib and RapidJSON; apt-get downloads the latter if they are
+# Needs cmake, make, a C and a C++ compiler and the headers of zlib, OpenSSL and RapidJSON; apt-get downloads the last if they are
 # missing. Builds once, in $SUITES_DIR (default: target/suites). 0098 also needs a JDK (17 or later) with mvn, and is omitted
 # without. JOBS: the number of parallel tests (default: 1). TIMEOUT_MULTIPLIER: for a busy machine (default: 1). Exits with 1
 # if a test fails that `known.txt` does not list.
@@ -49,7 +49,7 @@ build() {
     cmake -S "$work/source" -B "$work/build" -DCMAKE_BUILD_TYPE=Debug "-DCMAKE_C_FLAGS_DEBUG=-O0 -fmacro-prefix-map=$work/source/tests/=" \
         "-DCMAKE_CXX_FLAGS_DEBUG=-O0 -fmacro-prefix-map=$work/source/tests/= -I$work/include/usr/include" \
         -DRDKAFKA_BUILD_TESTS=ON -DRDKAFKA_BUILD_EXAMPLES=OFF \
-        -DWITH_SSL=OFF -DWITH_CURL=OFF -DWITH_SASL=OFF -DWITH_ZSTD=OFF -DENABLE_LZ4_EXT=OFF \
+        -DWITH_SSL=ON -DWITH_CURL=OFF -DWITH_SASL=ON -DWITH_ZSTD=OFF -DENABLE_LZ4_EXT=OFF \
         >"$work/build.log" 2>&1 || { tail -20 "$work/build.log"; return 1; }
     # The sources test it with #ifdef, which is also true for 0.
     sed -i '/WITH_OAUTHBEARER_OIDC/d' "$work/build/generated/config.h"

@@ -11,6 +11,7 @@ use ottla_common::kafka::messages::fetch::response::{
     PartitionData,
 };
 use ottla_common::kafka::messages::fetch::{FetchRequest, FetchResponse};
+use ottla_common::kafka::traffic::Traffic;
 use ottla_common::kafka::wire::{KafkaString, Records};
 use ottla_common::types::{BrokerId, TopicId};
 use tokio::time::Instant;
@@ -209,6 +210,22 @@ impl ConsumerFetch {
         self.respond(read)
     }
 
+    fn count_traffic(&self, read: &FetchRead) {
+        let Context { parts, image, header, .. } = &self.context;
+        for (wanted, data) in self.session.wanted.iter().zip(&read.partitions) {
+            let consumed_bytes = data.records.as_ref().map_or(0, Records::len) as u64;
+            if consumed_bytes == 0 {
+                continue;
+            }
+            let topic: &str = match &wanted.key.0 {
+                TopicKey::Name(name) => name,
+                TopicKey::Id(id) => image.topic_by_id(*id).map_or("", |topic| &topic.name),
+            };
+            let traffic = Traffic { consumed_bytes, ..Traffic::default() };
+            parts.metrics.count_traffic(topic, header.client_id.as_deref(), traffic);
+        }
+    }
+
     /// Whether another read may return enough records, or an error.
     fn is_worth_reading(&self, watched: &[(Arc<Partition>, usize)]) -> bool {
         let mut available = 0;
@@ -230,7 +247,7 @@ impl ConsumerFetch {
         if self.context.charge.as_ref().is_some_and(|charge| !charge.fetched(read.size)) {
             return self.respond_nothing(&answer);
         }
-        self.context.parts.metrics.consumed_bytes.add(read.size);
+        self.count_traffic(&read);
         let news: Vec<_> = read.partitions.iter().map(news_of).collect();
         let selection = match self.session.finish(&news) {
             Ok(selection) => selection,

@@ -19,6 +19,8 @@ pub struct Writer {
     cuts: Vec<(usize, Segment)>,
     size: usize,
     mode: Mode,
+    /// The error codes that were written, except NONE.
+    errors: Vec<i16>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +56,8 @@ impl Writer {
     }
 
     fn with_mode(mode: Mode, capacity: usize) -> Self {
-        Self { buffer: BytesMut::with_capacity(capacity), cuts: Vec::new(), size: 0, mode }
+        let buffer = BytesMut::with_capacity(capacity);
+        Self { buffer, cuts: Vec::new(), size: 0, mode, errors: Vec::new() }
     }
 
     /// The number of bytes written to all segments.
@@ -129,6 +132,18 @@ impl Writer {
 
     pub fn i16(&mut self, value: i16) {
         self.put(&value.to_be_bytes());
+    }
+
+    pub fn error_code(&mut self, code: i16) {
+        if code != 0 {
+            self.errors.push(code);
+        }
+        self.i16(code);
+    }
+
+    /// The error codes that were written, except NONE.
+    pub fn take_errors(&mut self) -> Vec<i16> {
+        std::mem::take(&mut self.errors)
     }
 
     pub fn u16(&mut self, value: u16) {

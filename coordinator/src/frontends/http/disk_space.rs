@@ -26,10 +26,14 @@ impl DiskSpace {
         Self { folder: folder.into(), free_bytes_min: FREE_BYTES_MIN }
     }
 
+    pub fn free_bytes(&self) -> Option<u64> {
+        let volume = rustix::fs::statvfs(&self.folder).ok()?;
+        Some(volume.f_bavail.saturating_mul(volume.f_frsize))
+    }
+
     /// The warning, if there is too little free space.
     pub fn warning(&self) -> Option<String> {
-        let volume = rustix::fs::statvfs(&self.folder).ok()?;
-        let free_bytes = volume.f_bavail.saturating_mul(volume.f_frsize);
+        let free_bytes = self.free_bytes()?;
         let folder = self.folder.display();
         (free_bytes < self.free_bytes_min).then(|| {
             format!(

@@ -1,4 +1,4 @@
-//! A member's metrics for Prometheus. All names begin with `ottla_coordinator_`; times are in
+//! A member's metrics for Prometheus. Names begin with `ottla_coordinator_` or `process_`; times are in
 //! seconds, sizes in bytes. Metrics that ZooKeeper has too are also exported under ZooKeeper's
 //! names (`zookeeper`).
 
@@ -7,12 +7,14 @@ use std::fmt;
 use ottla_common::coordination::protocol::admin::{MemberStatus, Members};
 use ottla_common::http::encode_durations;
 use ottla_common::metrics::Durations;
+use ottla_common::process_metrics::ProcessMetrics;
 use ottla_common::types::MemberId;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet, text};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 
+use super::disk_space::DiskSpace;
 use super::zookeeper::ZooKeeperNames;
 use crate::frontends::FrontEnds;
 use crate::metrics::RequestKind;
@@ -25,13 +27,14 @@ pub struct Exposition {
     flushes: Durations,
     snapshots: Durations,
     leader_changes: u64,
+    disk_free_bytes: Option<u64>,
     requests: Vec<(RequestKind, Durations)>,
     zookeeper: ZooKeeperNames,
 }
 
 impl Exposition {
     /// Takes a snapshot of a member's metrics.
-    pub fn new(front_ends: &FrontEnds) -> Self {
+    pub fn new(front_ends: &FrontEnds, disk: &DiskSpace) -> Self {
         let service = front_ends.service();
         let metrics = &service.options().metrics;
         let requests = RequestKind::ALL.map(|kind| (kind, metrics.requests(kind).get()));
@@ -41,6 +44,7 @@ impl Exposition {
             flushes: metrics.flushes.get(),
             snapshots: metrics.snapshots.get(),
             leader_changes: metrics.leader_changes.get(),
+            disk_free_bytes: disk.free_bytes(),
             requests: requests.into(),
             zookeeper: ZooKeeperNames(front_ends.words().figures()),
         }
@@ -50,6 +54,7 @@ impl Exposition {
     pub fn text(mut self) -> Result<String, fmt::Error> {
         let mut registry = Registry::default();
         registry.register_collector(Box::new(std::mem::take(&mut self.zookeeper)));
+        registry.register_collector(Box::new(ProcessMetrics));
         let ours = registry.sub_registry_with_prefix("ottla_coordinator");
         ours.register_collector(Box::new(self));
         let mut text = String::new();
@@ -108,7 +113,8 @@ impl Exposition {
 
 impl Collector for Exposition {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
-        for (name, help, value) in self.gauges() {
+        let free = |bytes| ("disk_free_bytes", "Free space for the data folder", bytes as f64);
+        for (name, help, value) in self.gauges().into_iter().chain(self.disk_free_bytes.map(free)) {
             encoder.encode_descriptor(name, help, None, MetricType::Gauge)?.encode_gauge(&value)?;
         }
         let counter = MetricType::Counter;

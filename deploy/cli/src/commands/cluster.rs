@@ -1,7 +1,7 @@
 //! `ottla cluster`: the brokers and their state, disks and APIs.
 
 mod drain;
-mod status;
+pub(super) mod status;
 
 use clap::Subcommand;
 use ottla_client::admin::Admin;

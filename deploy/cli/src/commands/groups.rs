@@ -97,7 +97,7 @@ async fn list(output: Output, admin: &Admin) -> anyhow::Result<()> {
 }
 
 /// These groups, or all consumer groups if none are named.
-async fn chosen(admin: &Admin, groups: Vec<String>) -> anyhow::Result<Vec<String>> {
+pub async fn chosen(admin: &Admin, groups: Vec<String>) -> anyhow::Result<Vec<String>> {
     if !groups.is_empty() {
         return Ok(groups);
     }
@@ -191,13 +191,13 @@ async fn delete_offsets(
 }
 
 /// The committed offsets of a group, and the end offsets of its partitions.
-struct Lags {
+pub struct Lags {
     committed: BTreeMap<TopicPartition, i64>,
     ends: BTreeMap<TopicPartition, i64>,
 }
 
 impl Lags {
-    async fn of(admin: &Admin, group: &str) -> anyhow::Result<Self> {
+    pub async fn of(admin: &Admin, group: &str) -> anyhow::Result<Self> {
         let committed = admin.group_offsets(group).await?;
         let committed: BTreeMap<_, _> =
             committed.into_iter().map(|(name, committed)| (name, committed.offset)).collect();
@@ -217,7 +217,7 @@ impl Lags {
         Some((self.ends.get(name)? - self.committed.get(name)?).max(0))
     }
 
-    fn total(&self) -> i64 {
+    pub fn total(&self) -> i64 {
         self.committed.keys().filter_map(|name| self.lag(name)).sum()
     }
 }

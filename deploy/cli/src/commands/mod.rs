@@ -13,15 +13,17 @@ pub mod groups;
 pub mod kafka_links;
 pub mod key_values;
 pub mod log;
+pub mod man;
 pub mod produce;
 pub mod quotas;
 pub mod secure;
 pub mod tokens;
+pub mod top;
 pub mod topics;
 pub mod transactions;
 pub mod users;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 
 use crate::context::{Context, GlobalArguments, block_on};
 
@@ -80,6 +82,8 @@ pub enum Command {
     /// Show the state of the cluster, drain and remove brokers.
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
+    /// Watch throughput, lag, partitions in trouble, and the busiest topics and clients.
+    Top(top::ClusterTopArguments),
     /// Measure throughput and latency.
     #[command(subcommand)]
     Bench(bench::BenchCommand),
@@ -88,6 +92,8 @@ pub enum Command {
     Log(log::LogCommand),
     /// Print shell completions.
     Completions(completions::CompletionsArguments),
+    /// Write the manual pages.
+    Man(man::ManArguments),
     /// Create links with the names of Kafka's tools, which take Kafka's flags.
     KafkaLinks(kafka_links::KafkaLinksArguments),
 }
@@ -119,9 +125,11 @@ pub fn run(arguments: Arguments) -> anyhow::Result<()> {
         Command::Lag(arguments) => block_on(groups::lag(&context()?, &arguments)),
         Command::Transactions(command) => block_on(transactions::run(&context()?, command)),
         Command::Cluster(command) => block_on(cluster::run(&context()?, command)),
+        Command::Top(arguments) => block_on(top::run(&context()?, &arguments)),
         Command::Bench(command) => block_on(bench::run(&context()?, command)),
         Command::Log(command) => log::run(global.output(), &command),
         Command::Completions(arguments) => completions::run(&arguments),
+        Command::Man(arguments) => man::run(global.output(), Arguments::command(), &arguments),
         Command::KafkaLinks(arguments) => kafka_links::run(global.output(), &arguments),
     }
 }

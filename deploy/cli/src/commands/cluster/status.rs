@@ -15,16 +15,16 @@ use crate::output::{Output, size_text};
 const NAMED_MAX: usize = 20;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Load {
+pub struct Load {
     leaders: usize,
     replicas: usize,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Health {
-    partitions: usize,
-    under_replicated: Vec<String>,
-    offline: Vec<String>,
+pub struct Health {
+    pub partitions: usize,
+    pub under_replicated: Vec<String>,
+    pub offline: Vec<String>,
     not_preferred: usize,
 }
 
@@ -133,7 +133,7 @@ async fn disk(output: Output, admin: &Admin, broker: BrokerId) -> Value {
     if output.json { size.into() } else { size_text(size as f64).into() }
 }
 
-fn survey(topics: &[Topic]) -> (BTreeMap<i32, Load>, Health) {
+pub fn survey(topics: &[Topic]) -> (BTreeMap<i32, Load>, Health) {
     let mut loads: BTreeMap<i32, Load> = BTreeMap::new();
     let mut health = Health::default();
     for topic in topics {
