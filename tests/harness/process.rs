@@ -40,20 +40,23 @@ pub fn broker_binary() -> anyhow::Result<PathBuf> {
     built("ottla-broker")
 }
 
-/// Builds a package and returns its program.
-fn built(package: &str) -> anyhow::Result<PathBuf> {
+/// Builds a program and returns its path.
+fn built(program: &str) -> anyhow::Result<PathBuf> {
     // The test is target/<profile>/deps/<test>, so the program is two folders up.
     let test = std::env::current_exe()?;
     let profile =
         test.parent().and_then(Path::parent).context("the test is in no target folder")?;
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut build = Command::new(cargo);
-    build.args(["build", "--quiet", "--package", package]).current_dir(env!("CARGO_MANIFEST_DIR"));
+    // The whole workspace and a test target select the features of `cargo test --workspace`.
+    // With others, cargo would build all our crates a second time.
+    build.args(["build", "--quiet", "--workspace", "--test", "tidy", "--bin", program]);
+    build.current_dir(env!("CARGO_MANIFEST_DIR"));
     if profile.ends_with("release") {
         build.arg("--release");
     }
-    ensure!(build.status().context("cannot run cargo")?.success(), "cannot build {package}");
-    Ok(profile.join(package))
+    ensure!(build.status().context("cannot run cargo")?.success(), "cannot build {program}");
+    Ok(profile.join(program))
 }
 
 /// A coordinator process. It is killed when this is dropped.
