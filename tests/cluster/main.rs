@@ -33,3 +33,4 @@ mod t77_dynamic_configs;
 mod t78_quotas;
 mod t79_operators;
 mod t80_monitoring;
+mod t85_tls;

@@ -3,6 +3,7 @@
 #![allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
 mod slow_readers;
+mod tls;
 
 use std::io::{Seek, Write};
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use ottla_common::kafka::wire::{FileRegion, Reader, Segment};
 use ottla_common::net::SharedLimits;
 use ottla_common::shutdown::Shutdown;
 use parking_lot::Mutex;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, Semaphore};
 
@@ -38,6 +39,8 @@ const LARGE: u8 = b'L';
 const PARK: u8 = b'P';
 /// Throttles the client for the given number of tenths of a second.
 const MUTE: u8 = b'm';
+/// Answers with the client's principal.
+const WHO: u8 = b'w';
 
 struct Fake {
     /// Correlation IDs in the order of dispatch.
@@ -84,6 +87,10 @@ impl Dispatch for FakeDispatch {
                 fake.releases.acquire().await.unwrap().forget();
                 Ok(reply(id, Vec::new()))
             }))),
+            WHO => {
+                let principal = info.identity().principal.to_string();
+                Ok(Reply::Now(reply(id, vec![Segment::Bytes(principal.into())])))
+            }
             SILENT => Ok(Reply::None),
             PANIC => panic!("a handler's bug"),
             REFUSE => Err(Close::Refused("refused".into())),
@@ -153,6 +160,11 @@ impl Server {
         budget: MemoryBudget,
         unread: UnreadReplies,
     ) -> Self {
+        let defaults = ListenerConfig::new("test", budget, unread);
+        Self::with_config(ListenerConfig { rules, ..defaults }).await
+    }
+
+    async fn with_config(config: ListenerConfig) -> Self {
         let mut file = tempfile::tempfile().unwrap();
         let pattern: Vec<u8> = (0..512 * 1024_u32).map(|at| (at % 251) as u8).collect();
         file.write_all(&pattern).unwrap();
@@ -165,8 +177,7 @@ impl Server {
         });
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let defaults = ListenerConfig::new("test", budget.clone(), unread.clone());
-        let config = ListenerConfig { rules, ..defaults };
+        let (budget, unread) = (config.budget.clone(), config.unread.clone());
         let connections = config.connections.clone();
         let shutdown = Shutdown::new();
         let dispatch = Arc::new(FakeDispatch(Arc::clone(&fake)));
@@ -179,7 +190,7 @@ impl Server {
     }
 }
 
-async fn read_reply(client: &mut TcpStream) -> (i32, Vec<u8>) {
+async fn read_reply(client: &mut (impl AsyncRead + Unpin)) -> (i32, Vec<u8>) {
     let size = client.read_i32().await.unwrap();
     let id = client.read_i32().await.unwrap();
     let mut body = vec![0; size as usize - 4];
@@ -188,7 +199,7 @@ async fn read_reply(client: &mut TcpStream) -> (i32, Vec<u8>) {
 }
 
 /// Whether the server closed the connection, possibly with a reset.
-async fn is_closed(client: &mut TcpStream) -> bool {
+async fn is_closed(client: &mut (impl AsyncRead + Unpin)) -> bool {
     matches!(client.read(&mut [0]).await, Ok(0) | Err(_))
 }
 

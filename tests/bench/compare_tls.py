@@ -1,0 +1,213 @@
+#!/usr/bin/env python3
+"""Compares one broker of Ottla and of Apache Kafka over TLS, on the same machine.
+
+usage: compare_tls.py --ottla PATH --kafka tests/compat/java/kafka [--rounds N] [--seconds S] [--connections N]
+                      [--only ottla|kafka]
+
+Each round starts a new server of each kind with one SSL listener and the same P-256 certificate, and measures:
+
+- produce (acks=1) and consume of 1 kB records with `ottla bench`: MB/s, and the server's CPU seconds per GB;
+- new connections, each with a full TLS 1.3 handshake and one ApiVersions request: per second, and the server's CPU
+  milliseconds for each. The clients are Python processes and may limit the rate, but not the CPU time;
+- the server's resident memory while many such connections are open and idle, and how much they added.
+
+Each measurement of speed follows a warm-up of the same kind.
+"""
+
+import argparse
+import json
+import multiprocessing
+import os
+import resource
+import signal
+import socket
+import ssl
+import statistics
+import struct
+import subprocess
+import sys
+import tempfile
+import time
+
+HERE = os.path.dirname(os.path.abspath(__file__))
+sys.path.insert(0, os.path.join(HERE, "..", "harness"))
+from ports import free_port
+
+FIXTURES = os.path.normpath(os.path.join(HERE, "..", "..", "common", "src", "tls", "fixtures"))
+AUTHORITY, KEY = os.path.join(FIXTURES, "ca.pem"), os.path.join(FIXTURES, "broker.pem")
+API_VERSIONS = struct.pack(">ihhih", 10, 18, 0, 1, -1)
+RECORD_SIZE = 1000
+WARM_UP_SECONDS = 3
+
+
+class Server:
+    """A server in its own folder. `stop` also kills its child processes."""
+
+    def __init__(self, kind, arguments):
+        self.arguments, self.processes = arguments, []
+        self.folder = tempfile.TemporaryDirectory(prefix="compare-tls-")
+        self.port = free_port()
+        self.log = open(os.path.join(self.folder.name, "server.out"), "w")
+        self.client = os.path.join(self.folder.name, "client.properties")
+        with open(self.client, "w") as file:
+            file.write(f"security.protocol=SSL\nssl.truststore.location={AUTHORITY}\n")
+        listener, other = f"SSL://127.0.0.1:{self.port}", f"127.0.0.1:{free_port()}"
+        settings = [
+            f"advertised.listeners={listener}", "security.inter.broker.protocol=SSL",
+            "ssl.keystore.type=PEM", f"ssl.keystore.location={KEY}",
+            "ssl.truststore.type=PEM", f"ssl.truststore.location={AUTHORITY}",
+            f"max.connections.per.ip={2 * arguments.connections + 1000}"]
+        if kind == "ottla":
+            self.launch([arguments.ottla, "coordinator", "serve", "--listen", other,
+                         "--dir", os.path.join(self.folder.name, "coordinator")])
+            overrides = [word for one in [f"listeners={listener}", *settings] for word in ("--override", one)]
+            self.launch([arguments.ottla, "broker", "serve", "--id", "1", "--coordinators", other,
+                         "--dir", os.path.join(self.folder.name, "broker"), *overrides])
+        else:
+            self.launch([
+                arguments.kafka, "serve", str(self.port), self.folder.name, *settings,
+                f"listeners={listener},CONTROLLER://{other}", f"controller.quorum.voters=1@{other}",
+                "listener.security.protocol.map=SSL:SSL,CONTROLLER:PLAINTEXT"])
+
+    def launch(self, command):
+        self.processes.append(subprocess.Popen(command, stdout=self.log, stderr=self.log, start_new_session=True))
+
+    def try_bench(self, *words):
+        at = ["--bootstrap-server", f"127.0.0.1:{self.port}", "--command-config", self.client]
+        command = [self.arguments.ottla, "bench", *words, *at, "--json"]
+        return subprocess.run(command, capture_output=True, text=True, timeout=300)
+
+    def bench(self, *words):
+        done = self.try_bench(*words)
+        if done.returncode != 0:
+            sys.exit(f"ottla bench {' '.join(words)} failed:\n{done.stderr}")
+        return json.loads(done.stdout.strip().splitlines()[-1])
+
+    def wait_until_it_answers(self):
+        deadline = time.monotonic() + 90
+        while (done := self.try_bench("produce", "warm-up", "-n", "100")).returncode != 0:
+            if time.monotonic() > deadline or any(process.poll() is not None for process in self.processes):
+                with open(self.log.name) as log:
+                    sys.exit(f"the server does not answer: {done.stderr}\n{log.read()[-2000:]}")
+            time.sleep(0.5)
+
+    def statistics(self):
+        """For each process, the fields of /proc/PID/stat from the third on."""
+        for process in self.processes:
+            with open(f"/proc/{process.pid}/stat") as file:
+                yield file.read().rpartition(")")[2].split()
+
+    def cpu_seconds(self):
+        return sum(int(fields[11]) + int(fields[12]) for fields in self.statistics()) / os.sysconf("SC_CLK_TCK")
+
+    def memory_mb(self):
+        return sum(int(fields[21]) for fields in self.statistics()) * resource.getpagesize() / 2**20
+
+    def stop(self):
+        for process in self.processes:
+            if process.poll() is None:
+                os.killpg(process.pid, signal.SIGKILL)
+            process.wait()
+        self.log.close()
+        self.folder.cleanup()
+
+
+def connect(context, port):
+    """A new connection whose first request was answered."""
+    plain = socket.create_connection(("127.0.0.1", port), timeout=60)
+    plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    # Closes with a reset, so that the ports are free again at once.
+    plain.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    secured = context.wrap_socket(plain, server_hostname="127.0.0.1")
+    secured.sendall(API_VERSIONS)
+    with secured.makefile("rb") as response:
+        response.read(struct.unpack(">i", response.read(4))[0])
+    return secured
+
+
+def count_connections(port, seconds):
+    context, deadline, count = ssl.create_default_context(cafile=AUTHORITY), time.monotonic() + seconds, 0
+    while time.monotonic() < deadline:
+        connect(context, port).close()
+        count += 1
+    return count
+
+
+def throughput(server, seconds):
+    def load(topic, duration):
+        size = ["--record-size", str(RECORD_SIZE)]
+        return {"produce": ["produce", topic, *size, "--acks", "1", "--duration", f"{duration}s"],
+                "consume": ["consume", topic]}
+
+    for words in load("warm-up", WARM_UP_SECONDS).values():
+        server.bench(*words)
+    for name, words in load("measured", seconds).items():
+        before = server.cpu_seconds()
+        result = server.bench(*words)
+        yield f"{name}, MB/s", result["megabytes_per_second"]
+        yield f"{name}, CPU s per GB", (server.cpu_seconds() - before) / (result["records"] * RECORD_SIZE / 1e9)
+
+
+def handshakes(server, seconds):
+    clients = os.cpu_count()
+    with multiprocessing.Pool(clients) as pool:
+        pool.starmap(count_connections, [(server.port, WARM_UP_SECONDS)] * clients)
+        before = server.cpu_seconds()
+        count = sum(pool.starmap(count_connections, [(server.port, seconds)] * clients))
+    yield "new connections per second", count / seconds
+    yield "CPU ms per new connection", (server.cpu_seconds() - before) * 1000 / count
+
+
+def memory(server, count):
+    context, before = ssl.create_default_context(cafile=AUTHORITY), server.memory_mb()
+    connections = [connect(context, server.port) for _ in range(count)]
+    after = server.memory_mb()
+    for connection in connections:
+        connection.close()
+    yield f"memory with {count} connections, MB", after
+    yield "of that, added by the connections, MB", after - before
+
+
+def measure(kind, arguments):
+    server = Server(kind, arguments)
+    try:
+        server.wait_until_it_answers()
+        # Memory first, before the other loads have made the heap grow.
+        return [*memory(server, arguments.connections), *handshakes(server, arguments.seconds),
+                *throughput(server, arguments.seconds)]
+    finally:
+        server.stop()
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser.add_argument("--ottla", required=True, metavar="PATH", help="the program `ottla`")
+    parser.add_argument("--kafka", required=True, metavar="PATH", help="the script tests/compat/java/kafka")
+    parser.add_argument("--rounds", type=int, default=3, metavar="N", help="default: %(default)s")
+    parser.add_argument("--seconds", type=int, default=10, metavar="S",
+                        help="duration of each measurement (default: %(default)s)")
+    parser.add_argument("--connections", type=int, default=10_000, metavar="N",
+                        help="idle connections whose memory is measured (default: %(default)s)")
+    parser.add_argument("--only", choices=["ottla", "kafka"], help="measure only this server")
+    arguments = parser.parse_args()
+    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if files_max < arguments.connections + 1000:
+        sys.exit(f"only {files_max} files may be open; raise `ulimit -Hn` or lower --connections")
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+    kinds = [arguments.only] if arguments.only else ["ottla", "kafka"]
+    figures = {}
+    for number in range(arguments.rounds):
+        print(f"round {number + 1}", flush=True)
+        for kind in kinds if number % 2 == 0 else reversed(kinds):
+            for name, value in measure(kind, arguments):
+                figures.setdefault(name, {}).setdefault(kind, []).append(value)
+                print(f"  {name}: {kind} {value:.2f}", flush=True)
+    if not arguments.only:
+        print("\n| case | Ottla | Kafka | Ottla : Kafka |\n|---|---|---|---|")
+        for name, values in figures.items():
+            ours, theirs = (statistics.median(values[kind]) for kind in kinds)
+            print(f"| {name} | {ours:.2f} | {theirs:.2f} | {f'{ours / theirs:.2f}' if theirs else '-'} |")
+
+
+if __name__ == "__main__":
+    main()
