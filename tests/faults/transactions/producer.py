@@ -20,9 +20,10 @@ FENCED = (KafkaError._FENCED, KafkaError.PRODUCER_FENCED, KafkaError.INVALID_PRO
 # Refused connections and fenced producers are expected here.
 QUIET = logging.getLogger("librdkafka")
 QUIET.disabled = True
-# Clients find restarted brokers quickly.
+# Clients find restarted brokers quickly. They do not bootstrap again when all brokers are down: after that,
+# librdkafka 2.16 waits for its discarded handle of the group's coordinator, and never sends TxnOffsetCommit.
 CLIENT = {"reconnect.backoff.ms": 20, "reconnect.backoff.max.ms": 200, "retry.backoff.ms": 20, "log_level": 0,
-          "logger": QUIET}
+          "metadata.recovery.strategy": "none", "logger": QUIET}
 
 
 def repeat(call, *arguments):
