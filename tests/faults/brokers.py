@@ -2,7 +2,7 @@
 """Injects faults into three brokers under load and checks every acknowledged record.
 
 usage: brokers.py [--binaries FOLDER] [--cells NAME…] [--rounds N] [--seed N] [--outage SECONDS] [--busy]
-                  [--keep FOLDER] [--list]
+                  [--secure] [--keep FOLDER] [--list]
 
 FOLDER holds `ottla`, `ottla-broker`, `ottla-coordinator` and `replication-load` (a target folder). Three
 coordinators and three brokers run as processes, each in its own network namespace where possible
@@ -62,7 +62,7 @@ def build(cell, arguments, stack):
         os.mkdir(folder)
         disks[kind, node] = power_cut.Disk(folder, DISK_SIZE)
         stack.callback(disks[kind, node].close)
-    cluster = Cluster(arguments.binaries, base, net, disks)
+    cluster = Cluster(arguments.binaries, base, net, disks, arguments.secure)
     cluster.outage_s = arguments.outage
     if arguments.keep:
         os.makedirs(arguments.keep, exist_ok=True)
@@ -176,6 +176,8 @@ def main():
                              "(default: %(default)s)")
     parser.add_argument("--busy", action="store_true",
                         help="allow gaps ten times as long, for a machine that does other work")
+    parser.add_argument("--secure", action="store_true",
+                        help="use TLS, logins and an authorizer, as `ottla secure init` sets them up")
     parser.add_argument("--keep", metavar="FOLDER", help="write the servers' logs to this folder")
     parser.add_argument("--list", action="store_true", help="list the cells and exit")
     arguments = parser.parse_args()

@@ -11,6 +11,8 @@ import subprocess
 import sys
 import time
 
+from secure import Security
+
 NODES = (1, 2, 3)
 TOPIC, PARTITIONS = "faults", 12
 SESSION_TIMEOUT_MS, LAG_TIME_MS, TIMEOUT_S = 2000, 3000, 90
@@ -81,7 +83,7 @@ class Process:
 
 
 class Cluster:
-    def __init__(self, binaries, base, network, disks):
+    def __init__(self, binaries, base, network, disks, is_secure=False):
         self.binaries, self.network, self.disks = binaries, network, disks
         self.log_path = os.path.join(base, "servers.log")
         self.log = open(self.log_path, "ab")
@@ -90,28 +92,40 @@ class Cluster:
         self.outage_s = 60
         # Brokers that must not be asked, since their metadata may be stale.
         self.harmed = set()
-        members = ",".join(
-            f"{node}={network.address('coordinator', node, PEER_PORT)}" for node in NODES)
-        key = os.path.join(base, "coordinator.properties")
-        with open(key, "w") as file:
-            file.write("peer.key=of a test\n")
         self.coordinators = ",".join(
             network.address("coordinator", node, CLIENT_PORT) for node in NODES)
+        addresses = [*self.coordinators.split(","), *map(self.address, NODES)]
+        hosts = [address.rsplit(":", 1)[0] for address in addresses]
+        self.security = Security(binaries, base, hosts) if is_secure else None
+        # The flags with which `ottla` and the load generator log in.
+        self.login = ["--command-config", self.security.client_file] if is_secure else []
         for node in NODES:
-            folder = self.folder_of("coordinator", node, base)
-            self.members[node] = Process(f"coordinator {node}", network.command(
-                ("coordinator", node), [
-                    f"{binaries}/ottla-coordinator", "serve", "--id", str(node), "--dir", folder,
-                    "--config", key, "--members", members,
-                    "--listen", network.address("coordinator", node, CLIENT_PORT),
-                ]), folder, self.log)
-            folder = self.folder_of("broker", node, base)
-            self.brokers[node] = Process(f"broker {node}", network.command(("broker", node), [
-                f"{binaries}/ottla-broker", "serve", "--id", str(node), "--dir", folder,
-                "--listen", self.address(node), "--coordinators", self.coordinators,
-                "--override", f"coordinator.session.timeout.ms={SESSION_TIMEOUT_MS}",
-                "--override", f"replica.lag.time.max.ms={LAG_TIME_MS}",
-            ]), folder, self.log)
+            self.members[node] = self.server("coordinator", node, base, self.member_settings(node))
+            self.brokers[node] = self.server("broker", node, base, self.broker_settings(node))
+
+    def member_settings(self, node):
+        listen = self.network.address("coordinator", node, CLIENT_PORT)
+        members = ",".join(f"{each}={self.network.address('coordinator', each, PEER_PORT)}" for each in NODES)
+        if self.security:
+            return {**self.security.settings("coordinator"), "members": members, "tls.listen": listen}
+        # Clients in other network namespaces count as other machines.
+        opened = {"insecure.listeners": "CLIENT"} if self.network.can_be_cut else {}
+        return {"members": members, "listen": listen, "peer.key": "of a test", **opened}
+
+    def broker_settings(self, node):
+        settings = {"coordinator.connect": self.coordinators, "replica.lag.time.max.ms": LAG_TIME_MS,
+                    "coordinator.session.timeout.ms": SESSION_TIMEOUT_MS}
+        if self.security:
+            return {**self.security.settings("broker"), **settings, "listeners": f"SASL_SSL://{self.address(node)}"}
+        opened = {"insecure.listeners": "PLAINTEXT"} if self.network.can_be_cut else {}
+        return {**settings, "listeners": f"PLAINTEXT://{self.address(node)}", **opened}
+
+    def server(self, kind, node, base, settings):
+        folder, config = self.folder_of(kind, node, base), os.path.join(base, f"{kind}-{node}.properties")
+        with open(config, "w") as file:
+            file.writelines(f"{key}={value}\n" for key, value in settings.items())
+        command = [f"{self.binaries}/ottla-{kind}", "serve", "--id", str(node), "--dir", folder, "--config", config]
+        return Process(f"{kind} {node}", self.network.command((kind, node), command), folder, self.log)
 
     def folder_of(self, kind, node, base):
         disk = self.disks.get((kind, node))
@@ -143,7 +157,7 @@ class Cluster:
 
     def run(self, command):
         try:
-            done = subprocess.run([f"{self.binaries}/ottla", *command, "--json"],
+            done = subprocess.run([f"{self.binaries}/ottla", *command, *self.login, "--json"],
                                   capture_output=True, text=True, timeout=60)
         except subprocess.TimeoutExpired:
             return None
@@ -245,7 +259,7 @@ class Load:
         self.cluster = cluster
         self.process = subprocess.Popen([
             f"{cluster.binaries}/replication-load", "--bootstrap-server", cluster.bootstrap(),
-            "--topic", TOPIC, "--partitions", str(PARTITIONS)],
+            "--topic", TOPIC, "--partitions", str(PARTITIONS), *cluster.login],
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=cluster.log, text=True)
 
     def request(self, command):

@@ -27,6 +27,8 @@ use std::time::Duration;
 use clap::Parser;
 use gaps::Gaps;
 use ottla_client::cluster::{Cluster, ClusterOptions};
+use ottla_common::config::{ConfigError, Settings};
+use ottla_common::kafka::client::ClientSecurity;
 use ottla_common::telemetry;
 use ottla_tests::history::readings::Readings;
 use ottla_tests::history::records::{StoredRecord, judge};
@@ -52,6 +54,15 @@ struct Arguments {
     /// Pause after each record of a partition, in microseconds
     #[arg(long, default_value_t = 2_000)]
     pause_us: u64,
+    /// Client properties with the settings for TLS and SASL
+    #[arg(long, value_name = "FILE", value_parser = read_security)]
+    command_config: Option<ClientSecurity>,
+}
+
+fn read_security(path: &str) -> Result<ClientSecurity, ConfigError> {
+    let mut settings = Settings::new();
+    settings.add_file(path.as_ref())?;
+    ClientSecurity::from_properties(&settings)
 }
 
 struct Outcomes {
@@ -166,5 +177,7 @@ async fn main() -> anyhow::Result<()> {
 
 async fn connect(arguments: &Arguments) -> anyhow::Result<Cluster> {
     let servers: Vec<&str> = arguments.bootstrap_server.iter().map(String::as_str).collect();
-    Ok(Cluster::connect(&servers, ClusterOptions::default()).await?)
+    let mut options = ClusterOptions::default();
+    options.client.security = arguments.command_config.clone().unwrap_or_default();
+    Ok(Cluster::connect(&servers, options).await?)
 }

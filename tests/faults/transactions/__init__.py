@@ -8,7 +8,7 @@ from collections import Counter
 from cluster import NODES, PARTITIONS, TOPIC, Failed, until
 
 from . import bank, chain
-from .producer import ABORTED, COMMITTED, UNKNOWN
+from .producer import ABORTED, CLIENT, COMMITTED, UNKNOWN
 from .reader import Follower, read_all, stable_ends
 
 CLERKS, COPIERS = 4, 2
@@ -122,6 +122,7 @@ def run(name, cell, cluster, rounds):
     """Injects the fault of a cell. Returns the row of the table and the list of problems."""
     cluster.retry("topics", "create", chain.COPIES, "--partitions", str(PARTITIONS), "--if-not-exists",
                   "--replication-factor", "3", "--config", "min.insync.replicas=2")
+    CLIENT.update(cluster.security.librdkafka() if cluster.security else {})
     load, healed, found = Load(cluster), [], Counter()
     try:
         for _ in range(rounds):
