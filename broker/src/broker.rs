@@ -8,6 +8,7 @@
 
 mod listeners;
 mod live;
+mod logins;
 mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -144,6 +145,7 @@ impl Broker {
         let broker_epoch = lease.broker_epoch();
         let Built { parts, limits, seen } =
             build_parts(&config, &client, logs, dialler, lease, &background).await?;
+        logins::start(&parts, &background).await?;
         let addresses: BTreeMap<String, SocketAddr> =
             listeners.iter().map(|bound| (bound.name.clone(), bound.address)).collect();
         let resignation = Resignation { client: client.clone(), broker_id: config.broker_id };

@@ -6,6 +6,14 @@ use std::time::Duration;
 /// How long a small request may take to arrive, counted from its first byte.
 pub const FRAME_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// How long a client of a SASL listener may take to log in. Until then anyone can hold the
+/// connection.
+pub const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The memory for the arrays and tagged fields of a request before a login. The requests that are
+/// served then have no arrays.
+pub const LOGIN_DECODED_SIZE_MAX: usize = 1024;
+
 /// The minimum rate of a large request in bytes per second, on top of [`FRAME_TIMEOUT`]. Time is
 /// granted for bytes that have arrived, never for announced ones.
 pub const FRAME_RATE_MIN: u64 = 64 * 1024;

@@ -20,6 +20,7 @@
 //! | `/config/users/<user>/clients/<client id>` | [`ConfigOverrides`], see [`QuotaEntity`] |
 //! | `/kafka-acl/<type>/<name>` | [`ResourceAcls`] |
 //! | `/kafka-acl-extended/prefixed/<type>/<prefix>` | [`ResourceAcls`] |
+//! | `/delegation_token/tokens/<token id>` | [`DelegationToken`] |
 //! | `/deleted_topics/<topic id>` | [`DeletedTopic`] |
 //! | `/latest_producer_id_block` | [`ProducerIdBlock`] |
 //! | `/features` | [`FinalizedFeatures`] |
@@ -30,6 +31,7 @@ mod acls;
 mod brokers;
 mod configs;
 mod quotas;
+mod tokens;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -45,10 +47,11 @@ pub use acls::ResourceAcls;
 pub use brokers::{BrokerDirectories, BrokerRegistration, Endpoint, SupportedFeature};
 pub use configs::{ConfigKind, ConfigOverrides};
 pub use quotas::QuotaEntity;
+pub use tokens::DelegationToken;
 
 /// The persistent nodes without values that all others stand below, parents first. Brokers create
 /// those that are missing when they start.
-pub const PARENT_PATHS: [&str; 14] = [
+pub const PARENT_PATHS: [&str; 16] = [
     "/cluster",
     "/brokers",
     "/brokers/directories",
@@ -62,6 +65,8 @@ pub const PARENT_PATHS: [&str; 14] = [
     "/config/ips",
     "/config/groups",
     "/config/client-metrics",
+    "/delegation_token",
+    "/delegation_token/tokens",
     "/deleted_topics",
 ];
 
@@ -529,6 +534,8 @@ pub enum TreePath {
         client_id: String,
     },
     Acls(ResourcePattern),
+    /// By token ID.
+    DelegationToken(String),
     DeletedTopic(TopicId),
     ProducerIdBlock,
     Features,
@@ -573,6 +580,9 @@ impl TreePath {
             }
             ["kafka-acl-extended", "prefixed", kind, name, "", ..] => {
                 ResourceAcls::pattern(PatternType::Prefixed, kind, name).map(Self::Acls)
+            }
+            ["delegation_token", "tokens", id, "", ..] if !id.is_empty() => {
+                entity_from_segment(id).map(Self::DelegationToken)
             }
             ["deleted_topics", id, "", ..] => id.parse().ok().map(Self::DeletedTopic),
             ["latest_producer_id_block", "", ..] => Some(Self::ProducerIdBlock),

@@ -13,6 +13,7 @@ mod metadata;
 mod offsets;
 mod produce;
 mod quotas;
+mod sasl;
 mod telemetry;
 mod transactions;
 mod versions;

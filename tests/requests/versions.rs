@@ -61,6 +61,7 @@ async fn every_advertised_version_gets_a_response() {
     transactions(&mut versions).await;
     quotas(&mut versions).await;
     acls(&mut versions).await;
+    credentials(&mut versions).await;
 
     let request = api::api_versions::ApiVersionsRequest::default();
     let mut offered: Vec<i16> = Vec::new();
@@ -78,6 +79,21 @@ async fn acls(versions: &mut Versions) {
     versions.check(|_, _| api::describe_acls::DescribeAclsRequest::default()).await;
     versions.check(|_, _| api::create_acls::CreateAclsRequest::default()).await;
     versions.check(|_, _| api::delete_acls::DeleteAclsRequest::default()).await;
+}
+
+async fn credentials(versions: &mut Versions) {
+    use api::alter_user_scram_credentials::AlterUserScramCredentialsRequest;
+    use api::create_delegation_token::CreateDelegationTokenRequest;
+    use api::describe_delegation_token::DescribeDelegationTokenRequest;
+    use api::describe_user_scram_credentials::DescribeUserScramCredentialsRequest;
+    use api::expire_delegation_token::ExpireDelegationTokenRequest;
+    use api::renew_delegation_token::RenewDelegationTokenRequest;
+    versions.check(|_, _| AlterUserScramCredentialsRequest::default()).await;
+    versions.check(|_, _| DescribeUserScramCredentialsRequest::default()).await;
+    versions.check(|_, _| CreateDelegationTokenRequest::default()).await;
+    versions.check(|_, _| DescribeDelegationTokenRequest::default()).await;
+    versions.check(|_, _| ExpireDelegationTokenRequest::default()).await;
+    versions.check(|_, _| RenewDelegationTokenRequest::default()).await;
 }
 
 async fn quotas(versions: &mut Versions) {

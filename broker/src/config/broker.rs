@@ -17,10 +17,15 @@ mod groups;
 mod nearest;
 mod no_effect;
 mod older_keys;
+mod sasl;
 mod tls;
 mod transactions;
 
 pub use groups::{ConsumerGroupsConfig, GroupsConfig};
+pub use sasl::{
+    InitialCredential, InitialUser, MechanismKind, OauthConfig, SaslConfig, SaslListenerConfig,
+    TokenConfig,
+};
 pub use tls::TlsConfig;
 pub use transactions::{TransactionTopicConfig, TransactionsConfig};
 
@@ -51,6 +56,7 @@ pub struct BrokerConfig {
     pub inter_broker_listener: String,
     /// By the names of the listeners that use TLS.
     pub tls: BTreeMap<String, TlsConfig>,
+    pub sasl: SaslConfig,
     /// `log.dirs`, or else `log.dir`.
     pub log_dirs: Vec<PathBuf>,
     pub http_listen: Option<String>,
@@ -269,6 +275,15 @@ impl BrokerConfig {
         advertised.iter().map(resolve).collect()
     }
 
+    /// Whether `after` sets a SASL config that the running listeners would not take up.
+    pub(super) fn changes_sasl(before: &BrokerLayers<'_>, after: &BrokerLayers<'_>) -> bool {
+        let listeners = Self::read(before).0.listeners;
+        before.iter().zip(after.iter()).any(|((_, old), (_, new))| {
+            let mut changed = new.iter().filter(|(name, value)| old.get(*name) != Some(value));
+            changed.any(|(name, _)| sasl::applies(name, &listeners))
+        })
+    }
+
     /// Whether two sets of configs differ in what they say about the TLS of a listener.
     pub(super) fn differ_in_tls(one: &BrokerLayers<'_>, other: &BrokerLayers<'_>) -> bool {
         Self::read(one).0.tls != Self::read(other).0.tls
@@ -285,6 +300,7 @@ impl BrokerConfig {
             warnings: Vec::new(),
             broker_id: BrokerId(read.checked(check::broker_id(&read))),
             rack: read.optional("broker.rack"),
+            sasl: SaslConfig::read(&read, &listeners),
             tls: tls::read(&read, &listeners, &inter_broker_listener),
             inter_broker_listener,
             listeners,

@@ -35,7 +35,10 @@ mod refusal;
 pub mod relations;
 pub mod topic;
 
-pub use broker::BrokerConfig;
+pub use broker::{
+    BrokerConfig, InitialCredential, InitialUser, MechanismKind, OauthConfig, SaslConfig,
+    SaslListenerConfig, TokenConfig,
+};
 pub use topic::TopicConfig;
 
 use keys::{ConfigKey, Value};

@@ -14,6 +14,7 @@ mod admin_error;
 pub mod campaign;
 pub mod configs;
 mod controlled_shutdown;
+pub mod credentials;
 pub mod election;
 mod features;
 pub mod internal_topics;

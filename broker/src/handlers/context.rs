@@ -13,6 +13,7 @@ use ottla_common::types::BrokerId;
 
 use super::authorization::{Operation, Resource};
 use super::charging::Charge;
+use super::login::Logins;
 use crate::config::BrokerConfig;
 use crate::controller::admin::{AdminError, ClusterAdmin};
 use crate::controller::internal_topics::InternalTopic;
@@ -26,6 +27,7 @@ use crate::quotas::Quotas;
 use crate::replication::fetch_sessions::{FetchSessions, SessionLimits};
 use crate::replication::peer_images::PeerImages;
 use crate::replication::replica_manager::ReplicaManager;
+use crate::security::authenticator::Authenticator;
 use crate::security::inter_broker::Secret;
 use crate::telemetry::ClientTelemetry;
 use crate::transactions::Transactions;
@@ -53,6 +55,7 @@ pub struct Parts {
     pub transaction_markers: LocalMarkers,
     /// The secret with which brokers authenticate each other.
     pub secret: Secret,
+    pub logins: Logins,
     pub peer_images: PeerImages,
     pub metrics: Arc<Metrics>,
     pub telemetry: ClientTelemetry,
@@ -90,6 +93,7 @@ impl Parts {
         let telemetry_size_max = usize::try_from(telemetry_size_max).unwrap_or(usize::MAX);
         Self {
             broker_id: config.broker_id,
+            logins: Logins::new(Authenticator::new(&config.sasl, &secret)),
             quotas: Arc::new(Quotas::new(&config.quotas)),
             config,
             image,

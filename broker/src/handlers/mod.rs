@@ -14,6 +14,7 @@ pub mod charging;
 pub mod context;
 pub mod dedup;
 pub mod groups;
+pub mod login;
 pub mod topics;
 pub mod transactions;
 
@@ -23,13 +24,16 @@ mod alter_client_quotas;
 mod alter_configs;
 mod alter_partition_reassignments;
 mod alter_replica_log_dirs;
+mod alter_user_scram_credentials;
 mod api_versions;
 mod config_resources;
 mod consumer_group_describe;
 mod consumer_group_heartbeat;
 mod create_acls;
+mod create_delegation_token;
 mod create_partitions;
 mod create_topics;
+mod delegation_tokens;
 mod delete_acls;
 mod delete_groups;
 mod delete_records;
@@ -38,14 +42,17 @@ mod describe_acls;
 mod describe_client_quotas;
 mod describe_cluster;
 mod describe_configs;
+mod describe_delegation_token;
 mod describe_groups;
 mod describe_log_dirs;
 mod describe_producers;
 mod describe_quorum;
 mod describe_topic_partitions;
 mod describe_transactions;
+mod describe_user_scram_credentials;
 mod elect_leaders;
 mod end_txn;
+mod expire_delegation_token;
 mod fetch;
 mod find_coordinator;
 mod get_telemetry_subscriptions;
@@ -66,6 +73,7 @@ mod offset_fetch;
 mod offset_for_leader_epoch;
 mod produce;
 mod push_telemetry;
+mod renew_delegation_token;
 mod sasl_authenticate;
 mod sasl_handshake;
 mod sync_group;
@@ -157,6 +165,16 @@ pub const APIS: &[Api] = &[
     api(ApiKey::DescribeLogDirs, 1..=5, |c, b| plain(c, b, describe_log_dirs::handle)),
     api(ApiKey::SaslAuthenticate, 0..=2, |c, b| plain(c, b, sasl_authenticate::handle)),
     api(ApiKey::CreatePartitions, 0..=3, |c, b| changing(c, b, create_partitions::handle)),
+    api(ApiKey::CreateDelegationToken, 1..=3, |c, b| {
+        changing(c, b, create_delegation_token::handle)
+    }),
+    api(ApiKey::RenewDelegationToken, 1..=2, |c, b| changing(c, b, renew_delegation_token::handle)),
+    api(ApiKey::ExpireDelegationToken, 1..=2, |c, b| {
+        changing(c, b, expire_delegation_token::handle)
+    }),
+    api(ApiKey::DescribeDelegationToken, 1..=3, |c, b| {
+        plain(c, b, describe_delegation_token::handle)
+    }),
     api(ApiKey::DeleteGroups, 0..=3, |c, b| staged(c, b, delete_groups::handle)),
     api(ApiKey::ElectLeaders, 0..=2, |c, b| later(c, b, elect_leaders::handle)),
     api(ApiKey::IncrementalAlterConfigs, 0..=1, |c, b| {
@@ -171,6 +189,12 @@ pub const APIS: &[Api] = &[
     api(ApiKey::OffsetDelete, 0..=0, |c, b| staged(c, b, offset_delete::handle)),
     api(ApiKey::DescribeClientQuotas, 0..=1, |c, b| plain(c, b, describe_client_quotas::handle)),
     api(ApiKey::AlterClientQuotas, 0..=1, |c, b| changing(c, b, alter_client_quotas::handle)),
+    api(ApiKey::DescribeUserScramCredentials, 0..=0, |c, b| {
+        plain(c, b, describe_user_scram_credentials::handle)
+    }),
+    api(ApiKey::AlterUserScramCredentials, 0..=0, |c, b| {
+        changing(c, b, alter_user_scram_credentials::handle)
+    }),
     api(ApiKey::DescribeQuorum, 0..=2, |c, b| later(c, b, describe_quorum::handle)),
     api(ApiKey::UpdateFeatures, 0..=2, |c, b| later(c, b, update_features::handle)),
     api(ApiKey::DescribeCluster, 0..=2, |c, b| staged_later(c, b, describe_cluster::handle)),
@@ -279,6 +303,21 @@ impl Handlers {
         Self { parts, queue }
     }
 
+    fn context(
+        &self,
+        connection: &Arc<ConnectionInfo>,
+        header: RequestHeader,
+        charge: Option<&Arc<Charge>>,
+    ) -> Context {
+        Context {
+            parts: Arc::clone(&self.parts),
+            connection: Arc::clone(connection),
+            header,
+            image: self.parts.image.load(),
+            charge: charge.cloned(),
+        }
+    }
+
     fn serve(
         &self,
         connection: &Arc<ConnectionInfo>,
@@ -293,13 +332,7 @@ impl Handlers {
         let Some(api) = find(key, version) else {
             return Served::Now(Err(Close::UnsupportedVersion { key: key.code(), version }));
         };
-        let context = Context {
-            parts: Arc::clone(&self.parts),
-            connection: Arc::clone(connection),
-            header,
-            image: self.parts.image.load(),
-            charge: charge.cloned(),
-        };
+        let context = self.context(connection, header, charge);
         match charge {
             Some(charge) => charge.work(|| (api.serve)(context, body)),
             None => (api.serve)(context, body),
@@ -308,12 +341,20 @@ impl Handlers {
 }
 
 impl Dispatch for Handlers {
+    fn open(&self, connection: &Arc<ConnectionInfo>) {
+        self.parts.logins.open(connection);
+    }
+
     async fn dispatch(
         &self,
         connection: &Arc<ConnectionInfo>,
         header: RequestHeader,
         body: Reader,
     ) -> Result<Reply, Close> {
+        if connection.protocol.has_sasl() && !login::admits(connection, header.api_key) {
+            // Boxed, so that the future of every connection does not grow by it.
+            return Box::pin(login::serve(self.context(connection, header, None), body)).await;
+        }
         let (key, began) = (header.api_key, Instant::now());
         let Parts { quotas, metrics, .. } = &*self.parts;
         let charge = Charge::of(quotas, metrics, connection, header.client_id.as_deref());

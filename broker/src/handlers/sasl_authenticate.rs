@@ -4,11 +4,12 @@
 //! - Carries the messages with which two brokers authenticate each other, see
 //!   [`inter_broker`](crate::security::inter_broker). A wrong proof is SASL_AUTHENTICATION_FAILED,
 //!   and the handshake has to start again.
+//! - The logins of clients on SASL listeners are served by [`login`](super::login).
 //! - Without a preceding SaslHandshake: ILLEGAL_SASL_STATE.
 //!
-//! Version notes: 1 session lifetime (there is none); 2 flexible.
+//! Version notes: 1 session lifetime (a broker's has none); 2 flexible.
 //!
-//! Missing: mechanisms for clients.
+//! Missing: GSSAPI.
 
 use ottla_common::kafka::ErrorCode;
 use ottla_common::kafka::messages::sasl_authenticate::{

@@ -2,12 +2,12 @@
 //!
 //! Behaviour:
 //! - Brokers announce the mechanism with which they authenticate each other.
-//! - Any other mechanism is ILLEGAL_SASL_STATE: the listeners do not authenticate clients, and
-//!   Kafka returns the same error on such listeners.
+//! - On a listener without SASL, any other mechanism is ILLEGAL_SASL_STATE, as in Kafka. On SASL
+//!   listeners, [`login`](super::login) serves the other mechanisms.
 //!
 //! Version notes: 1 the messages of the mechanism are SaslAuthenticate requests.
 //!
-//! Missing: mechanisms for clients.
+//! Missing: GSSAPI.
 
 use ottla_common::kafka::ErrorCode;
 use ottla_common::kafka::messages::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};

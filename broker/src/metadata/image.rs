@@ -20,9 +20,10 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use ottla_common::acl::{AclSet, ResourcePattern};
 use ottla_common::cluster_tree::{
-    ConfigKind, DEFAULT_ENTITY, DeletedTopic, Endpoint, ProducerIdBlock, QuotaEntity, TreeHistory,
-    TreePath,
+    ConfigKind, DEFAULT_ENTITY, DelegationToken, DeletedTopic, Endpoint, ProducerIdBlock,
+    QuotaEntity, TreeHistory, TreePath,
 };
+use ottla_common::scram::{ScramCredential, ScramMechanism};
 use ottla_common::types::{BrokerId, TopicId, Zxid};
 
 use super::features::FinalizedLevels;
@@ -52,6 +53,8 @@ pub struct MetadataImage {
     pub acls: Arc<AclSet>,
     /// The node versions of the patterns in `acls`, and of nodes that hold no entries.
     pub acl_node_versions: OrdMap<ResourcePattern, i32>,
+    /// By token ID.
+    pub delegation_tokens: OrdMap<String, Guarded<Arc<DelegationToken>>>,
     /// Tombstones of deleted topics whose logs some brokers have not deleted yet.
     pub deleted_topics: OrdMap<TopicId, Guarded<Arc<DeletedTopic>>>,
     pub features: FinalizedLevels,
@@ -214,6 +217,27 @@ impl MetadataImage {
     pub fn client_metrics_overrides(&self, name: &str) -> Arc<Overrides> {
         let config = self.other_configs.get(&(ConfigKind::ClientMetrics, name.to_owned()));
         config.map(|config| config.value.clone()).unwrap_or_default()
+    }
+
+    /// The configs of a user: SCRAM credentials and quotas.
+    pub fn user(&self, name: &str) -> Option<&Overrides> {
+        let config = self.other_configs.get(&(ConfigKind::Users, name.to_owned()));
+        config.map(|config| &*config.value)
+    }
+
+    /// All users that have configs, sorted by name.
+    pub fn users(&self) -> impl Iterator<Item = (&str, &Overrides)> {
+        let configs = self.other_configs.range((ConfigKind::Users, String::new())..);
+        let users = configs.take_while(|((kind, _), _)| *kind == ConfigKind::Users);
+        users.map(|((_, name), config)| (name.as_str(), &*config.value))
+    }
+
+    pub fn scram_credential(
+        &self,
+        user: &str,
+        mechanism: ScramMechanism,
+    ) -> Option<ScramCredential> {
+        ScramCredential::decode(self.user(user)?.get(mechanism.name())?)
     }
 
     /// Whether there is a telemetry subscription (KIP-714).

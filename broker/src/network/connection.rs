@@ -12,7 +12,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use ottla_common::held_memory::HeldMemory;
-use ottla_common::kafka::request::{RequestHeader, decode_header};
+use ottla_common::kafka::request::RequestHeader;
 use ottla_common::kafka::wire::{KafkaString, Reader};
 use ottla_common::shutdown::Shutdown;
 use rustix::net::sockopt::set_socket_linger;
@@ -20,6 +20,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::frame_reader::FrameReader;
 use super::frame_writer::FrameWriter;
+use super::login_gate::Framing;
 use super::memory::{MemoryBudget, Reservation};
 use super::reply::{Close, Reply};
 use super::reply_queue::ReplyQueue;
@@ -74,6 +75,7 @@ pub async fn run<D: Dispatch>(
     rules: ConnectionRules,
     shared: SharedState,
 ) -> Close {
+    dispatch.open(&info);
     let mut connection = Connection::new(transport, Arc::clone(&info), rules, &shared);
     let shutdown = shared.shutdown;
     let start = |header, body| dispatch.dispatch(&info, header, body);
@@ -84,6 +86,11 @@ pub async fn run<D: Dispatch>(
         if !is_stopping && stopped.as_mut().poll(context).is_ready() {
             is_stopping = true;
             connection.close(Close::Stopping);
+        }
+        if info.protocol.has_sasl()
+            && let Poll::Ready(close) = info.login.poll_ended(context)
+        {
+            connection.close(close);
         }
         connection.poll(context, dispatching.as_mut(), &start)
     })
@@ -114,6 +121,7 @@ struct Connection {
     transport: Transport,
     info: Arc<ConnectionInfo>,
     reader: FrameReader,
+    framing: Framing,
     writer: FrameWriter,
     /// Responses that are not ready, or follow one that is not.
     waiting: ReplyQueue,
@@ -145,6 +153,7 @@ impl Connection {
             transport,
             info,
             reader: FrameReader::new(rules.frame_size_max, shared.requests.account()),
+            framing: Framing::default(),
             writer: FrameWriter::default(),
             waiting: ReplyQueue::default(),
             held: shared.unread.part(),
@@ -246,6 +255,10 @@ impl Connection {
             if self.muted_until().is_some() {
                 return Need::Unmute;
             }
+            if self.info.protocol.has_sasl() {
+                self.framing = self.info.login.framing();
+                self.reader.set_sizes(self.framing.sizes(self.rules.frame_size_max));
+            }
             let frame = match self.reader.poll_frame(context) {
                 Poll::Pending => return Need::Wakeup,
                 Poll::Ready(Ok(None)) => return Need::Bytes,
@@ -257,9 +270,8 @@ impl Connection {
             };
             self.active_at = Instant::now();
             self.reservation = frame.reservation;
-            let mut body = Reader::new(frame.bytes);
-            match decode_header(&mut body) {
-                Ok(header) => dispatching.set(Some(start(detached(header), body))),
+            match self.framing.open(frame.bytes) {
+                Ok((header, body)) => dispatching.set(Some(start(detached(header), body))),
                 Err(error) => self.close(error.into()),
             }
         }

@@ -9,6 +9,7 @@
 //! members that send occasional heartbeats need next to no memory.
 
 use std::mem;
+use std::ops::RangeInclusive;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -43,7 +44,7 @@ pub struct FrameReader {
     buffer: BytesMut,
     account: MemoryAccount,
     reservation: Reservation,
-    frame_size_max: usize,
+    sizes: RangeInclusive<usize>,
     /// The size of the largest request completed so far; 0 if none.
     largest: usize,
     /// The space to read into while the size of the next request is unknown.
@@ -60,13 +61,18 @@ impl FrameReader {
             buffer: BytesMut::new(),
             account,
             reservation: Reservation::default(),
-            frame_size_max,
+            sizes: limits::FRAME_SIZE_MIN..=frame_size_max,
             largest: 0,
             room: limits::READ_SIZE_MIN,
             started_at: None,
             paused_at: None,
             ended: false,
         }
+    }
+
+    /// Changes the allowed sizes, from the next frame on.
+    pub fn set_sizes(&mut self, sizes: RangeInclusive<usize>) {
+        self.sizes = sizes;
     }
 
     /// Whether there is data that has not been returned as a request.
@@ -179,7 +185,7 @@ impl FrameReader {
             check_hello(head)?;
         }
         let Ok(announced) = head.try_get_i32() else { return Ok(None) };
-        let (min, max) = (limits::FRAME_SIZE_MIN, self.frame_size_max);
+        let (min, max) = (*self.sizes.start(), *self.sizes.end());
         let size = usize::try_from(announced).ok().filter(|size| (min..=max).contains(size));
         let Some(size) = size else {
             return Err(Close::FrameSize { size: i64::from(announced), min, max });

@@ -5,6 +5,7 @@
 //! - [`transport`] is the socket, with or without TLS;
 //! - [`connection`] runs one connection as one task, with [`frame_reader`] for requests and
 //!   [`frame_writer`] for responses;
+//! - [`login_gate`] restricts connections that have not logged in;
 //! - [`memory`] bounds the memory of all requests in flight, [`unread_replies`] that of all
 //!   responses that clients have not read;
 //! - [`request_queue`] bounds how many handlers wait for something before they are done;
@@ -36,6 +37,7 @@ pub mod connection;
 pub mod frame_reader;
 pub mod frame_writer;
 pub mod listener;
+pub mod login_gate;
 pub mod memory;
 pub mod reply;
 pub mod reply_queue;
@@ -87,6 +89,7 @@ pub struct ConnectionInfo {
     pub peer_broker: OnceLock<BrokerId>,
     /// The progress of that authentication.
     pub handshake: Mutex<PeerHandshake>,
+    pub login: login_gate::LoginGate,
     /// Until when no more requests are read, because the client exceeded a quota (KIP-219).
     pub muted_until: Mutex<Option<Instant>>,
     /// State that handlers keep for this connection. Dropped with it.
@@ -118,6 +121,7 @@ impl ConnectionInfo {
             client_software: OnceLock::new(),
             peer_broker: OnceLock::new(),
             handshake: Mutex::default(),
+            login: login_gate::LoginGate::default(),
             muted_until: Mutex::default(),
             attachment: Mutex::default(),
         }
@@ -164,6 +168,9 @@ pub enum PeerHandshake {
 
 /// Serves the requests of a listener's connections.
 pub trait Dispatch: Send + Sync + 'static {
+    /// Called once for each connection, before anything is read from it.
+    fn open(&self, _connection: &Arc<ConnectionInfo>) {}
+
     /// Serves one request, whose `body` starts after the header. When the returned future
     /// completes, the order of the request's effects is fixed, and the connection's next request is
     /// dispatched.

@@ -37,6 +37,7 @@ const HELLO_SIZE: usize = 1 + 4 + 4 + NONCE_SIZE;
 
 const DIALLER: &[u8] = b"ottla broker dialler";
 const ACCEPTOR: &[u8] = b"ottla broker acceptor";
+const SALTS: &[u8] = b"ottla scram salts";
 
 pub type Nonce = [u8; NONCE_SIZE];
 
@@ -78,6 +79,12 @@ impl Secret {
     /// The value to store in the coordinator's tree.
     pub fn in_tree(&self) -> InterBrokerSecret {
         InterBrokerSecret::new(self.0)
+    }
+
+    /// A key that all brokers share, for the salts that SCRAM makes up. It tells nothing about the
+    /// secret.
+    pub fn salt_key(&self) -> Vec<u8> {
+        self.prove(SALTS, &[])
     }
 
     fn mac(&self, side: &[u8], transcript: &[u8]) -> Hmac<Sha256> {

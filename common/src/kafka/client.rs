@@ -13,12 +13,14 @@
 
 mod connection;
 mod error;
+mod sasl;
 mod security;
 mod transport;
 mod versions;
 
 pub use connection::{Connection, Pending, Written};
 pub use error::ClientError;
+pub use sasl::{SaslLogin, SaslMechanism};
 pub use security::ClientSecurity;
 pub use versions::ApiVersionRanges;
 

@@ -32,6 +32,14 @@ impl EncodedFrame {
         Ok(Self { segments: writer.into_segments(), size })
     }
 
+    /// A frame without a header, as SASL uses after SaslHandshake version 0.
+    pub fn bare(payload: &[u8]) -> Result<Self, WireError> {
+        let too_long = |_| WireError::TooLong(payload.len(), i32::MAX.unsigned_abs() as usize);
+        let length = i32::try_from(payload.len()).map_err(too_long)?;
+        let bytes = Bytes::from([&length.to_be_bytes(), payload].concat());
+        Ok(Self { size: bytes.len(), segments: vec![Segment::Bytes(bytes)] })
+    }
+
     /// Copies the frame into one piece. Fails if it contains a file region.
     pub fn to_bytes(&self) -> Result<Bytes, WireError> {
         let mut bytes = BytesMut::with_capacity(self.size);

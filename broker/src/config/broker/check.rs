@@ -94,14 +94,6 @@ pub(super) fn endpoints(read: &Read<'_>) -> Result<Endpoints, Problem> {
             "all of them are named in controller.listener.names",
         ));
     }
-    if let Some(end) = all.iter().find(|end| listeners::protocol_of(end).has_sasl()) {
-        let Endpoint { listener, security_protocol, .. } = end;
-        let reason = format!(
-            "the listener {listener} asks for {security_protocol}, but this broker has no SASL \
-             yet; leave it out, or make it SSL"
-        );
-        return Err(Problem::new("listeners", reason));
-    }
     let Some(advertised) = read.optional("advertised.listeners") else {
         return Ok(Endpoints { listeners: all, advertised: Vec::new() });
     };

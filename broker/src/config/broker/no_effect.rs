@@ -4,7 +4,7 @@
 use ottla_common::cluster_tree::Endpoint;
 use ottla_common::config::{Setting, Settings, line_of};
 
-use super::{RACK_AWARE_SELECTOR, tls};
+use super::{RACK_AWARE_SELECTOR, sasl, tls};
 use crate::config::keys::retired::{self, Retired};
 use crate::config::keys::{self, ConfigKey, Effect};
 
@@ -80,6 +80,12 @@ fn list(keys: &[Named]) -> String {
 
 /// Returns why a setting has no effect; `None` if it has one.
 fn reason(name: &str, setting: &Setting, listeners: &[Endpoint]) -> Option<String> {
+    if let Some(key) = keys::broker_key(name).or_else(|| keys::listener_key(name))
+        && sasl::SASL_LISTENER_KEYS.contains(&key.name)
+    {
+        let unused = sasl::unused(name, key.name, listeners);
+        return unused.filter(|_| !is_default(key, setting)).map(str::to_owned);
+    }
     if let Some(key) = keys::broker_key(name) {
         return reason_of_key(key, setting)
             .or_else(|| reason_of_tls(key, setting, None, listeners));

@@ -25,6 +25,7 @@ pub fn check_reconfiguration(
     THREADS.iter().try_for_each(|name| check.threads(name))?;
     check.cleaner()?;
     check.tls()?;
+    check.sasl()?;
     check.relations()
 }
 
@@ -79,6 +80,15 @@ impl Check<'_> {
         if BrokerConfig::differ_in_tls(&self.before, &self.after) {
             let message = "The ssl.* configs of a TLS listener cannot be updated dynamically. To \
                            change certificates, replace their files: the broker reloads them";
+            return refuse(message.to_owned());
+        }
+        Ok(())
+    }
+
+    fn sasl(&self) -> Result<(), Refusal> {
+        if BrokerConfig::changes_sasl(&self.before, &self.after) {
+            let message = "The sasl.* configs of a SASL listener cannot be updated dynamically. \
+                           Restart the broker with them; SCRAM users need no restart";
             return refuse(message.to_owned());
         }
         Ok(())

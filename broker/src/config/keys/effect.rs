@@ -25,6 +25,8 @@ use Effect::{Ignored, Refused};
 
 pub const ASSIGNED_IN_PLACE: Effect = Ignored("the group coordinator computes assignments itself");
 pub const AT_ONCE: Effect = Ignored("this work is done as soon as it is due, without a schedule");
+pub const BROKER_LOGIN: Effect =
+    Ignored("brokers need no SASL user: they log in to each other with the cluster's secret");
 pub const CHECKPOINTS: Effect =
     Ignored("all checkpoints are written every log.flush.offset.checkpoint.interval.ms");
 pub const CLEANER_BUFFERS: Effect = Ignored("the cleaner sizes its buffers to fit the batches");
@@ -38,6 +40,7 @@ pub const GROUP_SHARDS: Effect =
     Ignored("the group coordinator has no threads or buffers of its own, nor an append delay");
 pub const JAVA: Effect = Ignored("Ottla loads no Java classes");
 pub const JAVA_TLS: Effect = Ignored("TLS is provided by rustls, not by Java");
+pub const KERBEROS: Effect = Ignored("Ottla has no Kerberos (GSSAPI)");
 pub const KRAFT: Effect =
     Ignored("Ottla has no KRaft controllers; coordinator.connect names its coordinators");
 pub const LISTENERS_TOGETHER: Effect = Ignored("all listeners open at the same time");
@@ -52,6 +55,7 @@ pub const RELEASED_ONLY: Effect = Ignored("only released versions are offered");
 pub const SECURITY: Effect = Ignored(
     "this broker has no TLS, SASL or ACLs yet; any client that can connect has full access",
 );
+pub const SCOPES: Effect = Ignored("ACLs name the subject of an OAuth token, not its scope");
 pub const SETUP_TIMEOUT: Effect =
     Ignored("every connection attempt may take socket.connection.setup.timeout.ms");
 pub const SHARE_GROUPS: Effect = Ignored("this broker has no share groups yet");

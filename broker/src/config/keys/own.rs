@@ -17,6 +17,8 @@ config_keys! {
         "A broker that its coordinators do not hear of for this long is gone.";
     String "http.listen" = null, Any, ReadOnly, Works:
         "Address, host:port, where monitoring asks /metrics, /health and /ready. Off if not set.";
+    Password "sasl.scram.initial.users" = null, Any, ReadOnly, Works:
+        "Users made at startup while none exist, each as SCRAM-SHA-512=[name=N,password=P].";
 }
 
 config_keys! {

@@ -26,7 +26,7 @@ pub const NAMES: [(&str, Retired); 34] = [
     ("control.plane.listener.name", Ignored("every listener serves all requests")),
     ("controlled.shutdown.max.retries", Ignored(HAND_OVER)),
     ("controlled.shutdown.retry.backoff.ms", Ignored(HAND_OVER)),
-    ("delegation.token.master.key", Ignored(effect::SECURITY.reason())),
+    ("delegation.token.master.key", Ignored("its name is now delegation.token.secret.key")),
     (
         "eligible.leader.replicas.enable",
         Ignored("the cluster's feature eligible.leader.replicas.version decides"),
@@ -81,7 +81,7 @@ pub const PREFIXES: [(&str, Retired); 14] = [
     ("ldap.", Ignored(CONFLUENT)),
     ("metrics.context.", Ignored(effect::METRICS.reason())),
     ("metrics.jmx.", Ignored(effect::METRICS.reason())),
-    ("password.encoder.", Ignored(effect::SECURITY.reason())),
+    ("password.encoder.", Ignored("dynamic configs are stored without encryption")),
     ("rlmm.config.", Ignored(effect::TIERED.reason())),
     ("rsm.config.", Ignored(effect::TIERED.reason())),
     ("zookeeper.ssl.", Ignored("connections to the coordinators are not encrypted yet")),

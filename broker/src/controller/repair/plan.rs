@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_common::cluster_tree::{
-    ConfigKind, ConfigOverrides, DeletedTopic, FinalizedFeatures, PartitionAssignment,
-    PartitionState, ProducerIdBlock, QuotaEntity, TopicAssignment, TreePath,
+    ConfigKind, ConfigOverrides, DelegationToken, DeletedTopic, FinalizedFeatures,
+    PartitionAssignment, PartitionState, ProducerIdBlock, QuotaEntity, TopicAssignment, TreePath,
 };
 use ottla_common::coordination::protocol::Op;
 use ottla_common::types::Zxid;
@@ -49,6 +49,7 @@ impl Plan {
             }
         }
         plan.restore_configs(known, tree);
+        plan.restore_tokens(known, tree);
         plan.restore_others(known, tree);
         plan
     }
@@ -135,6 +136,26 @@ impl Plan {
             if !is_kept && !config.value.is_empty() {
                 let data = ConfigOverrides::new(Overrides::new()).encode();
                 self.add_node(Op::SetData { path, data, version: Some(config.node_version) });
+            }
+        }
+    }
+
+    /// A token that only the tree has was expired in the lost history, and must not log in again.
+    fn restore_tokens(&mut self, known: &MetadataImage, tree: &MetadataImage) {
+        for (id, token) in &known.delegation_tokens {
+            let (path, data) = (DelegationToken::path(id), token.value.encode());
+            match tree.delegation_tokens.get(id) {
+                None => self.add_node(create_node(path, data)),
+                Some(held) if held.value != token.value => {
+                    self.add_node(Op::SetData { path, data, version: Some(held.node_version) });
+                }
+                Some(_) => {}
+            }
+        }
+        for (id, held) in &tree.delegation_tokens {
+            if !known.delegation_tokens.contains_key(id) {
+                let (path, version) = (DelegationToken::path(id), Some(held.node_version));
+                self.add_node(Op::Delete { path, version });
             }
         }
     }

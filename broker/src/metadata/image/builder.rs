@@ -8,8 +8,9 @@ use ottla_common::acl::{
 };
 use ottla_common::cluster_tree::{
     BrokerRegistration, ClusterId, ConfigKind, ConfigOverrides, ControllerEpoch,
-    ControllerRegistration, DeletedTopic, FinalizedFeatures, InvalidValue, PartitionState,
-    ProducerIdBlock, QuotaEntity, ResourceAcls, TopicAssignment, TreeHistory, TreePath,
+    ControllerRegistration, DelegationToken, DeletedTopic, FinalizedFeatures, InvalidValue,
+    PartitionState, ProducerIdBlock, QuotaEntity, ResourceAcls, TopicAssignment, TreeHistory,
+    TreePath,
 };
 use ottla_common::coordination::protocol::{Change, ChangeKind, SnapshotNode, Stat};
 use ottla_common::types::{BrokerId, Zxid};
@@ -98,6 +99,11 @@ impl ImageBuilder {
                 self.delta.quotas = true;
             }
             TreePath::Acls(pattern) => self.set_acls(pattern, data, stat)?,
+            TreePath::DelegationToken(id) => {
+                let value = Arc::new(DelegationToken::decode(data)?);
+                let token = Guarded { value, node_version: stat.version };
+                self.image.delegation_tokens.insert(id, token);
+            }
             TreePath::DeletedTopic(id) => {
                 let value = Arc::new(DeletedTopic::decode(data)?);
                 let deleted = Guarded { value, node_version: stat.version };
@@ -258,6 +264,9 @@ impl ImageBuilder {
             Some(TreePath::Acls(pattern)) => {
                 self.image.acl_node_versions.remove(&pattern);
                 Arc::make_mut(&mut self.image.acls).set(pattern, Vec::new());
+            }
+            Some(TreePath::DelegationToken(id)) => {
+                self.image.delegation_tokens.remove(&id);
             }
             Some(TreePath::DeletedTopic(id)) => {
                 self.image.deleted_topics.remove(&id);

@@ -1,5 +1,7 @@
 //! A connection to a broker: version negotiation, sending requests, waiting for responses.
 
+mod login;
+
 use std::future::Future;
 use std::marker::PhantomData;
 use std::pin::Pin;
@@ -39,6 +41,8 @@ struct Inner {
     places: Arc<Semaphore>,
     client_id: KafkaString,
     versions: ApiVersionRanges,
+    /// Set if the SASL login has to be repeated.
+    session: Option<login::Session>,
 }
 
 impl Drop for Inner {
@@ -54,7 +58,8 @@ impl std::fmt::Debug for Connection {
 }
 
 impl Connection {
-    /// Connects to `address` (`host:port`) and negotiates the API versions.
+    /// Connects to `address` (`host:port`), negotiates the API versions, and logs in if the options
+    /// say so.
     pub async fn connect(address: &str, options: &ClientOptions) -> Result<Self, ClientError> {
         let timeout_ms = options.connect_timeout_ms;
         let connect = async {
@@ -109,6 +114,7 @@ impl Connection {
             places: Arc::new(Semaphore::new(options.in_flight_max.max(1))),
             client_id: KafkaString::from(options.client_id.as_str()),
             versions: ApiVersionRanges::default(),
+            session: None,
         };
         let request = ApiVersionsRequest {
             client_software_name: options.software_name.as_str().into(),
@@ -126,6 +132,9 @@ impl Connection {
             if error != ErrorCode::UnsupportedVersion {
                 ClientError::check(|| format!("ApiVersions of {address}"), error, None::<&str>)?;
                 connection.versions = offered;
+                if let Some(login) = &options.security.sasl {
+                    connection.open_session(login).await?;
+                }
                 return Ok(Self { inner: Arc::new(connection) });
             }
             let lower = |next: &i16| *next < version;
@@ -175,7 +184,10 @@ impl Connection {
         version_max: i16,
         request: &R,
     ) -> Result<Pending<R>, ClientError> {
-        self.inner.dispatch(self.version_of::<R>(version_max)?, request).await
+        let version = self.version_of::<R>(version_max)?;
+        let place = self.inner.place(R::KEY).await?;
+        let _session = self.inner.live_session().await?;
+        self.inner.enqueue(version, request, place)
     }
 
     /// Sends a request that has no response (Produce with acks=0) and returns a future that
@@ -190,6 +202,7 @@ impl Connection {
         let inner = &self.inner;
         let api = R::KEY.name();
         let place = inner.place(R::KEY).await?;
+        let _session = inner.live_session().await?;
         let (written, receiver) = oneshot::channel();
         let end = |_| End::Written(Unanswered { written, _place: place });
         inner.shared.enqueue(api, |id| inner.encode(version, id, request), end)?;
@@ -203,7 +216,15 @@ impl Inner {
         version: i16,
         request: &R,
     ) -> Result<Pending<R>, ClientError> {
-        let place = self.place(R::KEY).await?;
+        self.enqueue(version, request, self.place(R::KEY).await?)
+    }
+
+    fn enqueue<R: ApiRequest>(
+        &self,
+        version: i16,
+        request: &R,
+        place: OwnedSemaphorePermit,
+    ) -> Result<Pending<R>, ClientError> {
         let (answer, receiver) = oneshot::channel();
         let end = |correlation_id| {
             let deadline = Instant::now() + self.shared.request_timeout;

@@ -3,8 +3,10 @@
 use tokio::net::TcpStream;
 
 use super::error::ClientError;
+use super::sasl::SaslLogin;
 use crate::config::{ConfigError, Settings};
 use crate::kafka::frame::FrameError;
+use crate::security_protocol::SecurityProtocol;
 use crate::tls::properties::SslProperties;
 use crate::tls::{Connector, HandshakeError, Stream, TlsError};
 
@@ -14,20 +16,24 @@ const PROTOCOL: &str = "security.protocol";
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientSecurity {
     pub tls: Option<Connector>,
+    pub sasl: Option<SaslLogin>,
 }
 
 impl ClientSecurity {
-    /// Reads `security.protocol` and the `ssl.*` keys of Java's clients and of librdkafka, and the
-    /// stores that they name. Other keys are left to the caller.
+    /// Reads `security.protocol` and the `ssl.*` and `sasl.*` keys of Java's clients and of
+    /// librdkafka, and the stores that they name. Other keys are left to the caller.
     pub fn from_properties(properties: &Settings) -> Result<Self, ConfigError> {
-        let uses_tls = properties.read(PROTOCOL, false, |protocol| {
-            match protocol.trim().to_ascii_uppercase().as_str() {
-                "PLAINTEXT" => Ok(false),
-                "SSL" => Ok(true),
-                _ => Err("expected PLAINTEXT or SSL".to_owned()),
-            }
+        let protocol = properties.read(PROTOCOL, SecurityProtocol::Plaintext, |protocol| {
+            let parsed = protocol.trim().to_ascii_uppercase().parse();
+            parsed.map_err(|_| "expected PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL".to_owned())
         })?;
-        Ok(Self { tls: uses_tls.then(|| connector(properties)).transpose()? })
+        Ok(Self {
+            tls: protocol.has_tls().then(|| connector(properties)).transpose()?,
+            sasl: protocol
+                .has_sasl()
+                .then(|| SaslLogin::from_properties(properties))
+                .transpose()?,
+        })
     }
 
     /// Performs the TLS handshake with the broker at `address` (`host:port`), if TLS is in use.

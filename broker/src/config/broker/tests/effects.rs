@@ -81,6 +81,9 @@ fn file_for(key: &ConfigKey) -> Overrides {
         ]
         .map(|(key, value)| (key.to_owned(), value.to_owned())),
     );
+    if key.name == "sasl.scram.initial.users" {
+        file.insert(key.name.to_owned(), "SCRAM-SHA-256=[name=a,password=b]".to_owned());
+    }
     if key.name.starts_with("ssl.") {
         let tls = [
             ("listener.security.protocol.map", "OTHER:SSL"),
@@ -118,7 +121,9 @@ fn a_broker_config_changes_what_is_read_if_and_only_if_it_works() {
             file.insert(key.name.to_owned(), value);
             read(&file, &none) != before
         });
-        let is_read = changes || READ_BY_NAME.iter().any(|(name, _)| *name == key.name);
+        let is_read = changes
+            || READ_BY_NAME.iter().any(|(name, _)| *name == key.name)
+            || sasl::SASL_LISTENER_KEYS.contains(&key.name);
         if is_read != (key.effect == Effect::Works) {
             wrong.push(format!("{}: {:?}, but read: {is_read}", key.name, key.effect));
         }

@@ -130,3 +130,35 @@ fn a_block_of_producer_ids_is_never_given_out_again() {
     assert_eq!(last(&with(3999), &with(999)), Some(3999));
     assert_eq!(last(&with(999), &with(3999)), None);
 }
+
+#[test]
+fn users_and_tokens_are_written_back_and_withdrawn_ones_stay_withdrawn() {
+    let image_with = |name: &str| {
+        let mut image = MetadataImage::default();
+        let user = ottla_common::principal::Principal::user(name);
+        let token = DelegationToken {
+            id: name.to_owned(),
+            owner: user.clone(),
+            requester: user,
+            renewers: Vec::new(),
+            issued_at_ms: 1,
+            expires_at_ms: 2,
+            max_at_ms: 3,
+        };
+        let configs = Overrides::from([("SCRAM-SHA-256".to_owned(), "salt=".to_owned())]);
+        let (token, configs) = (Arc::new(token), Arc::new(configs));
+        image.delegation_tokens.insert(name.to_owned(), Guarded { value: token, node_version: 0 });
+        let configs = Guarded { value: configs, node_version: 0 };
+        image.other_configs.insert((ConfigKind::Users, name.to_owned()), configs);
+        image
+    };
+    let plan = Plan::of(&image_with("new"), &image_with("old"));
+    let configs = |name| {
+        let data = written(&plan, &ConfigOverrides::path(ConfigKind::Users, name)).unwrap();
+        ConfigOverrides::decode(&data).unwrap().config.len()
+    };
+    assert_eq!((configs("new"), configs("old")), (1, 0));
+    assert!(written(&plan, &DelegationToken::path("new")).is_some());
+    let deletion = Op::Delete { path: DelegationToken::path("old"), version: Some(0) };
+    assert!(plan.changes.iter().any(|change| change.ops.contains(&deletion)));
+}

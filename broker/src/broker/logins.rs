@@ -1,0 +1,83 @@
+//! Prepares the logins of SASL listeners at startup, and runs their background work.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_common::clock::wall_time_ms;
+use ottla_common::scram::{ScramCredential, ScramMechanism};
+use ottla_common::shutdown::Shutdown;
+use tokio::time::sleep;
+use tracing::warn;
+
+use crate::config::{InitialCredential, InitialUser};
+use crate::error::Error;
+use crate::handlers::context::Parts;
+
+/// How long a connection can outlive its user or its delegation token.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Fails if the keys of an OAuth provider cannot be loaded.
+pub async fn start(parts: &Arc<Parts>, background: &Shutdown) -> Result<(), Error> {
+    for provider in parts.logins.authenticator.providers() {
+        provider.load().await.map_err(Error::Config)?;
+        background.spawn(provider.clone().keep_fresh(background.clone()));
+    }
+    create_initial_users(parts).await?;
+    if !parts.config.sasl.listeners.is_empty() {
+        background.spawn(review_sessions(parts.clone(), background.clone()));
+    }
+    if parts.config.sasl.tokens.secret_key.is_some() {
+        background.spawn(delete_expired_tokens(parts.clone(), background.clone()));
+    }
+    Ok(())
+}
+
+/// Once the cluster has any SCRAM user, the list is ignored: a restart neither resets a password
+/// nor brings a deleted user back.
+async fn create_initial_users(parts: &Parts) -> Result<(), Error> {
+    let image = parts.image.load();
+    let is_credential = |key: &String| ScramMechanism::from_name(key).is_some();
+    if image.users().any(|(_, configs)| configs.keys().any(is_credential)) {
+        return Ok(());
+    }
+    for InitialUser { name, mechanism, credential } in &parts.config.sasl.initial_users {
+        let credential = match credential {
+            InitialCredential::Stored(credential) => credential.clone(),
+            InitialCredential::Password { password, iterations } => {
+                ScramCredential::from_password(*mechanism, password.expose(), *iterations)
+                    .map_err(|error| Error::Random(error.to_string()))?
+            }
+        };
+        let created = parts.admin.alter_scram_credential(name, *mechanism, Some(&credential)).await;
+        created.map_err(|error| Error::Coordinator(format!("cannot create {name:?}: {error}")))?;
+    }
+    Ok(())
+}
+
+async fn review_sessions(parts: Arc<Parts>, shutdown: Shutdown) {
+    loop {
+        tokio::select! {
+            () = shutdown.stopped() => return,
+            () = sleep(REVIEW_INTERVAL) => parts.logins.review(&parts.image),
+        }
+    }
+}
+
+/// The controller does it for all.
+async fn delete_expired_tokens(parts: Arc<Parts>, shutdown: Shutdown) {
+    let interval = Duration::from_millis(parts.config.sasl.tokens.expiry_check_interval_ms);
+    let deleting = async {
+        loop {
+            sleep(interval).await;
+            if parts.image.load().controller == Some(parts.broker_id)
+                && let Err(error) = parts.admin.delete_expired_tokens(wall_time_ms()).await
+            {
+                warn!(%error, "cannot delete expired delegation tokens");
+            }
+        }
+    };
+    tokio::select! {
+        () = shutdown.stopped() => {}
+        () = deleting => {}
+    }
+}

@@ -1,0 +1,131 @@
+//! Writes SCRAM credentials and delegation tokens to the tree.
+
+use ottla_common::cluster_tree::{ConfigKind, ConfigOverrides, DelegationToken};
+use ottla_common::coordination::client::CoordinationClientError;
+use ottla_common::coordination::protocol::{CoordinationError, Op, Request};
+use ottla_common::kafka::error_code::ErrorCode;
+use ottla_common::scram::{ScramCredential, ScramMechanism};
+use tracing::info;
+
+use super::admin::{AdminError, ClusterAdmin, create_node};
+use super::configs::is_lost_race;
+
+/// What becomes of a node.
+enum Edit {
+    Keep,
+    Put(Vec<u8>),
+    Delete,
+}
+
+impl ClusterAdmin {
+    /// Sets a user's credential of one mechanism, or deletes it if there is none. The user's other
+    /// credential and quotas stay.
+    ///
+    /// # Errors
+    /// `RESOURCE_NOT_FOUND` if there is nothing to delete.
+    pub async fn alter_scram_credential(
+        &self,
+        user: &str,
+        mechanism: ScramMechanism,
+        credential: Option<&ScramCredential>,
+    ) -> Result<(), AdminError> {
+        let edit = |data: Option<&[u8]>, may_be_done: bool| {
+            let current =
+                data.map(ConfigOverrides::decode).transpose().map_err(|_| unreadable())?;
+            let mut config = current.unwrap_or_default().config;
+            let key = mechanism.name().to_owned();
+            if let Some(credential) = credential {
+                config.insert(key, credential.encode());
+            } else if config.remove(&key).is_none() && !may_be_done {
+                let text = "Attempt to delete a user credential that does not exist";
+                return Err(AdminError::new(ErrorCode::ResourceNotFound, text));
+            }
+            Ok(Edit::Put(ConfigOverrides::new(config).encode()))
+        };
+        self.edit(&ConfigOverrides::path(ConfigKind::Users, user), &edit).await?;
+        let verb = if credential.is_some() { "set" } else { "deleted" };
+        info!(?user, %mechanism, "{verb} a SCRAM credential");
+        Ok(())
+    }
+
+    pub async fn create_token(&self, token: &DelegationToken) -> Result<(), AdminError> {
+        self.edit(&DelegationToken::path(&token.id), &|_, _| Ok(Edit::Put(token.encode()))).await
+    }
+
+    /// Moves a token's expiry, or deletes the token if there is no new time.
+    ///
+    /// # Errors
+    /// `DELEGATION_TOKEN_NOT_FOUND` if the token to be changed is gone.
+    pub async fn set_token_expiry(&self, id: &str, at_ms: Option<i64>) -> Result<(), AdminError> {
+        let edit = |data: Option<&[u8]>, _| match (data, at_ms) {
+            (_, None) => Ok(Edit::Delete),
+            (Some(data), Some(expires_at_ms)) => {
+                let token = DelegationToken::decode(data).map_err(|_| unreadable())?;
+                Ok(Edit::Put(DelegationToken { expires_at_ms, ..token }.encode()))
+            }
+            (None, Some(_)) => Err(AdminError::new(ErrorCode::DelegationTokenNotFound, "")),
+        };
+        self.edit(&DelegationToken::path(id), &edit).await
+    }
+
+    /// Deletes the tokens that have expired, unless they were renewed meanwhile.
+    pub async fn delete_expired_tokens(&self, now_ms: i64) -> Result<(), AdminError> {
+        let edit = |data: Option<&[u8]>, _| match data.map(DelegationToken::decode) {
+            Some(Ok(token)) if token.has_expired(now_ms) => Ok(Edit::Delete),
+            _ => Ok(Edit::Keep),
+        };
+        let image = self.image.load();
+        for (id, token) in &image.delegation_tokens {
+            if token.value.has_expired(now_ms) {
+                self.edit(&DelegationToken::path(id), &edit).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Changes a node by compare-and-set, and waits until the image shows that. `edit` receives the
+    /// node's value, and whether an earlier attempt may have succeeded.
+    async fn edit(
+        &self,
+        path: &str,
+        edit: &(dyn Fn(Option<&[u8]>, bool) -> Result<Edit, AdminError> + Sync),
+    ) -> Result<(), AdminError> {
+        let mut may_be_done = false;
+        loop {
+            let found = self.client.get(path).await.map_err(|e| AdminError::from_client(&e))?;
+            let version = found.as_ref().map(|(_, stat)| stat.version);
+            let (value, path) = (found.as_ref().map(|(data, _)| &data[..]), path.to_owned());
+            let op = match (edit(value, may_be_done)?, version) {
+                (Edit::Keep, _) | (Edit::Delete, None) => return Ok(()),
+                (Edit::Delete, Some(_)) => Op::Delete { path, version },
+                (Edit::Put(data), Some(_)) => Op::SetData { path, data, version },
+                (Edit::Put(data), None) => create_node(path, data),
+            };
+            match self.client.request_with_zxid(Request::Multi(vec![op])).await {
+                Ok((zxid, _)) => {
+                    self.shown_at(zxid).await;
+                    return Ok(());
+                }
+                Err(CoordinationClientError::Unknown) => may_be_done = true,
+                // Without its parent, a node can never be created.
+                Err(error) if version.is_none() && is_missing(&error) => {
+                    return Err(AdminError::from_client(&error));
+                }
+                Err(error) if is_lost_race(&error) => {}
+                Err(error) => return Err(AdminError::from_client(&error)),
+            }
+        }
+    }
+}
+
+fn is_missing(error: &CoordinationClientError) -> bool {
+    matches!(error.refusal_in_multi(), Some(CoordinationError::NoNode { .. }))
+}
+
+/// Does not quote the cause, which may contain part of a credential.
+fn unreadable() -> AdminError {
+    AdminError::new(
+        ErrorCode::UnknownServerError,
+        "The value in the coordinator's tree is invalid.",
+    )
+}

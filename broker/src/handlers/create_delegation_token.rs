@@ -1,0 +1,100 @@
+//! CreateDelegationToken (key 38), versions 1 to 3 (KIP-48).
+//!
+//! Behaviour:
+//! - Creates a token with which clients log in as its owner. All live brokers accept it when this
+//!   one replies.
+//! - DELEGATION_TOKEN_REQUEST_NOT_ALLOWED for anonymous clients and those that logged in with a
+//!   token, DELEGATION_TOKEN_AUTH_DISABLED without `delegation.token.secret.key`,
+//!   INVALID_PRINCIPAL_TYPE for an owner or renewer that is no `User`, INVALID_REQUEST for a token
+//!   whose principals take more than 16 KiB.
+//!
+//! Version notes: 2 flexible; 3 another owner (KIP-373), which needs CreateTokens on that user.
+//!
+//! Missing: nothing.
+
+use ottla_common::clock::wall_time_ms;
+use ottla_common::cluster_tree::DelegationToken;
+use ottla_common::kafka::ErrorCode;
+use ottla_common::kafka::messages::create_delegation_token::{
+    CreateDelegationTokenRequest, CreateDelegationTokenResponse,
+};
+use ottla_common::principal::{Principal, USER};
+use ottla_common::types::Uuid;
+
+use super::authorization::{Operation, Resource};
+use super::context::Context;
+use super::delegation_tokens::{admit, limited};
+
+/// Every user may create tokens, and every broker keeps them all in memory.
+const TOKEN_SIZE_MAX: usize = 16 * 1024;
+
+pub async fn handle(
+    context: Context,
+    request: CreateDelegationTokenRequest,
+) -> CreateDelegationTokenResponse {
+    let requester = &context.connection.identity().principal;
+    let owner = match request.owner_principal_name.as_deref() {
+        None | Some("") => requester.clone(),
+        Some(name) => {
+            let kind = request.owner_principal_type.as_deref().unwrap_or(USER);
+            Principal { kind: kind.to_owned(), name: name.to_owned() }
+        }
+    };
+    let response = CreateDelegationTokenResponse {
+        principal_type: owner.kind.as_str().into(),
+        principal_name: owner.name.as_str().into(),
+        token_requester_principal_type: requester.kind.as_str().into(),
+        token_requester_principal_name: requester.name.as_str().into(),
+        issue_timestamp_ms: -1,
+        expiry_timestamp_ms: -1,
+        max_timestamp_ms: -1,
+        ..CreateDelegationTokenResponse::default()
+    };
+    match create(&context, owner, &request).await {
+        Ok((token, hmac)) => CreateDelegationTokenResponse {
+            issue_timestamp_ms: token.issued_at_ms,
+            expiry_timestamp_ms: token.expires_at_ms,
+            max_timestamp_ms: token.max_at_ms,
+            token_id: token.id.into(),
+            hmac: hmac.into(),
+            ..response
+        },
+        Err(error) => CreateDelegationTokenResponse { error_code: error.code(), ..response },
+    }
+}
+
+/// Returns the token and its HMAC.
+async fn create(
+    context: &Context,
+    owner: Principal,
+    request: &CreateDelegationTokenRequest,
+) -> Result<(DelegationToken, Vec<u8>), ErrorCode> {
+    let key = admit(context)?;
+    let requester = context.connection.identity().principal.clone();
+    if owner != requester
+        && !context.is_authorized(Operation::CreateTokens, Resource::User(&owner.to_string()))
+    {
+        return Err(ErrorCode::DelegationTokenAuthorizationFailed);
+    }
+    let renewers = &request.renewers;
+    if owner.kind != USER || renewers.iter().any(|one| one.principal_type.as_str() != USER) {
+        return Err(ErrorCode::InvalidPrincipalType);
+    }
+    let (config, now_ms) = (&context.parts.config.sasl.tokens, wall_time_ms());
+    let max_at_ms = now_ms.saturating_add(limited(request.max_lifetime_ms, config.lifetime_max_ms));
+    let token = DelegationToken {
+        id: Uuid::random().map_err(|_| ErrorCode::UnknownServerError)?.to_string(),
+        owner,
+        requester,
+        renewers: renewers.iter().map(|one| Principal::user(one.principal_name.as_str())).collect(),
+        issued_at_ms: now_ms,
+        expires_at_ms: now_ms.saturating_add(config.expiry_time_ms).min(max_at_ms),
+        max_at_ms,
+    };
+    if token.encode().len() > TOKEN_SIZE_MAX {
+        return Err(ErrorCode::InvalidRequest);
+    }
+    context.parts.admin.create_token(&token).await.map_err(|error| error.code)?;
+    let hmac = key.hmac(&token.id);
+    Ok((token, hmac))
+}

@@ -1,0 +1,43 @@
+//! ExpireDelegationToken (key 40), versions 1 to 2 (KIP-48).
+//!
+//! Behaviour:
+//! - Lets a token expire after the period in the request, at most at the token's maximum. A
+//!   negative period deletes it now. The connections of an expired token are closed.
+//! - The errors are those of RenewDelegationToken.
+//!
+//! Version notes: 2 flexible.
+//!
+//! Missing: nothing.
+
+use ottla_common::clock::wall_time_ms;
+use ottla_common::kafka::ErrorCode;
+use ottla_common::kafka::messages::expire_delegation_token::{
+    ExpireDelegationTokenRequest, ExpireDelegationTokenResponse,
+};
+
+use super::context::Context;
+use super::delegation_tokens::{expire_after, managed};
+
+pub async fn handle(
+    context: Context,
+    request: ExpireDelegationTokenRequest,
+) -> ExpireDelegationTokenResponse {
+    let expired = expire(&context, &request).await;
+    ExpireDelegationTokenResponse {
+        error_code: expired.err().unwrap_or(ErrorCode::None).code(),
+        expiry_timestamp_ms: expired.unwrap_or(-1),
+        ..ExpireDelegationTokenResponse::default()
+    }
+}
+
+async fn expire(
+    context: &Context,
+    request: &ExpireDelegationTokenRequest,
+) -> Result<i64, ErrorCode> {
+    let (token, now_ms) = (managed(context, &request.hmac)?, wall_time_ms());
+    if request.expiry_time_period_ms >= 0 {
+        return expire_after(context, &token, now_ms, request.expiry_time_period_ms).await;
+    }
+    context.parts.admin.set_token_expiry(&token.id, None).await.map_err(|error| error.code)?;
+    Ok(now_ms)
+}

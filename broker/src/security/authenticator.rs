@@ -1,0 +1,134 @@
+//! The mechanisms of each SASL listener, with what they need to verify clients. A connection's
+//! [`LoginSession`](super::login::LoginSession) passes the client's messages here.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ottla_common::scram::{ScramMechanism, random_nonce};
+
+use super::delegation::TokenKey;
+use super::inter_broker::Secret;
+use super::jwks::ProviderKeys;
+use super::mechanism::{LoginFailure, Step};
+use super::oauthbearer::{BearerMessage, INVALID_TOKEN};
+use super::plain;
+use super::scram::{ClientFirst, ScramChallenge};
+use super::scram_accounts::ScramAccounts;
+use crate::config::{MechanismKind, SaslConfig, SaslListenerConfig};
+use crate::metadata::image::MetadataImage;
+
+pub struct Authenticator {
+    /// By listener name.
+    listeners: BTreeMap<String, SaslListener>,
+    pub accounts: Arc<ScramAccounts>,
+}
+
+pub struct SaslListener {
+    pub config: SaslListenerConfig,
+    accounts: Arc<ScramAccounts>,
+    /// Set if OAUTHBEARER is among the mechanisms.
+    provider: Option<Arc<ProviderKeys>>,
+}
+
+/// The progress of a mechanism's exchange.
+#[derive(Debug)]
+pub enum Exchange {
+    /// The client's first message is next.
+    Opening,
+    Scram(Box<ScramChallenge>),
+    /// The client has been told that its bearer token is invalid, and has to acknowledge that.
+    Rejected(LoginFailure),
+}
+
+impl Authenticator {
+    /// No bearer token is valid until the keys of all [`Authenticator::providers`] are loaded.
+    pub fn new(config: &SaslConfig, secret: &Secret) -> Self {
+        let accounts =
+            Arc::new(ScramAccounts::new(secret.salt_key(), TokenKey::of(&config.tokens)));
+        let listener = |config: &SaslListenerConfig| {
+            let provider = config.mechanisms.iter().find_map(|mechanism| match &mechanism.kind {
+                MechanismKind::OauthBearer(oauth) => {
+                    Some(Arc::new(ProviderKeys::new(oauth.clone())))
+                }
+                _ => None,
+            });
+            SaslListener { config: config.clone(), accounts: accounts.clone(), provider }
+        };
+        let listeners = config.listeners.iter().map(|(name, own)| (name.clone(), listener(own)));
+        Self { listeners: listeners.collect(), accounts }
+    }
+
+    pub fn listener(&self, name: &str) -> Option<&SaslListener> {
+        self.listeners.get(name)
+    }
+
+    pub fn providers(&self) -> impl Iterator<Item = &Arc<ProviderKeys>> {
+        self.listeners.values().filter_map(|listener| listener.provider.as_ref())
+    }
+}
+
+impl SaslListener {
+    pub fn mechanism_names(&self) -> impl Iterator<Item = &'static str> {
+        self.config.mechanisms.iter().map(|mechanism| mechanism.kind.name())
+    }
+
+    pub(super) fn lifetime_max_ms(&self, mechanism: usize) -> Option<u64> {
+        self.config.mechanisms.get(mechanism)?.lifetime_max_ms
+    }
+
+    /// Advances an exchange of the mechanism with this index.
+    pub(super) fn step(
+        &self,
+        mechanism: usize,
+        exchange: &mut Exchange,
+        message: &[u8],
+        image: &MetadataImage,
+        wall_ms: i64,
+    ) -> Result<Step, LoginFailure> {
+        match std::mem::replace(exchange, Exchange::Opening) {
+            Exchange::Opening => {}
+            Exchange::Scram(challenge) => return challenge.verify(message),
+            Exchange::Rejected(failure) => return Err(failure),
+        }
+        let kind = self.config.mechanisms.get(mechanism).map(|mechanism| &mechanism.kind);
+        let login = match (kind, &self.provider) {
+            (Some(MechanismKind::Plain(users)), _) => plain::verify(users, message)?,
+            (Some(MechanismKind::Scram(mechanism)), _) => {
+                let challenge = self.challenge(*mechanism, message, image)?;
+                let reply = challenge.message();
+                *exchange = Exchange::Scram(Box::new(challenge));
+                return Ok(Step::Challenge(reply));
+            }
+            (Some(MechanismKind::OauthBearer(_)), Some(provider)) => {
+                let BearerMessage { authzid, token } = BearerMessage::parse(message)?;
+                match provider.verify(token, wall_ms) {
+                    Ok(login) if authzid.is_none_or(|name| name == login.principal.name) => login,
+                    Ok(_) => return Err(LoginFailure::other_authzid()),
+                    Err(error) => {
+                        let (told, logged) = (INVALID_TOKEN.to_owned(), error.to_string());
+                        *exchange = Exchange::Rejected(LoginFailure { told, logged });
+                        return Ok(Step::Challenge(INVALID_TOKEN.into()));
+                    }
+                }
+            }
+            _ => return Err(LoginFailure::open("the mechanism is not offered")),
+        };
+        Ok(Step::Done { reply: Vec::new(), login })
+    }
+
+    fn challenge(
+        &self,
+        mechanism: ScramMechanism,
+        message: &[u8],
+        image: &MetadataImage,
+    ) -> Result<ScramChallenge, LoginFailure> {
+        let first = ClientFirst::parse(message)?;
+        let nonce =
+            random_nonce().map_err(|_| LoginFailure::open("the broker has no randomness"))?;
+        let account = match first.is_token {
+            true => self.accounts.token(image, mechanism, &first.name),
+            false => self.accounts.user(image, mechanism, &first.name),
+        };
+        Ok(ScramChallenge::new(mechanism, first, account, &nonce))
+    }
+}

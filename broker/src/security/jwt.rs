@@ -1,0 +1,204 @@
+//! Verifies signed JSON Web Tokens (RFC 7519) with the public keys of an OAuth provider
+//! (RFC 7517). Pure.
+//!
+//! The key decides which algorithms are possible, so a token can choose neither `none` nor an HMAC
+//! keyed with a public key. Keys and URLs in a token's header are never used.
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ottla_common::principal::Principal;
+use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
+use serde_json::Value;
+
+use super::mechanism::{Login, LoginSource};
+use crate::config::OauthConfig;
+
+/// The longest header. It is parsed before anything is verified.
+const HEADER_SIZE_MAX: usize = 16 * 1024;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum JwtError {
+    #[error("the token is not a signed JWT")]
+    Malformed,
+    #[error("the provider's keys have none with the token's kid and alg")]
+    UnknownKey,
+    #[error("the token's signature is wrong")]
+    Signature,
+    #[error("the token has expired")]
+    Expired,
+    #[error("the token is not valid yet; are the clocks right?")]
+    Early,
+    #[error("the token's claim {0} is missing or not as expected")]
+    Claim(&'static str),
+}
+
+/// The keys with which a provider signs.
+#[derive(Debug, Default)]
+pub struct KeySet(Vec<Jwk>);
+
+#[derive(Debug)]
+struct Jwk {
+    id: Option<String>,
+    /// Set if the provider restricts the key to one algorithm.
+    algorithm: Option<String>,
+    material: Material,
+}
+
+#[derive(Debug)]
+enum Material {
+    Rsa(RsaPublicKeyComponents<Vec<u8>>),
+    /// An uncompressed point.
+    P256(Vec<u8>),
+    P384(Vec<u8>),
+}
+
+impl KeySet {
+    /// Skips keys of other types and uses. Fails if none is left.
+    pub fn parse(json: &[u8]) -> Result<Self, String> {
+        let set: Value =
+            serde_json::from_slice(json).map_err(|error| format!("no JSON: {error}"))?;
+        let keys = set.get("keys").and_then(Value::as_array).into_iter().flatten();
+        let keys: Vec<Jwk> = keys.filter_map(Jwk::parse).collect();
+        if keys.is_empty() {
+            return Err("it has no signing key of type RSA, P-256 or P-384".to_owned());
+        }
+        Ok(Self(keys))
+    }
+
+    /// `now_ms` is wall time.
+    pub fn verify(
+        &self,
+        token: &str,
+        config: &OauthConfig,
+        now_ms: i64,
+    ) -> Result<Login, JwtError> {
+        let (signed, signature) = token.rsplit_once('.').ok_or(JwtError::Malformed)?;
+        let (header, claims) = signed.split_once('.').ok_or(JwtError::Malformed)?;
+        let header = Some(header).filter(|header| header.len() <= HEADER_SIZE_MAX).and_then(json);
+        // `crit` lists extensions that a verifier must understand.
+        let header = header.filter(|header| header.get("crit").is_none());
+        let header = header.ok_or(JwtError::Malformed)?;
+        let algorithm = text(&header, "alg").ok_or(JwtError::Malformed)?;
+        let signature = bytes(signature).filter(|bytes| !bytes.is_empty());
+        let signature = signature.ok_or(JwtError::Malformed)?;
+        let id = text(&header, "kid");
+        let named = self.0.iter().filter(|key| id.is_none() || key.id.as_deref() == id);
+        let mut verdicts = named.filter_map(|key| key.verifies(algorithm, signed, &signature));
+        let first = verdicts.next().ok_or(JwtError::UnknownKey)?;
+        if !first && !verdicts.any(|is_right| is_right) {
+            return Err(JwtError::Signature);
+        }
+        login(&json(claims).ok_or(JwtError::Malformed)?, config, now_ms)
+    }
+}
+
+impl Jwk {
+    fn parse(key: &Value) -> Option<Self> {
+        if text(key, "use").is_some_and(|purpose| purpose != "sig") {
+            return None;
+        }
+        let field = |name| bytes(text(key, name)?);
+        // Some providers put a sign byte in front, which ring refuses.
+        let number = |name| Some(field(name)?.into_iter().skip_while(|byte| *byte == 0).collect());
+        let point = || Some([vec![4], field("x")?, field("y")?].concat());
+        let material = match (text(key, "kty")?, text(key, "crv")) {
+            ("RSA", _) => {
+                Material::Rsa(RsaPublicKeyComponents { n: number("n")?, e: number("e")? })
+            }
+            ("EC", Some("P-256")) => Material::P256(point()?),
+            ("EC", Some("P-384")) => Material::P384(point()?),
+            _ => return None,
+        };
+        let owned = |name| text(key, name).map(str::to_owned);
+        Some(Self { id: owned("kid"), algorithm: owned("alg"), material })
+    }
+
+    /// `None` if this key is not for the algorithm.
+    fn verifies(&self, algorithm: &str, signed: &str, signature: &[u8]) -> Option<bool> {
+        if self.algorithm.as_deref().is_some_and(|own| own != algorithm) {
+            return None;
+        }
+        let signed = signed.as_bytes();
+        let verified = match (&self.material, algorithm) {
+            (Material::Rsa(key), _) => {
+                let parameters = match algorithm {
+                    "RS256" => &signature::RSA_PKCS1_2048_8192_SHA256,
+                    "RS384" => &signature::RSA_PKCS1_2048_8192_SHA384,
+                    "RS512" => &signature::RSA_PKCS1_2048_8192_SHA512,
+                    "PS256" => &signature::RSA_PSS_2048_8192_SHA256,
+                    "PS384" => &signature::RSA_PSS_2048_8192_SHA384,
+                    "PS512" => &signature::RSA_PSS_2048_8192_SHA512,
+                    _ => return None,
+                };
+                key.verify(parameters, signed, signature)
+            }
+            (Material::P256(point), "ES256") => {
+                UnparsedPublicKey::new(&signature::ECDSA_P256_SHA256_FIXED, point)
+                    .verify(signed, signature)
+            }
+            (Material::P384(point), "ES384") => {
+                UnparsedPublicKey::new(&signature::ECDSA_P384_SHA384_FIXED, point)
+                    .verify(signed, signature)
+            }
+            _ => return None,
+        };
+        Some(verified.is_ok())
+    }
+}
+
+/// Checks the claims of a token whose signature is right.
+fn login(claims: &Value, config: &OauthConfig, now_ms: i64) -> Result<Login, JwtError> {
+    let time_ms = |name| claims.get(name).and_then(milliseconds).ok_or(JwtError::Claim(name));
+    let skew_ms = i64::try_from(config.clock_skew_ms).unwrap_or(i64::MAX);
+    let expires_at_ms = time_ms("exp")?;
+    let tolerated_until_ms = expires_at_ms.saturating_add(skew_ms);
+    time_ms("iat")?;
+    if tolerated_until_ms <= now_ms {
+        return Err(JwtError::Expired);
+    }
+    if claims.get("nbf").is_some() && time_ms("nbf")?.saturating_sub(skew_ms) > now_ms {
+        return Err(JwtError::Early);
+    }
+    if config.issuer.is_some() && text(claims, "iss") != config.issuer.as_deref() {
+        return Err(JwtError::Claim("iss"));
+    }
+    let audiences = match claims.get("aud") {
+        Some(Value::Array(several)) => several.as_slice(),
+        one => one.map(std::slice::from_ref).unwrap_or_default(),
+    };
+    let is_expected = |audience: &Value| config.audiences.iter().any(|own| audience == own);
+    if !config.audiences.is_empty() && !audiences.iter().any(is_expected) {
+        return Err(JwtError::Claim("aud"));
+    }
+    let subject = text(claims, &config.subject_claim).filter(|name| !name.trim().is_empty());
+    Ok(Login {
+        principal: Principal::user(subject.ok_or(JwtError::Claim("of the subject"))?),
+        source: LoginSource::Fixed,
+        expires_at_ms: Some(if expires_at_ms > now_ms {
+            expires_at_ms
+        } else {
+            tolerated_until_ms
+        }),
+    })
+}
+
+/// Converts a time in seconds, which may have a fraction.
+fn milliseconds(seconds: &Value) -> Option<i64> {
+    let time = std::time::Duration::try_from_secs_f64(seconds.as_f64()?).ok()?;
+    i64::try_from(time.as_millis()).ok()
+}
+
+fn text<'a>(object: &'a Value, name: &str) -> Option<&'a str> {
+    object.get(name)?.as_str()
+}
+
+fn bytes(encoded: &str) -> Option<Vec<u8>> {
+    URL_SAFE_NO_PAD.decode(encoded.trim_end_matches('=')).ok()
+}
+
+fn json(encoded: &str) -> Option<Value> {
+    serde_json::from_slice(&bytes(encoded)?).ok()
+}
+
+#[cfg(test)]
+mod tests;

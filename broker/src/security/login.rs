@@ -1,0 +1,247 @@
+//! The login of one connection to a SASL listener, as a state machine.
+//!
+//! ```text
+//! Greeting --SaslHandshake--> Exchanging --SaslAuthenticate--> Ready
+//!                                  ^--------SaslHandshake--------'
+//! ```
+//!
+//! Before the handshake a client may ask for ApiVersions, once. A session with a lifetime serves
+//! requests only until it ends, and is extended by a new login with the same mechanism and
+//! principal (KIP-368). Every failure is final: the state is then `Ended`.
+
+use super::authenticator::{Exchange, SaslListener};
+use super::mechanism::{Login, LoginFailure, LoginSource, Step, shown};
+use crate::limits;
+use crate::metadata::image::MetadataImage;
+
+/// The shortest time between two re-authentications.
+const REAUTHENTICATION_INTERVAL_MS: u64 = 1000;
+
+/// The moment of an event.
+#[derive(Clone, Copy, Debug)]
+pub struct Moment {
+    pub monotonic_ms: u64,
+    /// Credentials expire in wall time.
+    pub wall_ms: i64,
+}
+
+#[derive(Debug)]
+pub struct LoginSession {
+    state: State,
+    /// The last login. It stays during a re-authentication.
+    granted: Option<Granted>,
+    connected_at_ms: u64,
+    reauthenticated_at_ms: Option<u64>,
+}
+
+#[derive(Debug)]
+enum State {
+    Greeting {
+        has_versions: bool,
+    },
+    Exchanging {
+        mechanism: usize,
+        exchange: Box<Exchange>,
+    },
+    /// Another broker is in the [`inter_broker`](super::inter_broker) handshake.
+    ProvingBroker,
+    Ready,
+    Ended,
+}
+
+#[derive(Debug)]
+struct Granted {
+    /// The index among the listener's mechanisms.
+    mechanism: usize,
+    login: Login,
+    ends_at_ms: Option<u64>,
+}
+
+/// Why a SaslHandshake is refused.
+#[derive(Debug, PartialEq, Eq)]
+pub enum HandshakeRefusal {
+    /// No re-authentication is possible now. The session continues.
+    NotNow,
+    /// The connection closes, here and below.
+    Mechanism(String),
+    OutOfOrder,
+}
+
+/// The answer to a message of the mechanism.
+#[derive(Debug)]
+pub struct Answered {
+    pub reply: Vec<u8>,
+    /// Set when the login is complete.
+    pub login: Option<Login>,
+    /// 0 if the session does not end.
+    pub lifetime_ms: u64,
+}
+
+impl LoginSession {
+    pub fn new(now_ms: u64) -> Self {
+        let state = State::Greeting { has_versions: false };
+        Self { state, granted: None, connected_at_ms: now_ms, reauthenticated_at_ms: None }
+    }
+
+    /// Whether ordinary requests are served. Reads the clock only if the session has a lifetime.
+    pub fn is_open(&self, now_ms: impl FnOnce() -> u64) -> bool {
+        let ends_at_ms = self.granted.as_ref().and_then(|granted| granted.ends_at_ms);
+        self.is_ready() && ends_at_ms.is_none_or(|end_ms| now_ms() < end_ms)
+    }
+
+    /// Whether the last login is complete, even if its lifetime is over.
+    pub fn is_ready(&self) -> bool {
+        matches!(self.state, State::Ready)
+    }
+
+    pub fn is_exchanging(&self) -> bool {
+        matches!(self.state, State::Exchanging { .. })
+    }
+
+    pub fn is_proving_broker(&self) -> bool {
+        matches!(self.state, State::ProvingBroker)
+    }
+
+    pub fn end(&mut self) {
+        self.state = State::Ended;
+    }
+
+    /// Whether ApiVersions may be answered before the login. A request in an unsupported version
+    /// does not count, since the client has to ask again.
+    pub fn ask_versions(&mut self, is_supported: bool) -> bool {
+        let State::Greeting { has_versions: has_versions @ false } = &mut self.state else {
+            return false;
+        };
+        *has_versions = is_supported;
+        true
+    }
+
+    /// Starts the inter-broker handshake, which is possible only instead of a first login.
+    pub fn begin_broker(&mut self) -> bool {
+        let is_first = matches!(self.state, State::Greeting { .. });
+        if is_first {
+            self.state = State::ProvingBroker;
+        }
+        is_first
+    }
+
+    /// The peer has proved to be a broker. Its session does not end.
+    pub fn accept_broker(&mut self) {
+        if self.is_proving_broker() {
+            self.state = State::Ready;
+        }
+    }
+
+    /// Starts a login. `is_bare` if its messages come without request headers.
+    pub fn begin(
+        &mut self,
+        listener: &SaslListener,
+        name: &str,
+        is_bare: bool,
+        now_ms: u64,
+    ) -> Result<(), HandshakeRefusal> {
+        let mut mechanism = listener.mechanism_names().position(|own| own == name);
+        match (&self.state, &self.granted) {
+            (State::Greeting { .. }, _) => {}
+            (State::Ready, Some(granted)) if granted.ends_at_ms.is_some() && !is_bare => {
+                let is_recent = |at_ms| now_ms < at_ms + REAUTHENTICATION_INTERVAL_MS;
+                if self.reauthenticated_at_ms.is_some_and(is_recent) {
+                    return Err(HandshakeRefusal::NotNow);
+                }
+                mechanism = mechanism.filter(|index| *index == granted.mechanism);
+                self.reauthenticated_at_ms = Some(now_ms);
+            }
+            (State::Ready, _) => return Err(HandshakeRefusal::NotNow),
+            _ => {
+                self.end();
+                return Err(HandshakeRefusal::OutOfOrder);
+            }
+        }
+        let Some(mechanism) = mechanism else {
+            self.end();
+            return Err(HandshakeRefusal::Mechanism(match self.granted {
+                Some(_) => format!("re-authentication with another mechanism, {}", shown(name)),
+                None => format!("the mechanism {} is not in sasl.enabled.mechanisms", shown(name)),
+            }));
+        };
+        self.state = State::Exchanging { mechanism, exchange: Box::new(Exchange::Opening) };
+        Ok(())
+    }
+
+    /// Passes a message of the client to the mechanism.
+    pub fn step(
+        &mut self,
+        listener: &SaslListener,
+        image: &MetadataImage,
+        message: &[u8],
+        now: Moment,
+    ) -> Result<Answered, LoginFailure> {
+        let State::Exchanging { mechanism, mut exchange } =
+            std::mem::replace(&mut self.state, State::Ended)
+        else {
+            return Err(LoginFailure::open("SaslHandshake has to come first"));
+        };
+        let (reply, login) =
+            match listener.step(mechanism, &mut exchange, message, image, now.wall_ms)? {
+                Step::Done { reply, login } => (reply, login),
+                Step::Challenge(reply) => {
+                    self.state = State::Exchanging { mechanism, exchange };
+                    return Ok(Answered { reply, login: None, lifetime_ms: 0 });
+                }
+            };
+        if let Some(cause) = withdrawal(&login, image, now.wall_ms) {
+            return Err(LoginFailure::credentials(&login.principal.name, cause));
+        }
+        let is_token = |login: &Login| matches!(login.source, LoginSource::Token(_));
+        if let Some(Granted { login: before, .. }) = &self.granted
+            && (before.principal != login.principal || is_token(before) != is_token(&login))
+        {
+            return Err(LoginFailure::open("re-authentication cannot change the principal"));
+        }
+        let rest_ms = login.expires_at_ms.map(|at_ms| at_ms.saturating_sub(now.wall_ms));
+        let rest_ms = rest_ms.map(|ms| ms.max(1).unsigned_abs());
+        let lifetime_ms = rest_ms.into_iter().chain(listener.lifetime_max_ms(mechanism)).min();
+        let ends_at_ms = lifetime_ms.map(|ms| now.monotonic_ms.saturating_add(ms));
+        self.granted = Some(Granted { mechanism, login: login.clone(), ends_at_ms });
+        self.state = State::Ready;
+        Ok(Answered { reply, login: Some(login), lifetime_ms: lifetime_ms.unwrap_or(0) })
+    }
+
+    /// Ends the session if its credential is gone or its first login takes too long, and returns
+    /// the reason. A re-authentication has no time limit: it may wait behind a long request.
+    pub fn review(&mut self, image: &MetadataImage, now: Moment) -> Option<String> {
+        let waited_ms = u128::from(now.monotonic_ms.saturating_sub(self.connected_at_ms));
+        let reason = match (&self.state, &self.granted) {
+            (State::Ended, _) | (State::Ready, None) => return None,
+            (_, Some(Granted { login, .. })) => {
+                let cause = withdrawal(login, image, now.wall_ms)?;
+                format!("user {}: {cause}", shown(&login.principal.name))
+            }
+            (_, None) if waited_ms < limits::LOGIN_TIMEOUT.as_millis() => return None,
+            (_, None) => format!("no login within {} s", limits::LOGIN_TIMEOUT.as_secs()),
+        };
+        self.end();
+        Some(reason)
+    }
+}
+
+/// Why the credential behind a login no longer counts. A new password ends no session, so that
+/// passwords can be rotated without errors.
+fn withdrawal(login: &Login, image: &MetadataImage, wall_ms: i64) -> Option<&'static str> {
+    match &login.source {
+        LoginSource::Fixed => None,
+        LoginSource::Scram(mechanism) => {
+            let configs = image.user(&login.principal.name);
+            let exists = configs.is_some_and(|configs| configs.contains_key(mechanism.name()));
+            (!exists).then_some("the SCRAM credential was deleted")
+        }
+        LoginSource::Token(id) => {
+            let token = image.delegation_tokens.get(id);
+            let is_valid = token.is_some_and(|token| !token.value.has_expired(wall_ms));
+            (!is_valid).then_some("the delegation token has expired")
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,70 @@
+//! What the SASL mechanisms have in common: the results of a step of their exchange.
+
+use ottla_common::principal::Principal;
+use ottla_common::scram::ScramMechanism;
+
+/// The characters of a client's text that a log message shows.
+const SHOWN_CHARS_MAX: usize = 100;
+
+/// The result of a message from the client.
+#[derive(Debug)]
+pub enum Step {
+    /// The client has to answer these bytes.
+    Challenge(Vec<u8>),
+    Done {
+        reply: Vec<u8>,
+        login: Login,
+    },
+}
+
+/// A successful login.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Login {
+    pub principal: Principal,
+    pub source: LoginSource,
+    /// When the credential expires, in wall time.
+    pub expires_at_ms: Option<i64>,
+}
+
+/// The credential behind a login. The connection closes when it is gone.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LoginSource {
+    /// One that cannot be withdrawn while the broker runs.
+    Fixed,
+    Scram(ScramMechanism),
+    /// A delegation token, by ID.
+    Token(String),
+}
+
+/// Why a login failed. Neither text contains a secret.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LoginFailure {
+    /// For the client, who must not learn whether a user exists.
+    pub told: String,
+    /// For the operator.
+    pub logged: String,
+}
+
+impl LoginFailure {
+    /// A failure whose cause the client may know.
+    pub fn open(cause: &str) -> Self {
+        Self { told: format!("Authentication failed: {cause}"), logged: cause.to_owned() }
+    }
+
+    /// A wrong name or password. The client is not told which.
+    pub fn credentials(user: &str, cause: &str) -> Self {
+        Self {
+            told: "Authentication failed: Invalid username or password".to_owned(),
+            logged: format!("user {}: {cause}", shown(user)),
+        }
+    }
+
+    pub fn other_authzid() -> Self {
+        Self::open("the authorization ID differs from the user name")
+    }
+}
+
+/// A client's text for the log: short, quoted and escaped.
+pub fn shown(text: &str) -> String {
+    format!("{:?}", text.chars().take(SHOWN_CHARS_MAX).collect::<String>())
+}

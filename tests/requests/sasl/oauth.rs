@@ -1,0 +1,93 @@
+//! OAUTHBEARER, with a provider's keys in a file or on a web server of the test.
+
+use std::path::Path;
+
+use ottla_common::tls::{Acceptor, AcceptorOptions, Store, Stream};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpListener;
+
+use super::*;
+
+const KEYS: &str = include_str!("../../../broker/src/security/jwt/rsa_keys.json");
+const TOKENS: &str = include_str!("../../../broker/src/security/jwt/rsa_tokens.txt");
+const CERTIFICATES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../common/src/tls/fixtures");
+
+async fn start_with_keys(url: &str) -> anyhow::Result<Brokers> {
+    let module = ottla_common::jaas::OAUTHBEARER_MODULE;
+    let jaas = format!("{module} required ssl.truststore.location=\"{CERTIFICATES}/ca.pem\";");
+    let more = [
+        ("sasl.enabled.mechanisms", "OAUTHBEARER"),
+        ("listener.name.plaintext.oauthbearer.sasl.jaas.config", &jaas),
+        ("sasl.oauthbearer.jwks.endpoint.url", url),
+        ("sasl.oauthbearer.jwks.endpoint.refresh.ms", "1000"),
+        ("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", "0"),
+        ("sasl.oauthbearer.expected.audience", "ottla"),
+        ("sasl.oauthbearer.expected.issuer", "issuer"),
+    ];
+    try_start(1, &more).await
+}
+
+/// Whether a client with the provider's token is served.
+async fn logs_in(brokers: &Brokers) -> bool {
+    let mut client = handshake(brokers, 1, "OAUTHBEARER").await;
+    let message = format!("n,,\x01auth=Bearer {}\x01\x01", TOKENS.lines().next().unwrap());
+    let response = authenticate(&mut client, &message).await;
+    assert_eq!(response.error_code, 0);
+    if response.auth_bytes.is_empty() {
+        assert!(response.session_lifetime_ms > 0);
+        return client.call(12, &all_topics()).await.is_ok();
+    }
+    assert_eq!(response.auth_bytes, r#"{"status":"invalid_token"}"#);
+    let refused = authenticate(&mut client, "\x01").await;
+    assert_eq!(refused.error_code, ErrorCode::SaslAuthenticationFailed.code());
+    assert_closed(&mut client).await;
+    false
+}
+
+async fn serve_keys(listener: TcpListener, tls: Option<Acceptor>) {
+    loop {
+        let (socket, _) = listener.accept().await.unwrap();
+        let mut stream = BufReader::new(match &tls {
+            Some(acceptor) => acceptor.accept(socket).await.unwrap(),
+            None => Stream::Plain(socket),
+        });
+        let mut head = String::new();
+        while !head.ends_with("\r\n\r\n") && stream.read_line(&mut head).await.unwrap() > 0 {}
+        assert!(head.starts_with("GET /keys "), "{head}");
+        let response = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{KEYS}", KEYS.len());
+        stream.write_all(response.as_bytes()).await.unwrap();
+        stream.flush().await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_keys_come_over_http_or_https() {
+    let store = Store::file(Path::new(CERTIFICATES).join("broker.pem"));
+    let acceptor = Acceptor::new(&AcceptorOptions::new(store)).unwrap();
+    for (scheme, tls) in [("http", None), ("https", Some(acceptor))] {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("{scheme}://{}/keys", listener.local_addr().unwrap());
+        let server = tokio::spawn(serve_keys(listener, tls));
+        let brokers = start_with_keys(&url).await.unwrap();
+        assert!(logs_in(&brokers).await, "{scheme}");
+        brokers.stop().await;
+        server.abort();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cve_2026_33557_no_keys_no_start_and_only_current_keys_count() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("keys.json");
+    let url = format!("file://{}", path.display());
+    let error = start_with_keys(&url).await.err().unwrap().to_string();
+    assert!(error.contains("cannot load the OAuth provider's keys"), "{error}");
+
+    std::fs::write(&path, KEYS.replace("\"rsa\"", "\"older\"")).unwrap();
+    let brokers = start_with_keys(&url).await.unwrap();
+    assert!(!logs_in(&brokers).await);
+    std::fs::write(&path, KEYS).unwrap();
+    let refreshed = async { while !logs_in(&brokers).await {} };
+    tokio::time::timeout(Duration::from_secs(20), refreshed).await.unwrap();
+    brokers.stop().await;
+}

@@ -1,0 +1,67 @@
+//! The life of a delegation token.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use ottla_common::kafka::messages::create_delegation_token::{
+    CreateDelegationTokenRequest as Create, CreateDelegationTokenResponse as Created, request::*,
+};
+use ottla_common::kafka::messages::describe_delegation_token::DescribeDelegationTokenRequest;
+use ottla_common::kafka::messages::expire_delegation_token::ExpireDelegationTokenRequest as Expire;
+use ottla_common::kafka::messages::renew_delegation_token::RenewDelegationTokenRequest as Renew;
+
+use super::*;
+
+fn token_login(token: &Created, mechanism: ScramMechanism) -> SaslLogin {
+    login(SaslMechanism::Token(mechanism), &token.token_id, &STANDARD.encode(&token.hmac))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_logs_in_at_every_broker_until_it_is_expired() {
+    let brokers = start(2, &[]).await;
+    let alice = as_user(&brokers, "alice").await;
+    let (principal_type, principal_name) = ("User".into(), "bob".into());
+    let renewers = vec![CreatableRenewers { principal_type, principal_name, ..Default::default() }];
+    let token = alice.send(&Create { renewers, ..Default::default() }).await.unwrap();
+    assert_eq!((token.error_code, &*token.principal_name, token.hmac.len()), (0, "alice", 64));
+    assert_eq!(token.expiry_timestamp_ms - token.issue_timestamp_ms, 86_400_000);
+
+    connect(&brokers, 1, token_login(&token, ScramMechanism::Sha512)).await.unwrap();
+    let as_token = token_login(&token, ScramMechanism::Sha256);
+    let holder = connect(&brokers, 2, as_token.clone()).await.unwrap();
+    let refused = holder.send(&Create::default()).await.unwrap().error_code;
+    assert_eq!(refused, ErrorCode::DelegationTokenRequestNotAllowed.code());
+    let guess = SaslLogin { password: Secret::new("guess".to_owned()), ..as_token.clone() };
+    assert!(connect(&brokers, 2, guess).await.is_err());
+
+    let renew = Renew { hmac: token.hmac.clone(), renew_period_ms: 600_000, ..Default::default() };
+    let refused = as_user(&brokers, "eve").await.send(&renew).await.unwrap().error_code;
+    assert_eq!(refused, ErrorCode::DelegationTokenOwnerMismatch.code());
+    let renewed = as_user(&brokers, "bob").await.send(&renew).await.unwrap();
+    let all = DescribeDelegationTokenRequest { owners: None, ..Default::default() };
+    let listed = alice.send(&all).await.unwrap().tokens;
+    assert_eq!(listed[0].expiry_timestamp, renewed.expiry_timestamp_ms);
+    assert_eq!(listed[0].hmac, token.hmac);
+
+    let expire = Expire { hmac: token.hmac, expiry_time_period_ms: -1, ..Default::default() };
+    assert_eq!(alice.send(&expire).await.unwrap().error_code, 0);
+    until_closed(&holder).await;
+    assert!(connect(&brokers, 2, as_token).await.is_err());
+    let gone = alice.send(&renew).await.unwrap().error_code;
+    assert_eq!(gone, ErrorCode::DelegationTokenNotFound.code());
+    brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_that_runs_out_closes_its_connections_and_is_deleted() {
+    let brokers = start(1, &[("delegation.token.expiry.check.interval.ms", "100")]).await;
+    let alice = as_user(&brokers, "alice").await;
+    let token = alice.send(&Create::default()).await.unwrap();
+    let holder = connect(&brokers, 1, token_login(&token, ScramMechanism::Sha256)).await.unwrap();
+    let expire = Expire { hmac: token.hmac, expiry_time_period_ms: 200, ..Default::default() };
+    assert_eq!(alice.send(&expire).await.unwrap().error_code, 0);
+    until_closed(&holder).await;
+    let image = &brokers.broker(1).parts().image;
+    let deleted = image.wait_until(Duration::from_secs(20), |it| it.delegation_tokens.is_empty());
+    assert!(deleted.await.is_some());
+    brokers.stop().await;
+}
