@@ -59,6 +59,7 @@ use crate::replication::peer_images::PeerImages;
 use crate::replication::replica_manager::{ReplicaManager, ReplicaManagerParts, TopicConfigSource};
 use crate::replication::resignation::{KeptLogs, Resignation};
 use crate::replication::throttle::Throttles;
+use crate::security::audit::AuditLog;
 use crate::security::inter_broker::{SECRET_SIZE, Secret};
 use crate::storage::error::StorageError;
 use crate::storage::lock_files;
@@ -477,7 +478,8 @@ async fn build_parts(
             secret: dialler.secret.clone(),
         },
     );
-    let parts = Arc::new(Parts { quotas, ..parts });
+    let audit = AuditLog::start(config, &parts.metrics)?;
+    let parts = Arc::new(Parts { quotas, audit, ..parts });
     background.spawn(marker_sender(&parts, &dialler).run(background.clone()));
     Ok(Built { parts, limits, seen })
 }

@@ -259,3 +259,20 @@ pub const CLOCK_WARNING_INTERVAL_MS: u64 = 10 * 60 * 1000;
 
 /// How often a broker compares its clock with others.
 pub const CLOCK_COMPARISON_INTERVAL: Duration = Duration::from_secs(5);
+
+/// ACLs that one request may create or delete (as in Kafka).
+pub const ACL_CHANGES_MAX: usize = 10_000;
+
+/// The size of the resource name, the principal and the host of an ACL, in bytes. The name becomes
+/// part of a znode's path, where escapes can triple it.
+pub const ACL_FIELD_SIZE_MAX: usize = 1024;
+
+/// Resource patterns whose ACLs one request writes at a time, so that they share the coordinators'
+/// flushes.
+pub const ACL_WRITES_IN_FLIGHT_MAX: usize = 64;
+
+/// Bytes of audit lines that may wait for the disk: about three requests of [`ACL_CHANGES_MAX`].
+pub const AUDIT_QUEUE_SIZE_MAX: usize = 16 * 1024 * 1024;
+
+/// The characters of a client ID or a resource name that an audit line contains.
+pub const AUDITED_NAME_LENGTH_MAX: usize = 1024;

@@ -200,6 +200,12 @@ impl Figures {
                 ("stalled_connections", "Connections closed because clients did not read", {
                     pages.unread.closed()
                 }),
+                ("authorization_denials", "Operations denied by the authorizer", {
+                    metrics.authorization_denials.get()
+                }),
+                ("dropped_audit_lines", "Lines missing from the audit log", {
+                    metrics.dropped_audit_lines.get()
+                }),
                 ("isr_shrinks", "Replicas that left the ISRs of local leaders", {
                     metrics.isr_shrinks.get()
                 }),

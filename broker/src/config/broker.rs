@@ -12,6 +12,7 @@ use super::keys::{self, Value};
 use super::listeners::{self, OwnListenerLimits};
 use super::{BrokerLayers, Overrides, relations};
 
+mod authorization;
 mod check;
 mod groups;
 mod nearest;
@@ -21,6 +22,7 @@ mod sasl;
 mod tls;
 mod transactions;
 
+pub use authorization::AuthorizationConfig;
 pub use groups::{ConsumerGroupsConfig, GroupsConfig};
 pub use sasl::{
     InitialCredential, InitialUser, MechanismKind, OauthConfig, SaslConfig, SaslListenerConfig,
@@ -70,6 +72,7 @@ pub struct BrokerConfig {
     pub transactions: TransactionsConfig,
     pub transaction_topic: TransactionTopicConfig,
     pub quotas: QuotasConfig,
+    pub authorization: AuthorizationConfig,
 }
 
 /// The time windows in which quota usage is measured.
@@ -311,6 +314,7 @@ impl BrokerConfig {
             network: read.network(),
             replication: read.replication(),
             logs: read.logs(),
+            authorization: AuthorizationConfig::read(&read),
             groups: GroupsConfig::read(&read),
             transactions: TransactionsConfig::read(&read),
             transaction_topic: TransactionTopicConfig::read(&read),

@@ -9,6 +9,7 @@
 //!
 //! If the tree itself is restored from an older copy, the brokers [`repair`] it.
 
+pub mod acls;
 pub mod admin;
 mod admin_error;
 pub mod campaign;

@@ -10,13 +10,15 @@
 
 mod plan;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use ottla_common::cluster_tree::{
     BrokerRegistration, ClusterId, ConfigKind, ConfigOverrides, ControllerEpoch,
-    ControllerRegistration, InterBrokerSecret, PARENT_PATHS, QuotaEntity, TreeHistory, TreePath,
+    ControllerRegistration, InterBrokerSecret, PARENT_PATHS, QuotaEntity, ResourceAcls,
+    TreeHistory, TreePath,
 };
 use ottla_common::coordination::client::{Client, CoordinationClientError};
 use ottla_common::coordination::leader_election::LeaderElection;
@@ -152,6 +154,11 @@ impl TreeRepair {
 
     async fn repair(&self, known: &MetadataImage, guard: &Op) -> Result<(), RepairError> {
         self.prepare_user_clients(known).await?;
+        // Sorted, parents come before their children.
+        let acl_parents = known.acl_node_versions.keys().flat_map(ResourceAcls::parents);
+        for path in acl_parents.collect::<BTreeSet<_>>() {
+            self.client.ensure(&path).await?;
+        }
         for _ in 0..ROUNDS_MAX {
             let tree = self.tree().await?;
             let progress = Progress::of(known, &tree);

@@ -17,8 +17,13 @@
 //! 3. Variants of `GroupRecord`, `Group` and `GroupTimer`, and an implementation of `KindTimer`.
 //!    The compiler then names every place in `shard` that has to handle the new kind.
 
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use ottla_common::acl::{Access, AclOperation, AclPolicy, Requester, ResourceType};
 use ottla_common::kafka::messages::join_group::JoinGroupResponse;
 use ottla_common::kafka::messages::sync_group::SyncGroupResponse;
+use ottla_common::principal::Principal;
 
 use crate::internal_topics::{Now, Ticket, TimerChange};
 use crate::metadata::image::MetadataImage;
@@ -78,10 +83,29 @@ pub struct GroupClient {
     pub id: String,
     /// Its address, as Java prints it: `/127.0.0.1`.
     pub host: String,
+    /// Limits what a subscription by regular expression matches. `None` for no limit.
+    pub viewer: Option<TopicViewer>,
 }
 
 impl GroupClient {
     pub fn new(id: impl Into<String>, host: impl Into<String>) -> Self {
-        Self { id: id.into(), host: host.into() }
+        Self { id: id.into(), host: host.into(), viewer: None }
+    }
+}
+
+/// A client that sees only the topics that ACLs let it describe.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TopicViewer {
+    pub policy: Arc<AclPolicy>,
+    pub principal: Principal,
+    pub host: IpAddr,
+}
+
+impl TopicViewer {
+    pub fn may_describe(&self, name: &str, image: &MetadataImage) -> bool {
+        let requester = Requester { principal: &self.principal, host: self.host };
+        let (operation, resource_type) = (AclOperation::Describe, ResourceType::Topic);
+        let access = Access { operation, resource_type, name };
+        self.policy.decide(&image.acls, requester, access).is_allowed()
     }
 }

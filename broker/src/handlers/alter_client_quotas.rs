@@ -17,6 +17,7 @@ use ottla_common::kafka::ErrorCode;
 use ottla_common::kafka::messages::alter_client_quotas::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, request, response,
 };
+use serde_json::json;
 
 use super::authorization::{Operation, Resource};
 use super::context::Context;
@@ -43,7 +44,13 @@ pub async fn handle(
             }
             Ok(entity) => {
                 let ops: Vec<QuotaOp> = asked.ops.iter().map(op_of).collect();
-                context.parts.admin.alter_quotas(entity, &ops, request.validate_only).await
+                let altered = context.parts.admin.alter_quotas(entity, &ops, request.validate_only);
+                let altered = altered.await;
+                if altered.is_ok() && !request.validate_only {
+                    let details = || json!({"entity": entity.path(), "quotas": ops});
+                    context.audit(Operation::AlterConfigs, Resource::Cluster, details);
+                }
+                altered
             }
         };
         entries.push(entry(asked, altered));

@@ -14,7 +14,8 @@ use ottla_common::kafka::messages::alter_configs::request::AlterConfigsResource;
 use ottla_common::kafka::messages::alter_configs::response::AlterConfigsResourceResponse;
 use ottla_common::kafka::messages::alter_configs::{AlterConfigsRequest, AlterConfigsResponse};
 
-use super::config_resources::{NAMED_TWICE, change};
+use super::authorization::Operation;
+use super::config_resources::{NAMED_TWICE, authorize, change};
 use super::context::Context;
 use super::dedup::duplicates;
 use crate::controller::configs::ConfigChange;
@@ -31,9 +32,10 @@ pub async fn handle(context: Context, request: AlterConfigsRequest) -> AlterConf
         });
         let entries = ConfigChange::Replace(entries.collect());
         let (kind, name) = (asked.resource_type, asked.resource_name.as_str());
-        let changed = match is_duplicate {
-            false => change(&context, kind, name, entries, request.validate_only).await,
-            true => Err((ErrorCode::InvalidRequest, NAMED_TWICE.to_owned())),
+        let changed = match authorize(&context, Operation::AlterConfigs, kind, name) {
+            Err(denial) => Err(denial),
+            Ok(()) if is_duplicate => Err((ErrorCode::InvalidRequest, NAMED_TWICE.to_owned())),
+            Ok(()) => change(&context, kind, name, entries, request.validate_only).await,
         };
         let (error, message) = match changed {
             Ok(()) => (ErrorCode::None, None),

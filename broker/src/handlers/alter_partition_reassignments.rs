@@ -18,6 +18,7 @@ use ottla_common::kafka::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
 };
 use ottla_common::types::BrokerId;
+use serde_json::json;
 
 use super::authorization::{Operation, Resource};
 use super::context::Context;
@@ -44,7 +45,15 @@ pub async fn handle(
             of_topic.insert(partition.partition_index, partition.replicas.map(brokers));
         }
     }
-    let outcomes = context.parts.admin.reassign(moves, may_resize).await;
+    let outcomes = context.parts.admin.reassign(moves.clone(), may_resize).await;
+    for (topic, partitions) in &outcomes {
+        for (number, _) in partitions.iter().filter(|(_, outcome)| outcome.is_ok()) {
+            context.audit(Operation::Alter, Resource::Cluster, || {
+                let replicas = moves.get(topic).and_then(|moves| moves.get(number));
+                json!({"topic": **topic, "partition": number, "replicas": replicas})
+            });
+        }
+    }
     let responses = outcomes.into_iter().map(|(topic, partitions)| {
         let partitions = partitions.into_iter().map(|(partition_index, outcome)| {
             let error = outcome.err();

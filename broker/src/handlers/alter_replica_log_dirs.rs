@@ -24,6 +24,7 @@ use ottla_common::kafka::messages::alter_replica_log_dirs::{
 };
 use ottla_common::kafka::wire::KafkaString;
 use ottla_common::types::TopicPartition;
+use serde_json::json;
 
 use super::authorization::{Operation, Resource};
 use super::context::Context;
@@ -33,24 +34,29 @@ pub async fn handle(
     request: AlterReplicaLogDirsRequest,
 ) -> AlterReplicaLogDirsResponse {
     let allowed = context.is_authorized(Operation::Alter, Resource::Cluster);
-    let replicas = context.parts.replicas.clone();
     let serve = move || {
         let mut results: BTreeMap<KafkaString, Vec<_>> = BTreeMap::new();
         for dir in &request.dirs {
             let path = Path::new(&*dir.path);
             for topic in &dir.topics {
-                let partitions = topic.partitions.iter().map(|number| {
-                    let name = TopicPartition::new(&*topic.name, *number);
-                    let moved = match allowed {
-                        true => replicas.move_to_dir(&name, path),
-                        false => Err(ErrorCode::ClusterAuthorizationFailed),
-                    };
-                    AlterReplicaLogDirPartitionResult {
-                        partition_index: *number,
-                        error_code: moved.err().unwrap_or(ErrorCode::None).code(),
-                        ..AlterReplicaLogDirPartitionResult::default()
-                    }
-                });
+                let partitions =
+                    topic.partitions.iter().map(|number| {
+                        let name = TopicPartition::new(&*topic.name, *number);
+                        let moved = match allowed {
+                            true => context.parts.replicas.move_to_dir(&name, path),
+                            false => Err(ErrorCode::ClusterAuthorizationFailed),
+                        };
+                        if moved.is_ok() {
+                            context.audit(Operation::Alter, Resource::Cluster, || {
+                            json!({"topic": *topic.name, "partition": number, "dir": *dir.path})
+                        });
+                        }
+                        AlterReplicaLogDirPartitionResult {
+                            partition_index: *number,
+                            error_code: moved.err().unwrap_or(ErrorCode::None).code(),
+                            ..AlterReplicaLogDirPartitionResult::default()
+                        }
+                    });
                 results.entry(topic.name.clone()).or_default().extend(partitions);
             }
         }

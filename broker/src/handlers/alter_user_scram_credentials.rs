@@ -17,6 +17,7 @@ use ottla_common::kafka::messages::alter_user_scram_credentials::{
     request::ScramCredentialUpsertion, response::AlterUserScramCredentialsResult as UserResult,
 };
 use ottla_common::scram::{ITERATIONS, ScramCredential, ScramMechanism};
+use serde_json::json;
 
 use super::authorization::{Operation, Resource};
 use super::context::Context;
@@ -84,7 +85,13 @@ async fn alter(context: &Context, change: &Change<'_>) -> Result<(), AdminError>
         AdminError::new(ErrorCode::UnsupportedSaslMechanism, "Unknown SCRAM mechanism")
     })?;
     let credential = change.upsertion.map(|new| credential(mechanism, new)).transpose()?;
-    context.parts.admin.alter_scram_credential(user, mechanism, credential.as_ref()).await
+    context.parts.admin.alter_scram_credential(user, mechanism, credential.as_ref()).await?;
+    context.audit(
+        Operation::Alter,
+        Resource::Cluster,
+        || json!({"user": user, "mechanism": mechanism.name(), "deleted": credential.is_none()}),
+    );
+    Ok(())
 }
 
 fn credential(

@@ -18,7 +18,7 @@ use crate::controller::admin::AdminError;
 use crate::metrics::Metrics;
 use crate::network::ConnectionInfo;
 use crate::network::reply::BoxFuture;
-use crate::quotas::{ANONYMOUS, QuotaClient, Quotas, Usage};
+use crate::quotas::{QuotaClient, Quotas, Usage};
 
 /// One nanosecond as a percentage of a second.
 const PERCENT_OF_A_NANOSECOND: f64 = 100.0 / 1e9;
@@ -77,7 +77,7 @@ impl Charge {
     }
 
     fn client(&self) -> QuotaClient<'_> {
-        QuotaClient { user: ANONYMOUS, client_id: &self.client_id }
+        QuotaClient { user: &self.connection.identity().principal.name, client_id: &self.client_id }
     }
 
     /// Runs a part of the request's work and adds its duration to the client's thread time.

@@ -4,6 +4,7 @@
 use ottla_common::kafka::ErrorCode;
 use ottla_common::telemetry::LogLevels;
 use ottla_common::types::BrokerId;
+use serde_json::{Value, json};
 
 use super::authorization::{Operation, Resource};
 use super::context::Context;
@@ -42,6 +43,27 @@ pub enum ConfigResource<'a> {
 
 /// An error code and message.
 pub type ApiError = (ErrorCode, String);
+
+/// The resource whose ACLs govern the configs of this one.
+fn acl_resource(resource_type: i8, name: &str) -> Resource<'_> {
+    match resource_type {
+        TOPIC => Resource::Topic(name),
+        GROUP => Resource::Group(name),
+        _ => Resource::Cluster,
+    }
+}
+
+/// Must come before all validation, whose errors could reveal configs.
+pub fn authorize(
+    context: &Context,
+    operation: Operation,
+    resource_type: i8,
+    name: &str,
+) -> Result<(), ApiError> {
+    let resource = acl_resource(resource_type, name);
+    let (code, message) = resource.denial();
+    if context.is_authorized(operation, resource) { Ok(()) } else { Err((code, message.into())) }
+}
 
 /// Parses a resource type and name.
 pub fn resource<'a>(
@@ -108,7 +130,7 @@ pub fn log_levels() -> Result<LogLevels, ApiError> {
     })
 }
 
-/// Changes the configs of a resource.
+/// Changes the configs of a resource that has passed [`authorize`].
 pub async fn change(
     context: &Context,
     resource_type: i8,
@@ -116,59 +138,60 @@ pub async fn change(
     change: ConfigChange,
     validate_only: bool,
 ) -> Result<(), ApiError> {
-    let denied = |code| Err((code, "Authorization failed.".to_owned()));
     let admin = &context.parts.admin;
     if resource_type == CLIENT_METRICS && name.is_empty() {
         let text = "Subscription name can't be empty";
         return Err((ErrorCode::InvalidRequest, text.to_owned()));
     }
     let changed = match resource(context, resource_type, name)? {
-        ConfigResource::Topic(topic) => {
-            if !context.is_authorized(Operation::AlterConfigs, Resource::Topic(topic)) {
-                return denied(ErrorCode::TopicAuthorizationFailed);
+        ConfigResource::Topic(topic) => match admin.has_topic(topic).await {
+            Ok(true) => admin.alter_topic_config(topic, &change, validate_only).await,
+            Ok(false) => {
+                let text = format!("The topic '{topic}' does not exist.");
+                return Err((ErrorCode::UnknownTopicOrPartition, text));
             }
-            match admin.has_topic(topic).await {
-                Ok(true) => admin.alter_topic_config(topic, &change, validate_only).await,
-                Ok(false) => {
-                    let text = format!("The topic '{topic}' does not exist.");
-                    return Err((ErrorCode::UnknownTopicOrPartition, text));
-                }
-                Err(error) => Err(error),
-            }
-        }
+            Err(error) => Err(error),
+        },
         ConfigResource::Group(group) => {
-            if !context.is_authorized(Operation::AlterConfigs, Resource::Group(group)) {
-                return denied(ErrorCode::GroupAuthorizationFailed);
-            }
             admin.alter_group_config(group, &change, validate_only).await
         }
         ConfigResource::ClientMetrics(name) => {
-            if !context.is_authorized(Operation::AlterConfigs, Resource::Cluster) {
-                return denied(ErrorCode::ClusterAuthorizationFailed);
-            }
             admin.alter_client_metrics_config(name, &change, validate_only).await
         }
-        ConfigResource::Loggers => {
-            if !context.is_authorized(Operation::AlterConfigs, Resource::Cluster) {
-                return denied(ErrorCode::ClusterAuthorizationFailed);
+        ConfigResource::Loggers => match &change {
+            ConfigChange::Alter(changes) => {
+                loggers::alter(&log_levels()?, changes, validate_only).map_err(refusal)
             }
-            match &change {
-                ConfigChange::Alter(changes) => {
-                    loggers::alter(&log_levels()?, changes, validate_only).map_err(refusal)
-                }
-                ConfigChange::Replace(_) => {
-                    let text = format!("Unknown resource type {resource_type}");
-                    return Err((ErrorCode::InvalidRequest, text));
-                }
+            ConfigChange::Replace(_) => {
+                let text = format!("Unknown resource type {resource_type}");
+                return Err((ErrorCode::InvalidRequest, text));
             }
-        }
+        },
         broker => {
-            if !context.is_authorized(Operation::AlterConfigs, Resource::Cluster) {
-                return denied(ErrorCode::ClusterAuthorizationFailed);
-            }
             let one = (broker == ConfigResource::ThisBroker).then_some(context.parts.broker_id);
             admin.alter_broker_config(one, &change, validate_only).await
         }
     };
-    changed.map_err(|AdminError { code, message }| (code, message))
+    changed.map_err(|AdminError { code, message }| (code, message))?;
+    if !validate_only {
+        let details = || audit_details(resource_type, name, &change);
+        context.audit(Operation::AlterConfigs, acl_resource(resource_type, name), details);
+    }
+    Ok(())
+}
+
+/// Names only the keys, because values may be secrets.
+fn audit_details(resource_type: i8, name: &str, change: &ConfigChange) -> Value {
+    let kind = match resource_type {
+        TOPIC => "topic",
+        GROUP => "group",
+        BROKER_LOGGER => "broker-logger",
+        CLIENT_METRICS => "client-metrics",
+        _ => "broker",
+    };
+    let keys: Vec<&String> = match change {
+        ConfigChange::Alter(changes) => changes.iter().map(|change| &change.name).collect(),
+        ConfigChange::Replace(entries) => entries.iter().map(|(key, _)| key).collect(),
+    };
+    json!({"configs_of": kind, "name": name, "keys": keys})
 }

@@ -17,7 +17,7 @@ use ottla_common::kafka::messages::consumer_group_describe::{
 };
 use ottla_common::kafka::wire::KafkaString;
 
-use super::authorization::{GROUP_OPERATIONS, Operation, Resource};
+use super::authorization::{Operation, Resource};
 use super::context::Context;
 use super::dedup::keep_first;
 use super::groups::{Pending, reply_when_all};
@@ -27,8 +27,10 @@ use crate::network::{Close, Reply};
 
 pub fn handle(context: Context, mut request: ConsumerGroupDescribeRequest) -> Result<Reply, Close> {
     keep_first(&mut request.group_ids, Clone::clone);
-    let operations =
-        if request.include_authorized_operations { GROUP_OPERATIONS } else { i32::MIN };
+    let asking = request.include_authorized_operations.then(|| context.clone());
+    let operations = move |id: &str| {
+        asking.as_ref().map_or(i32::MIN, |asking| asking.authorized_operations(Resource::Group(id)))
+    };
     let looking = request.group_ids.iter().map(|id| {
         let pending = if context.image.features.level(GROUP_VERSION) < 1 {
             Err(ErrorCode::UnsupportedVersion)
@@ -48,7 +50,9 @@ pub fn handle(context: Context, mut request: ConsumerGroupDescribeRequest) -> Re
     reply_when_all(&context, looking, move |seen| {
         let groups = seen.into_iter().map(|(group_id, result)| {
             match result.map_err(GroupError::from).and_then(|described| described) {
-                Ok(group) => DescribedGroup { authorized_operations: operations, ..group },
+                Ok(group) => {
+                    DescribedGroup { authorized_operations: operations(&group_id), ..group }
+                }
                 Err(GroupError { code, message }) => DescribedGroup {
                     error_code: code.code(),
                     error_message: message.map(Into::into),

@@ -4,6 +4,8 @@
 //! - Members join, stay and leave with this request. They send their subscription and the
 //!   partitions that they own, and receive their assignment. It never waits for other members; the
 //!   reply is sent once its records are committed.
+//! - A subscription pattern matches only the topics that its member may describe. Each heartbeat
+//!   applies the current ACLs.
 //!
 //! Version notes: 1 subscription patterns, and member IDs that clients generate (KIP-1082).
 //!
@@ -23,12 +25,13 @@ use super::groups::reply_when;
 use crate::groups::assignors::Assignment;
 use crate::groups::consumer::GroupError;
 use crate::groups::consumer::heartbeat::HeartbeatResult;
+use crate::groups::decision::GroupClient;
 use crate::metadata::features::GROUP_VERSION;
 use crate::network::{Close, Reply};
 
 pub fn handle(context: Context, request: ConsumerGroupHeartbeatRequest) -> Result<Reply, Close> {
     let version = context.version();
-    let client = context.group_client();
+    let client = GroupClient { viewer: context.topic_viewer(), ..context.group_client() };
     let pending = authorize(&context, &request).and_then(|()| {
         context.write_group(&request.group_id, |shard, turn| {
             shard.consumer_heartbeat(&request, version, &client, turn)

@@ -11,7 +11,6 @@ use ottla_common::kafka::request::RequestHeader;
 use ottla_common::kafka::response::{ApiResponse, encode_with_errors};
 use ottla_common::types::BrokerId;
 
-use super::authorization::{Operation, Resource};
 use super::charging::Charge;
 use super::login::Logins;
 use crate::config::BrokerConfig;
@@ -27,7 +26,9 @@ use crate::quotas::Quotas;
 use crate::replication::fetch_sessions::{FetchSessions, SessionLimits};
 use crate::replication::peer_images::PeerImages;
 use crate::replication::replica_manager::ReplicaManager;
+use crate::security::audit::AuditLog;
 use crate::security::authenticator::Authenticator;
+use crate::security::authorizer::Authorizer;
 use crate::security::inter_broker::Secret;
 use crate::telemetry::ClientTelemetry;
 use crate::transactions::Transactions;
@@ -60,6 +61,9 @@ pub struct Parts {
     pub metrics: Arc<Metrics>,
     pub telemetry: ClientTelemetry,
     pub quotas: Arc<Quotas>,
+    /// `None` if every client may do everything.
+    pub authorizer: Option<Authorizer>,
+    pub audit: Option<AuditLog>,
 }
 
 /// The parts that communicate with other processes.
@@ -95,6 +99,8 @@ impl Parts {
             broker_id: config.broker_id,
             logins: Logins::new(Authenticator::new(&config.sasl, &secret)),
             quotas: Arc::new(Quotas::new(&config.quotas)),
+            authorizer: Authorizer::new(&config.authorization),
+            audit: None,
             config,
             image,
             replicas,
@@ -142,12 +148,6 @@ impl Context {
     /// Replies immediately.
     pub fn reply<R: ApiResponse>(&self, response: R) -> Result<Reply, Close> {
         self.answer().encode(response).map(Reply::Now)
-    }
-
-    /// Whether the client may do this. There is no authorizer yet, so everything is allowed, as in
-    /// Kafka without one.
-    pub fn is_authorized(&self, _operation: Operation, _resource: Resource<'_>) -> bool {
-        true
     }
 
     /// Creates an internal topic unless it exists. Returns the context with the newest image, which

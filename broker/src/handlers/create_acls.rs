@@ -1,19 +1,97 @@
 //! CreateAcls (key 30), versions 1 to 3.
 //!
-//! Behaviour: SECURITY_DISABLED for each ACL, as from a Kafka broker without an authorizer.
+//! Behaviour:
+//! - Validates each ACL independently. One that exists already succeeds. The ACLs of one resource
+//!   pattern take effect together.
+//! - Replies when all live brokers enforce the ACLs.
+//! - POLICY_VIOLATION for a request with too many ACLs, and for a pattern whose ACLs outgrow a
+//!   znode. SECURITY_DISABLED without an authorizer.
+//!
+//! Version notes: 1 pattern types (KIP-290); 2 flexible; 3 the resource type USER (KIP-373).
+//!
+//! Missing: nothing.
 
+use std::collections::BTreeMap;
+
+use ottla_common::acl::{
+    AclBinding, AclEntry, HostPattern, PatternType, Permission, ResourcePattern, ResourceType,
+};
 use ottla_common::kafka::ErrorCode;
+use ottla_common::kafka::messages::create_acls::request::AclCreation;
 use ottla_common::kafka::messages::create_acls::response::AclCreationResult;
 use ottla_common::kafka::messages::create_acls::{CreateAclsRequest, CreateAclsResponse};
 
-use super::authorization::NO_AUTHORIZER;
+use super::acls::{audit, authorize, decoded};
+use super::authorization::Operation;
 use super::context::Context;
+use crate::controller::acls::AclChange;
+use crate::controller::admin::AdminError;
+use crate::limits::{ACL_CHANGES_MAX, ACL_FIELD_SIZE_MAX};
 
-pub fn handle(_context: &Context, request: CreateAclsRequest) -> CreateAclsResponse {
-    let refused = request.creations.iter().map(|_| AclCreationResult {
-        error_code: ErrorCode::SecurityDisabled.code(),
-        error_message: Some(NO_AUTHORIZER.into()),
+pub async fn handle(context: Context, request: CreateAclsRequest) -> CreateAclsResponse {
+    let results = match create(&context, &request.creations).await {
+        Ok(results) => results,
+        Err(error) => vec![result(Some(&error)); request.creations.len()],
+    };
+    CreateAclsResponse { results, ..CreateAclsResponse::default() }
+}
+
+async fn create(
+    context: &Context,
+    creations: &[AclCreation],
+) -> Result<Vec<AclCreationResult>, AdminError> {
+    authorize(context, Operation::Alter)?;
+    if creations.len() > ACL_CHANGES_MAX {
+        let text = format!("A request may create at most {ACL_CHANGES_MAX} ACLs.");
+        return Err(AdminError::new(ErrorCode::PolicyViolation, text));
+    }
+    let acls: Vec<_> = creations.iter().map(binding).collect();
+    let mut by_pattern: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for acl in acls.iter().flatten() {
+        by_pattern.entry(acl.pattern.clone()).or_default().push(acl.entry.clone());
+    }
+    let changes = by_pattern.into_iter().map(|(pattern, new)| (pattern, AclChange::Add(new)));
+    let changes: Vec<_> = changes.collect();
+    let mut failed = BTreeMap::new();
+    for ((pattern, _), added) in changes.iter().zip(context.parts.admin.change_acls(&changes).await)
+    {
+        match added {
+            Ok(added) => audit(context, pattern, &added),
+            Err(error) => drop(failed.insert(pattern, error)),
+        }
+    }
+    let errors = acls.iter().map(|acl| acl.as_ref().map_or_else(Some, |a| failed.get(&a.pattern)));
+    Ok(errors.map(result).collect())
+}
+
+fn binding(asked: &AclCreation) -> Result<AclBinding, AdminError> {
+    let invalid = |text| AdminError::new(ErrorCode::InvalidRequest, text);
+    let texts = [&asked.resource_name, &asked.principal, &asked.host];
+    if texts.iter().any(|text| text.len() > ACL_FIELD_SIZE_MAX) {
+        return Err(invalid(format!(
+            "Resource name, principal and host may have at most {ACL_FIELD_SIZE_MAX} bytes each."
+        )));
+    }
+    let pattern = ResourcePattern {
+        resource_type: decoded("resource type", asked.resource_type, ResourceType::from_code)?,
+        pattern_type: decoded("pattern type", asked.resource_pattern_type, PatternType::from_code)?,
+        name: asked.resource_name.to_string(),
+    };
+    let entry = AclEntry {
+        principal: asked.principal.to_string(),
+        host: HostPattern::new(asked.host.as_str()),
+        operation: decoded("operation", asked.operation, Operation::from_code)?,
+        permission: decoded("permission type", asked.permission_type, Permission::from_code)?,
+    };
+    let acl = AclBinding { pattern, entry };
+    acl.validate().map_err(invalid)?;
+    Ok(acl)
+}
+
+fn result(error: Option<&AdminError>) -> AclCreationResult {
+    AclCreationResult {
+        error_code: error.map_or(ErrorCode::None, |error| error.code).code(),
+        error_message: error.map(|error| error.message.as_str().into()),
         ..AclCreationResult::default()
-    });
-    CreateAclsResponse { results: refused.collect(), ..CreateAclsResponse::default() }
+    }
 }

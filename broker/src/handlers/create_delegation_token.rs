@@ -23,7 +23,7 @@ use ottla_common::types::Uuid;
 
 use super::authorization::{Operation, Resource};
 use super::context::Context;
-use super::delegation_tokens::{admit, limited};
+use super::delegation_tokens::{admit, audit, limited};
 
 /// Every user may create tokens, and every broker keeps them all in memory.
 const TOKEN_SIZE_MAX: usize = 16 * 1024;
@@ -95,6 +95,7 @@ async fn create(
         return Err(ErrorCode::InvalidRequest);
     }
     context.parts.admin.create_token(&token).await.map_err(|error| error.code)?;
+    audit(context, Operation::Create, &token, Some(token.expires_at_ms));
     let hmac = key.hmac(&token.id);
     Ok((token, hmac))
 }

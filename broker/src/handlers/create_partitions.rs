@@ -18,6 +18,7 @@ use ottla_common::kafka::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsResponse,
 };
 use ottla_common::types::BrokerId;
+use serde_json::json;
 
 use super::authorization::{Operation, Resource};
 use super::context::Context;
@@ -82,5 +83,10 @@ async fn grow(
         context.charge_mutation(added, STRICT_FROM).map_err(refused)?;
     }
     let grown = admin.create_partitions(topic, asked.count, placed, validate_only).await;
-    grown.map_err(refused)
+    grown.map_err(refused)?;
+    if !validate_only {
+        let details = || json!({"partitions": asked.count});
+        context.audit(Operation::Alter, Resource::Topic(&asked.name), details);
+    }
+    Ok(())
 }

@@ -3,6 +3,7 @@
 //! Behaviour:
 //! - Validates and creates each topic independently. Duplicate names are refused.
 //! - -1 partitions or replicas mean the broker's defaults; with an assignment, both must be -1.
+//! - Needs Create on the cluster or the topic; the details in the response need DescribeConfigs.
 //! - Replies when this broker's image contains the topics.
 //!
 //! Version notes: 4 defaults (KIP-464); 5 flexible, and partitions, replicas and configs in the
@@ -21,6 +22,7 @@ use ottla_common::kafka::messages::create_topics::response::{
 use ottla_common::kafka::messages::create_topics::{CreateTopicsRequest, CreateTopicsResponse};
 use ottla_common::kafka::wire::KafkaString;
 use ottla_common::types::BrokerId;
+use serde_json::json;
 
 use super::authorization::{Operation, Resource};
 use super::context::Context;
@@ -69,7 +71,7 @@ async fn create(
     configs: Vec<(String, Option<String>)>,
     validate_only: bool,
 ) -> Result<CreatedTopic, AdminError> {
-    if !context.is_authorized(Operation::Create, Resource::Topic(&topic.name)) {
+    if !context.may_create_topic(&topic.name) {
         let code = ErrorCode::TopicAuthorizationFailed;
         return Err(AdminError::new(code, "Authorization failed."));
     }
@@ -113,7 +115,14 @@ async fn create(
         let checked = admin.create_topic(spec.clone(), true).await?;
         context.charge_mutation(usize::try_from(checked.partitions).unwrap_or(0), STRICT_FROM)?;
     }
-    admin.create_topic(spec, validate_only).await
+    let created = admin.create_topic(spec, validate_only).await?;
+    if !validate_only {
+        context.audit(Operation::Create, Resource::Topic(&topic.name), || {
+            let CreatedTopic { id, partitions, replication_factor: factor } = created;
+            json!({"id": id.to_string(), "partitions": partitions, "replication_factor": factor})
+        });
+    }
+    Ok(created)
 }
 
 fn success(
@@ -130,6 +139,14 @@ fn success(
     };
     if context.version() < DETAILS_FROM {
         return result;
+    }
+    if !context.is_permitted(Operation::DescribeConfigs, Resource::Topic(&result.name)) {
+        let topic_config_error_code = ErrorCode::TopicAuthorizationFailed.code();
+        return CreatableTopicResult {
+            topic_config_error_code,
+            configs: Some(Vec::new()),
+            ..result
+        };
     }
     let set: Overrides =
         configs.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use ottla_common::cluster_tree::DelegationToken;
 use ottla_common::kafka::ErrorCode;
+use serde_json::json;
 
+use super::authorization::{Operation, Resource};
 use super::context::Context;
 use crate::security::delegation::TokenKey;
 
@@ -40,7 +42,19 @@ pub async fn expire_after(
     }
     let at_ms = now_ms.saturating_add(period_ms).min(token.max_at_ms);
     let written = context.parts.admin.set_token_expiry(&token.id, Some(at_ms)).await;
-    written.map(|()| at_ms).map_err(|error| error.code)
+    written.map_err(|error| error.code)?;
+    audit(context, Operation::Alter, token, Some(at_ms));
+    Ok(at_ms)
+}
+
+pub fn audit(
+    context: &Context,
+    operation: Operation,
+    token: &DelegationToken,
+    expires_at_ms: Option<i64>,
+) {
+    let details = || json!({"owner": token.owner.to_string(), "expires_at_ms": expires_at_ms});
+    context.audit(operation, Resource::DelegationToken(&token.id), details);
 }
 
 /// The period that a client asks for, within the configured limit. 0 or less asks for the limit.

@@ -11,6 +11,7 @@ use ottla_common::kafka::ErrorCode;
 use ottla_common::kafka::messages::delete_groups::response::DeletableGroupResult;
 use ottla_common::kafka::messages::delete_groups::{DeleteGroupsRequest, DeleteGroupsResponse};
 use ottla_common::kafka::wire::KafkaString;
+use serde_json::Value;
 
 use super::authorization::{Operation, Resource};
 use super::context::Context;
@@ -27,9 +28,13 @@ pub fn handle(context: Context, request: DeleteGroupsRequest) -> Result<Reply, C
         (id.detached(), pending)
     });
     let deleting: Vec<(KafkaString, Pending<_>)> = deleting.collect();
-    reply_when_all(&context, deleting, |deleted| {
+    let client = context.clone();
+    reply_when_all(&context, deleting, move |deleted| {
         let results = deleted.into_iter().map(|(group_id, result)| {
             let error = result.and_then(|deleted| deleted).err();
+            if error.is_none() {
+                client.audit(Operation::Delete, Resource::Group(&group_id), || Value::Null);
+            }
             let message = match error {
                 Some(ErrorCode::GroupIdNotFound) => Some(format!("Group {group_id} not found.")),
                 Some(ErrorCode::NonEmptyGroup) => Some("The group is not empty.".to_owned()),

@@ -20,6 +20,7 @@ use ottla_common::kafka::messages::delete_records::response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
 use ottla_common::kafka::messages::delete_records::{DeleteRecordsRequest, DeleteRecordsResponse};
+use serde_json::json;
 use tokio::time::Instant;
 
 use super::authorization::{Operation, Resource};
@@ -49,6 +50,11 @@ pub async fn handle(context: Context, request: DeleteRecordsRequest) -> DeleteRe
             Ok(deletion) => deletion.delete(commit_deadline).await,
             Err(error) => Err(error),
         });
+    }
+    for (partition, start) in deleted.iter().flatten() {
+        let name = partition.topic_partition();
+        let details = || json!({"partition": name.partition, "log_start_offset": start});
+        context.audit(Operation::Delete, Resource::Topic(&name.topic), details);
     }
     let mut results = Vec::with_capacity(deleted.len());
     for deleted in deleted {

@@ -5,6 +5,8 @@
 //!   them. The brokers delete the logs later.
 //! - INVALID_REQUEST for an entry with neither name nor ID, or with both, and for a topic that is
 //!   listed more than once; that topic is not deleted.
+//! - A name that the client may not describe is TOPIC_AUTHORIZATION_FAILED whether or not it
+//!   exists, and is not revealed for an ID.
 //! - TOPIC_DELETION_DISABLED if `delete.topic.enable` is false.
 //!
 //! Version notes: 4 flexible; 5 error messages, quota violations are errors (KIP-599); 6 topics by
@@ -20,6 +22,7 @@ use ottla_common::kafka::messages::delete_topics::request::DeleteTopicState;
 use ottla_common::kafka::messages::delete_topics::response::DeletableTopicResult;
 use ottla_common::kafka::messages::delete_topics::{DeleteTopicsRequest, DeleteTopicsResponse};
 use ottla_common::types::TopicId;
+use serde_json::json;
 
 use super::authorization::{Operation, Resource};
 use super::context::Context;
@@ -60,7 +63,11 @@ pub async fn handle(context: Context, request: DeleteTopicsRequest) -> DeleteTop
                 ..DeletableTopicResult::default()
             },
             Err(error) => DeletableTopicResult {
-                name: topic.name,
+                name: topic.name.or_else(|| {
+                    let is_denied = error.code == ErrorCode::TopicAuthorizationFailed;
+                    let name = visible_name(&context, topic.topic_id).filter(|_| is_denied);
+                    name.cloned().map(Into::into)
+                }),
                 topic_id: topic.topic_id,
                 error_code: error.code.code(),
                 error_message: Some(error.message.into()),
@@ -76,17 +83,32 @@ async fn delete(
     asked: &DeleteTopicState,
 ) -> Result<Arc<TopicImage>, AdminError> {
     let topic = find(context, asked)?;
-    if !context.is_authorized(Operation::Delete, Resource::Topic(&topic.name)) {
-        let code = ErrorCode::TopicAuthorizationFailed;
-        return Err(AdminError::new(code, "Authorization failed."));
-    }
+    authorize(context, Operation::Delete, &topic.name)?;
     if !context.parts.config.topics.delete_topic_enable {
         let text = "Topic deletion is disabled.";
         return Err(AdminError::new(ErrorCode::TopicDeletionDisabled, text));
     }
     context.charge_mutation(topic.partitions.len(), STRICT_FROM)?;
     context.parts.admin.delete_topic(&topic).await?;
+    let details = || json!({"id": topic.id.to_string()});
+    context.audit(Operation::Delete, Resource::Topic(&topic.name), details);
     Ok(topic)
+}
+
+/// Delete on the cluster stands for Describe and Delete on every topic.
+fn authorize(context: &Context, operation: Operation, name: &str) -> Result<(), AdminError> {
+    let is_allowed = context.is_permitted(Operation::Delete, Resource::Cluster)
+        || context.is_authorized(operation, Resource::Topic(name));
+    let (code, message) = Resource::Topic(name).denial();
+    if is_allowed { Ok(()) } else { Err(AdminError::new(code, message)) }
+}
+
+/// The name of a topic that is requested by ID, if the client may know it.
+fn visible_name(context: &Context, id: TopicId) -> Option<&Arc<str>> {
+    let name = &context.image.topic_by_id(id)?.name;
+    let is_visible = context.is_permitted(Operation::Delete, Resource::Cluster)
+        || context.is_permitted(Operation::Describe, Resource::Topic(name));
+    is_visible.then_some(name)
 }
 
 fn find(context: &Context, asked: &DeleteTopicState) -> Result<Arc<TopicImage>, AdminError> {
@@ -96,10 +118,11 @@ fn find(context: &Context, asked: &DeleteTopicState) -> Result<Arc<TopicImage>, 
             return Err(invalid("You may not specify both topic name and topic id."));
         }
         None if !has_id => return Err(invalid("Neither topic name nor id were specified.")),
-        Some(name) => (
-            context.image.topic(name),
-            AdminError::new(ErrorCode::UnknownTopicOrPartition, UNKNOWN_TOPIC),
-        ),
+        Some(name) => {
+            authorize(context, Operation::Describe, name)?;
+            let missing = AdminError::new(ErrorCode::UnknownTopicOrPartition, UNKNOWN_TOPIC);
+            (context.image.topic(name), missing)
+        }
         None => (
             context.image.topic_by_id(asked.topic_id),
             AdminError::new(ErrorCode::UnknownTopicId, UNKNOWN_TOPIC_ID),
@@ -112,14 +135,14 @@ fn invalid(text: &str) -> AdminError {
     AdminError::new(ErrorCode::InvalidRequest, text)
 }
 
-/// The topic's name and ID, so that an entry by name equals one by ID. For an unknown topic, only
-/// what the request has.
+/// The topic's name and ID, so that an entry by name equals one by ID. For an unknown or hidden
+/// topic, only what the request has.
 fn identity(context: &Context, asked: &DeleteTopicState) -> (Option<String>, TopicId) {
     let known = match &asked.name {
         Some(name) => context.image.topic(name),
         None => context.image.topic_by_id(asked.topic_id),
     };
-    match known {
+    match known.filter(|topic| visible_name(context, topic.id).is_some()) {
         Some(topic) => (Some(topic.name.to_string()), topic.id),
         None => (asked.name.as_ref().map(ToString::to_string), asked.topic_id),
     }

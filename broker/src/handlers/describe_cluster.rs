@@ -21,7 +21,7 @@ use ottla_common::kafka::messages::describe_cluster::{
 use ottla_common::kafka::{ErrorCode, metadata_age, traffic};
 
 use super::Served;
-use super::authorization::{CLUSTER_OPERATIONS, Operation, Resource};
+use super::authorization::{Operation, Resource};
 use super::context::Context;
 use crate::replication::peer_images;
 
@@ -78,7 +78,11 @@ fn describe(context: &Context, request: &DescribeClusterRequest) -> DescribeClus
         cluster_id: image.cluster_id.as_deref().unwrap_or_default().into(),
         controller_id: image.controller.map_or(-1, |id| id.0),
         brokers: brokers.collect(),
-        cluster_authorized_operations: if wants_operations { CLUSTER_OPERATIONS } else { i32::MIN },
+        cluster_authorized_operations: if wants_operations {
+            context.cluster_operations()
+        } else {
+            i32::MIN
+        },
         ..DescribeClusterResponse::default()
     };
     metadata_age::set(&mut response, context.parts.admin.silence());
@@ -88,7 +92,7 @@ fn describe(context: &Context, request: &DescribeClusterRequest) -> DescribeClus
         let mut report = context.parts.metrics.traffic();
         report
             .topics
-            .retain(|name, _| context.is_authorized(Operation::Describe, Resource::Topic(name)));
+            .retain(|name, _| context.is_permitted(Operation::Describe, Resource::Topic(name)));
         traffic::add(&mut response, &report);
     }
     response

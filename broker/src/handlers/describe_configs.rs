@@ -25,8 +25,10 @@ use ottla_common::kafka::messages::describe_configs::{
 };
 use ottla_common::kafka::wire::KafkaString;
 
-use super::authorization::{Operation, Resource};
-use super::config_resources::{BROKER, BROKER_LOGGER, ConfigResource, log_levels, resource};
+use super::authorization::Operation;
+use super::config_resources::{
+    BROKER, BROKER_LOGGER, ConfigResource, authorize, log_levels, resource,
+};
 use super::context::Context;
 use super::dedup::keep_first;
 use crate::config::describe::{
@@ -68,38 +70,23 @@ fn entries(
     context: &Context,
     asked: &DescribeConfigsResource,
 ) -> Result<Vec<ConfigEntry>, (ErrorCode, String)> {
+    authorize(context, Operation::DescribeConfigs, asked.resource_type, &asked.resource_name)?;
     let image = &context.image;
     let own = image.broker_overrides(context.parts.broker_id);
     let all = image.default_broker_overrides();
     let layers = context.parts.config.layers(&own, &all);
     match resource(context, asked.resource_type, &asked.resource_name)? {
         ConfigResource::Topic(name) => {
-            if !context.is_authorized(Operation::DescribeConfigs, Resource::Topic(name)) {
-                return Err((ErrorCode::TopicAuthorizationFailed, String::new()));
-            }
             if image.topic(name).is_none() {
                 return Err((ErrorCode::UnknownTopicOrPartition, String::new()));
             }
             Ok(describe_topic(&image.topic_overrides(name), &layers))
         }
-        ConfigResource::Group(group) => {
-            if !context.is_authorized(Operation::DescribeConfigs, Resource::Group(group)) {
-                return Err((ErrorCode::GroupAuthorizationFailed, String::new()));
-            }
-            Ok(describe_group(&image.group_overrides(group), &layers))
-        }
+        ConfigResource::Group(group) => Ok(describe_group(&image.group_overrides(group), &layers)),
         ConfigResource::ClientMetrics(name) => {
-            if !context.is_authorized(Operation::DescribeConfigs, Resource::Cluster) {
-                return Err((ErrorCode::ClusterAuthorizationFailed, String::new()));
-            }
             Ok(client_metrics::describe(&image.client_metrics_overrides(name)))
         }
-        ConfigResource::Loggers => {
-            if !context.is_authorized(Operation::DescribeConfigs, Resource::Cluster) {
-                return Err((ErrorCode::ClusterAuthorizationFailed, String::new()));
-            }
-            Ok(loggers::describe(&log_levels()?))
-        }
+        ConfigResource::Loggers => Ok(loggers::describe(&log_levels()?)),
         ConfigResource::AllBrokers => Ok(describe_all_brokers(&layers)),
         ConfigResource::ThisBroker => Ok(describe_broker(&layers)),
     }

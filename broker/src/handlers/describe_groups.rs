@@ -21,7 +21,7 @@ use ottla_common::kafka::messages::describe_groups::{
 };
 use ottla_common::kafka::wire::KafkaString;
 
-use super::authorization::{GROUP_OPERATIONS, Operation, Resource};
+use super::authorization::{Operation, Resource};
 use super::context::Context;
 use super::dedup::keep_first;
 use super::groups::{Pending, reply_when_all};
@@ -34,8 +34,10 @@ const NOT_FOUND_FROM: i16 = 6;
 pub fn handle(context: Context, mut request: DescribeGroupsRequest) -> Result<Reply, Close> {
     keep_first(&mut request.groups, Clone::clone);
     let version = context.version();
-    let operations =
-        if request.include_authorized_operations { GROUP_OPERATIONS } else { i32::MIN };
+    let asking = request.include_authorized_operations.then(|| context.clone());
+    let operations = move |id: &str| {
+        asking.as_ref().map_or(i32::MIN, |asking| asking.authorized_operations(Resource::Group(id)))
+    };
     let looking = request.groups.iter().map(|id| {
         let pending = if context.is_authorized(Operation::Describe, Resource::Group(id)) {
             context.read_group(id, |shard| (shard.describe(id), shard.group(id).is_some()))
@@ -55,7 +57,7 @@ pub fn handle(context: Context, mut request: DescribeGroupsRequest) -> Result<Re
                 }
             };
             let is_known = group.error_code == 0;
-            let authorized_operations = if is_known { operations } else { i32::MIN };
+            let authorized_operations = if is_known { operations(&id) } else { i32::MIN };
             GroupResponse { group_id: id, authorized_operations, ..group }
         });
         DescribeGroupsResponse { groups: groups.collect(), ..DescribeGroupsResponse::default() }

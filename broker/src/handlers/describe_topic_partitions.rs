@@ -3,6 +3,8 @@
 //! Behaviour:
 //! - Returns the requested topics, or all if none is named, sorted by name. A response has a
 //!   limited number of partitions, and a cursor at which the next request continues.
+//! - A topic that the client may not describe is left out of all topics, and is
+//!   TOPIC_AUTHORIZATION_FAILED if requested, whether or not it exists.
 //! - The cursor names the first topic, which may have been deleted since, and its first partition.
 //!
 //! Missing: the last known eligible leader replicas, which are not stored; the list is empty.
@@ -19,7 +21,7 @@ use ottla_common::kafka::messages::describe_topic_partitions::{
     DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
 };
 
-use super::authorization::TOPIC_OPERATIONS;
+use super::authorization::{Operation, Resource};
 use super::context::Context;
 use super::topics::{PartitionView, is_valid_name, numbers};
 use crate::metadata::image::{PartitionImage, TopicImage};
@@ -29,7 +31,10 @@ pub fn handle(
     request: DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
     let asked: BTreeSet<&str> = if request.topics.is_empty() {
-        context.image.topics.keys().map(|name| &**name).collect()
+        let names = context.image.topics.keys().map(|name| &**name);
+        names
+            .filter(|name| context.is_permitted(Operation::Describe, Resource::Topic(name)))
+            .collect()
     } else {
         request.topics.iter().map(|topic| topic.name.as_str()).collect()
     };
@@ -72,6 +77,10 @@ impl Page<'_> {
                 response.next_cursor = next(name, first);
                 break;
             }
+            if !self.context.is_authorized(Operation::Describe, Resource::Topic(name)) {
+                response.topics.push(refusal(name, ErrorCode::TopicAuthorizationFailed));
+                continue;
+            }
             let Some(topic) = self.context.image.topic(name) else {
                 response.topics.push(missing(name));
                 continue;
@@ -84,7 +93,9 @@ impl Page<'_> {
                 topic_id: topic.id,
                 is_internal: topic.is_internal(),
                 partitions,
-                topic_authorized_operations: TOPIC_OPERATIONS,
+                topic_authorized_operations: self
+                    .context
+                    .authorized_operations(Resource::Topic(name)),
                 ..DescribeTopicPartitionsResponseTopic::default()
             });
             if topic.partition(end).is_some() {
@@ -121,6 +132,10 @@ fn missing(name: &str) -> DescribeTopicPartitionsResponseTopic {
         true => ErrorCode::UnknownTopicOrPartition,
         false => ErrorCode::InvalidTopicException,
     };
+    refusal(name, error)
+}
+
+fn refusal(name: &str, error: ErrorCode) -> DescribeTopicPartitionsResponseTopic {
     DescribeTopicPartitionsResponseTopic {
         error_code: error.code(),
         name: Some(name.into()),

@@ -19,6 +19,7 @@ use ottla_common::kafka::messages::elect_leaders::response::{
     PartitionResult, ReplicaElectionResult,
 };
 use ottla_common::kafka::messages::elect_leaders::{ElectLeadersRequest, ElectLeadersResponse};
+use serde_json::json;
 
 use super::authorization::{Operation, Resource};
 use super::context::Context;
@@ -35,7 +36,7 @@ pub async fn handle(context: Context, request: ElectLeadersRequest) -> ElectLead
         ..ElectLeadersResponse::default()
     };
     if !context.is_authorized(Operation::Alter, Resource::Cluster) {
-        return refused(ErrorCode::ClusterAuthorizationFailed);
+        return denial(&request);
     }
     let wanted = match request.election_type {
         PREFERRED => ElectionType::Preferred,
@@ -57,6 +58,14 @@ pub async fn handle(context: Context, request: ElectLeadersRequest) -> ElectLead
         }
     };
     let outcomes = context.parts.admin.elect_leaders(wanted, asked).await;
+    for (topic, partitions) in &outcomes {
+        for (number, _) in partitions.iter().filter(|(_, outcome)| outcome.is_ok()) {
+            context.audit(Operation::Alter, Resource::Cluster, || {
+                let is_unclean = wanted == ElectionType::Unclean;
+                json!({"topic": **topic, "partition": number, "unclean": is_unclean})
+            });
+        }
+    }
     let elected = outcomes.values().flat_map(|of_topic| of_topic.values());
     let count = u64::try_from(elected.filter(|outcome| outcome.is_ok()).count()).unwrap_or(0);
     context.parts.metrics.leader_elections.add(count);
@@ -83,6 +92,27 @@ pub async fn handle(context: Context, request: ElectLeadersRequest) -> ElectLead
         }
     });
     ElectLeadersResponse {
+        replica_election_results: results.collect(),
+        ..ElectLeadersResponse::default()
+    }
+}
+
+/// Repeats the error for each partition: version 0 has no other place for it.
+fn denial(request: &ElectLeadersRequest) -> ElectLeadersResponse {
+    let (code, message) = Resource::Cluster.denial();
+    let denied = |partition_id: &i32| PartitionResult {
+        partition_id: *partition_id,
+        error_code: code.code(),
+        error_message: Some(message.into()),
+        ..PartitionResult::default()
+    };
+    let results = request.topic_partitions.iter().flatten().map(|topic| ReplicaElectionResult {
+        topic: topic.topic.clone(),
+        partition_result: topic.partitions.iter().map(denied).collect(),
+        ..ReplicaElectionResult::default()
+    });
+    ElectLeadersResponse {
+        error_code: code.code(),
         replica_election_results: results.collect(),
         ..ElectLeadersResponse::default()
     }

@@ -15,8 +15,9 @@ use ottla_common::kafka::messages::expire_delegation_token::{
     ExpireDelegationTokenRequest, ExpireDelegationTokenResponse,
 };
 
+use super::authorization::Operation;
 use super::context::Context;
-use super::delegation_tokens::{expire_after, managed};
+use super::delegation_tokens::{audit, expire_after, managed};
 
 pub async fn handle(
     context: Context,
@@ -39,5 +40,6 @@ async fn expire(
         return expire_after(context, &token, now_ms, request.expiry_time_period_ms).await;
     }
     context.parts.admin.set_token_expiry(&token.id, None).await.map_err(|error| error.code)?;
+    audit(context, Operation::Delete, &token, None);
     Ok(now_ms)
 }

@@ -38,7 +38,10 @@ fn topic_of(key_type: i8) -> Option<InternalTopic> {
 
 pub fn handle(context: Context, request: FindCoordinatorRequest) -> Served {
     match topic_of(request.key_type) {
-        Some(topic) if context.image.topic(topic.name()).is_none() => {
+        Some(topic)
+            if context.image.topic(topic.name()).is_none()
+                && may_ask(&context, topic, &request) =>
+        {
             Served::Later(Box::pin(async move {
                 // The client asks again, whether or not the creation has succeeded by then.
                 let context = context.with_internal_topic(topic).await;
@@ -46,6 +49,22 @@ pub fn handle(context: Context, request: FindCoordinatorRequest) -> Served {
             }))
         }
         _ => Served::Now(context.reply(respond(&context, &request))),
+    }
+}
+
+fn resource(topic: InternalTopic, key: &str) -> Resource<'_> {
+    match topic {
+        InternalTopic::Offsets => Resource::Group(key),
+        InternalTopic::Transactions => Resource::TransactionalId(key),
+    }
+}
+
+/// A client without rights must not make the broker create a topic.
+fn may_ask(context: &Context, topic: InternalTopic, request: &FindCoordinatorRequest) -> bool {
+    let may = |key: &KafkaString| context.is_permitted(Operation::Describe, resource(topic, key));
+    match context.version() >= BATCHES_FROM {
+        true => request.coordinator_keys.iter().any(may),
+        false => may(&request.key),
     }
 }
 
@@ -90,19 +109,9 @@ fn leader(
     let Some(topic) = topic_of(key_type) else {
         return Err((ErrorCode::InvalidRequest, "There are no coordinators of this type."));
     };
-    let (resource, refusal) = match topic {
-        InternalTopic::Offsets => {
-            let text = "Group authorization failed.";
-            (Resource::Group(key), (ErrorCode::GroupAuthorizationFailed, text))
-        }
-        InternalTopic::Transactions => {
-            let text = "Transactional Id authorization failed.";
-            let code = ErrorCode::TransactionalIdAuthorizationFailed;
-            (Resource::TransactionalId(key), (code, text))
-        }
-    };
+    let resource = resource(topic, key);
     if !context.is_authorized(Operation::Describe, resource) {
-        return Err(refusal);
+        return Err(resource.denial());
     }
     let available = || {
         let topic = context.image.topic(topic.name())?;

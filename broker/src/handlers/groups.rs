@@ -43,7 +43,7 @@ impl Context {
 
     pub fn group_client(&self) -> GroupClient {
         let id = self.header.client_id.as_deref().unwrap_or_default().to_owned();
-        GroupClient { id, host: java_address(self.connection.peer.ip()) }
+        GroupClient::new(id, java_address(self.connection.peer.ip()))
     }
 }
 

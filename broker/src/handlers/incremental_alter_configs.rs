@@ -16,7 +16,8 @@ use ottla_common::kafka::messages::incremental_alter_configs::{
     response::AlterConfigsResourceResponse,
 };
 
-use super::config_resources::{ApiError, NAMED_TWICE, change};
+use super::authorization::Operation;
+use super::config_resources::{ApiError, NAMED_TWICE, authorize, change};
 use super::context::Context;
 use super::dedup::duplicates;
 use crate::config::dynamic::{AlterOp, Alteration};
@@ -31,9 +32,11 @@ pub async fn handle(
     let mut responses = Vec::with_capacity(request.resources.len());
     for asked in request.resources {
         let is_duplicate = duplicates.contains(&key(&asked));
-        let changed = match is_duplicate {
-            false => alter(&context, &asked, request.validate_only).await,
-            true => Err((ErrorCode::InvalidRequest, NAMED_TWICE.to_owned())),
+        let (kind, name) = (asked.resource_type, asked.resource_name.as_str());
+        let changed = match authorize(&context, Operation::AlterConfigs, kind, name) {
+            Err(denial) => Err(denial),
+            Ok(()) if is_duplicate => Err((ErrorCode::InvalidRequest, NAMED_TWICE.to_owned())),
+            Ok(()) => alter(&context, &asked, request.validate_only).await,
         };
         let (error, message) = match changed {
             Ok(()) => (ErrorCode::None, None),

@@ -43,7 +43,9 @@ async fn new_producer(
     context: &Context,
     request: &InitProducerIdRequest,
 ) -> Result<Producer, ErrorCode> {
-    if !context.is_authorized(Operation::IdempotentWrite, Resource::Cluster) {
+    if !context.is_permitted(Operation::IdempotentWrite, Resource::Cluster)
+        && !context.may_write_any_topic()
+    {
         return Err(ErrorCode::ClusterAuthorizationFailed);
     }
     current_producer(request)?;

@@ -16,6 +16,7 @@ use ottla_common::kafka::messages::list_config_resources::{
 };
 use ottla_common::kafka::wire::KafkaString;
 
+use super::authorization::{Operation, Resource};
 use super::config_resources::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
 use super::context::Context;
 
@@ -23,6 +24,12 @@ pub fn handle(
     context: &Context,
     request: ListConfigResourcesRequest,
 ) -> ListConfigResourcesResponse {
+    if !context.is_authorized(Operation::DescribeConfigs, Resource::Cluster) {
+        return ListConfigResourcesResponse {
+            error_code: ErrorCode::ClusterAuthorizationFailed.code(),
+            ..ListConfigResourcesResponse::default()
+        };
+    }
     let known = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
     let asked: BTreeSet<i8> = match request.resource_types.as_slice() {
         _ if context.version() == 0 => BTreeSet::from([CLIENT_METRICS]),

@@ -6,6 +6,9 @@
 //!   sorted by name.
 //! - Creates missing topics if both the client and the broker allow it. The reply waits briefly for
 //!   them, and says LEADER_NOT_AVAILABLE if they take longer.
+//! - A topic that the client may not describe is left out of all topics, and is
+//!   TOPIC_AUTHORIZATION_FAILED if requested, whether or not it exists. So is a missing one that
+//!   the client wants created but may not create.
 //! - A partition without a leader is LEADER_NOT_AVAILABLE with leader -1; its leader epoch stays.
 //!
 //! Version notes: 0 an empty list means all topics; 1 null means all, empty none; 4 the client may
@@ -27,9 +30,10 @@ use ottla_common::kafka::messages::metadata::response::{
 use ottla_common::kafka::messages::metadata::{MetadataRequest, MetadataResponse};
 use ottla_common::kafka::wire::KafkaString;
 use ottla_common::types::TopicId;
+use serde_json::Value;
 
 use super::Served;
-use super::authorization::{CLUSTER_OPERATIONS, Operation, Resource, TOPIC_OPERATIONS};
+use super::authorization::{Operation, Resource};
 use super::context::Context;
 use super::dedup::keep_first;
 use super::topics::{PartitionView, is_valid_name};
@@ -72,17 +76,25 @@ struct Created {
     refused: Vec<(KafkaString, ErrorCode)>,
 }
 
-fn topics_to_create(context: &Context, request: &MetadataRequest) -> Vec<KafkaString> {
+fn creates_topics(context: &Context, request: &MetadataRequest) -> bool {
     let is_wanted = request.allow_auto_topic_creation || context.version() < 4;
-    if !is_wanted || !context.parts.config.topics.auto_create_topics_enable {
+    is_wanted && context.parts.config.topics.auto_create_topics_enable
+}
+
+fn topics_to_create(context: &Context, request: &MetadataRequest) -> Vec<KafkaString> {
+    if !creates_topics(context, request) {
         return Vec::new();
     }
     let names = request.topics.iter().flatten().filter(|topic| topic.topic_id.is_zero());
     let names: BTreeSet<_> = names.filter_map(|topic| topic.name.as_ref()).collect();
     let is_missing = |name: &&&KafkaString| context.image.topic(name).is_none();
     let missing = names.iter().filter(is_missing).filter(|name| {
+        // Denials are reported when the response is made.
+        let may = |operation, resource| context.is_permitted(operation, resource);
+        let topic = Resource::Topic(name);
+        let may_create = may(Operation::Describe, topic)
+            && (may(Operation::Create, Resource::Cluster) || may(Operation::Create, topic));
         // The broker creates internal topics itself, when it needs them.
-        let may_create = context.is_authorized(Operation::Create, Resource::Topic(name));
         is_valid_name(name) && !is_internal_name(name) && may_create
     });
     missing.take(limits::AUTO_CREATED_TOPICS_MAX).map(|name| name.detached()).collect()
@@ -94,7 +106,7 @@ async fn create(context: &Context, names: Vec<KafkaString>) -> Created {
     let creating = async {
         for name in names {
             match context.parts.admin.auto_create_topic(&name).await {
-                Ok(_) => {}
+                Ok(_) => context.audit(Operation::Create, Resource::Topic(&name), || Value::Null),
                 Err(error) if error.code == ErrorCode::TopicAlreadyExists => {}
                 Err(error) if error.code == ErrorCode::RequestTimedOut => {}
                 Err(error) => {
@@ -128,7 +140,12 @@ fn respond(context: &Context, request: &MetadataRequest, created: &Created) -> M
         Some(topics) if !(topics.is_empty() && version == 0) => {
             topics.iter().map(|topic| view.asked_topic(topic)).collect()
         }
-        _ => image.topics.values().map(|topic| view.topic(topic)).collect(),
+        _ => {
+            let shown = image.topics.values().filter(|topic| {
+                context.is_permitted(Operation::Describe, Resource::Topic(&topic.name))
+            });
+            shown.map(|topic| view.topic(topic)).collect()
+        }
     };
     let wants_cluster = request.include_cluster_authorized_operations;
     MetadataResponse {
@@ -136,7 +153,11 @@ fn respond(context: &Context, request: &MetadataRequest, created: &Created) -> M
         cluster_id: image.cluster_id.as_deref().map(Into::into),
         controller_id: image.controller.map_or(-1, |id| id.0),
         topics,
-        cluster_authorized_operations: if wants_cluster { CLUSTER_OPERATIONS } else { i32::MIN },
+        cluster_authorized_operations: if wants_cluster {
+            context.cluster_operations()
+        } else {
+            i32::MIN
+        },
         ..MetadataResponse::default()
     }
 }
@@ -157,7 +178,8 @@ impl View<'_> {
         }
         if has_id {
             return match self.context.image.topic_by_id(asked.topic_id) {
-                Some(topic) => self.topic(topic),
+                Some(topic) if self.may_describe(&topic.name) => self.topic(topic),
+                Some(_) => denied(None, asked.topic_id),
                 None => self.missing(ErrorCode::UnknownTopicId, None, asked.topic_id),
             };
         }
@@ -166,9 +188,19 @@ impl View<'_> {
             return self.missing(error, Some(name), TopicId::ZERO);
         };
         match self.context.image.topic(name) {
+            _ if !self.may_describe(name) => denied(Some(name.clone()), TopicId::ZERO),
             Some(topic) => self.topic(topic),
+            None if creates_topics(self.context, self.request)
+                && !self.context.may_create_topic(name) =>
+            {
+                denied(Some(name.clone()), TopicId::ZERO)
+            }
             None => self.missing(self.why_missing(name), Some(name.clone()), TopicId::ZERO),
         }
+    }
+
+    fn may_describe(&self, name: &str) -> bool {
+        self.context.is_authorized(Operation::Describe, Resource::Topic(name))
     }
 
     fn why_missing(&self, name: &KafkaString) -> ErrorCode {
@@ -191,9 +223,9 @@ impl View<'_> {
     ) -> MetadataResponseTopic {
         MetadataResponseTopic {
             error_code: error.code(),
+            topic_authorized_operations: self.topic_operations(name.as_deref().unwrap_or_default()),
             name,
             topic_id,
-            topic_authorized_operations: self.topic_operations(),
             ..MetadataResponseTopic::default()
         }
     }
@@ -207,7 +239,7 @@ impl View<'_> {
             partitions: numbered
                 .map(|(index, image)| self.partition(topic, index, image))
                 .collect(),
-            topic_authorized_operations: self.topic_operations(),
+            topic_authorized_operations: self.topic_operations(&topic.name),
             ..MetadataResponseTopic::default()
         }
     }
@@ -238,9 +270,18 @@ impl View<'_> {
         }
     }
 
-    fn topic_operations(&self) -> i32 {
-        if self.request.include_topic_authorized_operations { TOPIC_OPERATIONS } else { i32::MIN }
+    fn topic_operations(&self, name: &str) -> i32 {
+        match self.request.include_topic_authorized_operations {
+            true => self.context.authorized_operations(Resource::Topic(name)),
+            false => i32::MIN,
+        }
     }
+}
+
+/// Repeats only what the request has said about the topic.
+fn denied(name: Option<KafkaString>, topic_id: TopicId) -> MetadataResponseTopic {
+    let error_code = ErrorCode::TopicAuthorizationFailed.code();
+    MetadataResponseTopic { error_code, name, topic_id, ..MetadataResponseTopic::default() }
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@ pub mod login;
 pub mod topics;
 pub mod transactions;
 
+mod acls;
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
 mod alter_client_quotas;
@@ -157,8 +158,8 @@ pub const APIS: &[Api] = &[
     api(ApiKey::WriteTxnMarkers, 1..=2, |c, b| staged(c, b, write_txn_markers::handle)),
     api(ApiKey::TxnOffsetCommit, 0..=6, |c, b| staged_later(c, b, txn_offset_commit::handle)),
     api(ApiKey::DescribeAcls, 1..=3, |c, b| plain(c, b, describe_acls::handle)),
-    api(ApiKey::CreateAcls, 1..=3, |c, b| plain(c, b, create_acls::handle)),
-    api(ApiKey::DeleteAcls, 1..=3, |c, b| plain(c, b, delete_acls::handle)),
+    api(ApiKey::CreateAcls, 1..=3, |c, b| changing(c, b, create_acls::handle)),
+    api(ApiKey::DeleteAcls, 1..=3, |c, b| changing(c, b, delete_acls::handle)),
     api(ApiKey::DescribeConfigs, 1..=4, |c, b| plain(c, b, describe_configs::handle)),
     api(ApiKey::AlterConfigs, 0..=2, |c, b| changing(c, b, alter_configs::handle)),
     api(ApiKey::AlterReplicaLogDirs, 1..=2, |c, b| later(c, b, alter_replica_log_dirs::handle)),
@@ -273,8 +274,8 @@ where
     }
 }
 
-/// Calls an async handler that changes topics or configs. Sends the response once all live brokers
-/// show the change.
+/// Calls an async handler that changes the cluster's metadata. Sends the response once all live
+/// brokers show the change.
 fn changing<R, F>(context: Context, body: Reader, handle: fn(Context, R) -> F) -> Served
 where
     R: ApiRequest,

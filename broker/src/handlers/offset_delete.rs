@@ -11,6 +11,7 @@ use ottla_common::kafka::messages::offset_delete::response::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
 use ottla_common::kafka::messages::offset_delete::{OffsetDeleteRequest, OffsetDeleteResponse};
+use serde_json::json;
 
 use super::authorization::{Operation, Resource};
 use super::context::Context;
@@ -38,10 +39,24 @@ pub fn handle(context: Context, request: OffsetDeleteRequest) -> Result<Reply, C
     let deleted: Vec<(&str, i32)> = deleted.map(|(named, _)| named).collect();
     let pending =
         context.write_group(group_id, |shard, turn| shard.delete_offsets(group_id, &deleted, turn));
+    let client = context.clone();
     reply_when(&context, pending, move |result| match result.and_then(|deleted| deleted) {
         Err(error) => refused(error),
-        Ok(codes) => respond(&request, &checks, &codes),
+        Ok(codes) => {
+            let response = respond(&request, &checks, &codes);
+            audit(&client, &request.group_id, &response);
+            response
+        }
     })
+}
+
+fn audit(context: &Context, group_id: &str, response: &OffsetDeleteResponse) {
+    for topic in &response.topics {
+        for deleted in topic.partitions.iter().filter(|partition| partition.error_code == 0) {
+            let details = || json!({"topic": *topic.name, "partition": deleted.partition_index});
+            context.audit(Operation::Delete, Resource::Group(group_id), details);
+        }
+    }
 }
 
 /// The error of each partition in the request, if any.

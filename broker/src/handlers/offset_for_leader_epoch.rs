@@ -61,7 +61,9 @@ fn find(
     topic: &str,
     asked: &OffsetForLeaderPartition,
 ) -> Result<(i32, i64), ErrorCode> {
-    if !context.is_authorized(Operation::Describe, Resource::Topic(topic)) {
+    if !context.is_permitted(Operation::ClusterAction, Resource::Cluster)
+        && !context.is_authorized(Operation::Describe, Resource::Topic(topic))
+    {
         return Err(ErrorCode::TopicAuthorizationFailed);
     }
     let partition = context.parts.replicas.partition(topic, asked.partition)?;

@@ -41,9 +41,9 @@ use ottla_common::types::BrokerId;
 use tokio::time::Instant;
 
 use super::Served;
-use super::authorization::{Operation, Resource};
+use super::authorization::Operation;
 use super::context::Context;
-use super::topics::find_topic;
+use super::topics::AskedTopic;
 use crate::metadata::image::TopicImage;
 use crate::network::{Close, Reply};
 use crate::replication::partition::{
@@ -79,7 +79,8 @@ struct Uncommitted {
 
 pub fn handle(context: Context, request: ProduceRequest) -> Served {
     let Some(transactional_id) = request.transactional_id.clone() else {
-        return Served::Now(append_all(context, request, FirstWrites::default()));
+        let first_writes = FirstWrites::without_id(&context, &request);
+        return Served::Now(append_all(context, request, first_writes));
     };
     let mut first_writes = FirstWrites::find(&context, &request, &transactional_id);
     if first_writes.are_verified() {
@@ -233,12 +234,10 @@ fn writable_topic<'a>(
     acks: i16,
 ) -> Result<&'a Arc<TopicImage>, ErrorCode> {
     let by_id = context.version() >= TOPIC_IDS_FROM;
-    let found = find_topic(context, by_id, &topic.name, topic.topic_id)?;
+    let asked = AskedTopic::new(by_id, &topic.name, topic.topic_id);
+    let found = asked.authorized(context, Operation::Write)?;
     if !(-1..=1).contains(&acks) {
         return Err(ErrorCode::InvalidRequiredAcks);
-    }
-    if !context.is_authorized(Operation::Write, Resource::Topic(&found.name)) {
-        return Err(ErrorCode::TopicAuthorizationFailed);
     }
     if found.is_internal() {
         return Err(ErrorCode::InvalidTopicException);

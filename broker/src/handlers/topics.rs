@@ -56,17 +56,36 @@ pub fn numbers(brokers: &[BrokerId]) -> Vec<i32> {
     brokers.iter().map(|id| id.0).collect()
 }
 
-/// Finds a topic by name, or by ID if the request's version uses IDs.
-pub fn find_topic<'a>(
-    context: &'a Context,
-    by_id: bool,
-    name: &str,
-    id: TopicId,
-) -> Result<&'a Arc<TopicImage>, ErrorCode> {
-    if by_id {
-        context.image.topic_by_id(id).ok_or(ErrorCode::UnknownTopicId)
-    } else {
-        context.image.topic(name).ok_or(ErrorCode::UnknownTopicOrPartition)
+/// A topic as a request names it: by name, or by ID if the request's version uses IDs.
+#[derive(Clone, Copy, Debug)]
+pub enum AskedTopic<'a> {
+    Name(&'a str),
+    Id(TopicId),
+}
+
+impl<'a> AskedTopic<'a> {
+    pub fn new(by_id: bool, name: &'a str, id: TopicId) -> Self {
+        if by_id { Self::Id(id) } else { Self::Name(name) }
+    }
+
+    /// Finds the topic, if the client may perform an operation on it. A name is authorized whether
+    /// or not it exists; an unknown ID has no name to authorize.
+    pub fn authorized(
+        self,
+        context: &Context,
+        operation: Operation,
+    ) -> Result<&Arc<TopicImage>, ErrorCode> {
+        let (name, found) = match self {
+            Self::Name(name) => (name, context.image.topic(name)),
+            Self::Id(id) => {
+                let found = context.image.topic_by_id(id).ok_or(ErrorCode::UnknownTopicId)?;
+                (&*found.name, Some(found))
+            }
+        };
+        if !context.is_authorized(operation, Resource::Topic(name)) {
+            return Err(ErrorCode::TopicAuthorizationFailed);
+        }
+        found.ok_or(ErrorCode::UnknownTopicOrPartition)
     }
 }
 
@@ -77,14 +96,7 @@ pub fn readable_topic<'a>(
     name: &str,
     id: TopicId,
 ) -> Result<&'a TopicImage, ErrorCode> {
-    let found = find_topic(context, by_id, name, id);
-    // Authorize before returning an error about the topic, so that the response does not reveal
-    // which topics exist.
-    let name = found.map_or(name, |found| &found.name);
-    if !context.is_authorized(Operation::Read, Resource::Topic(name)) {
-        return Err(ErrorCode::TopicAuthorizationFailed);
-    }
-    found.map(|found| &**found)
+    AskedTopic::new(by_id, name, id).authorized(context, Operation::Read).map(|found| &**found)
 }
 
 /// Whether a topic name is valid: 1 to 249 ASCII letters, digits, `.`, `_` and `-`, except the

@@ -15,6 +15,7 @@ use ottla_common::kafka::messages::unregister_broker::{
     UnregisterBrokerRequest, UnregisterBrokerResponse,
 };
 use ottla_common::types::BrokerId;
+use serde_json::json;
 
 use super::authorization::{Operation, Resource};
 use super::context::Context;
@@ -30,7 +31,11 @@ pub async fn handle(
         };
     }
     match context.parts.admin.unregister_broker(BrokerId(request.broker_id)).await {
-        Ok(()) => UnregisterBrokerResponse::default(),
+        Ok(()) => {
+            let details = || json!({"broker": request.broker_id});
+            context.audit(Operation::Alter, Resource::Cluster, details);
+            UnregisterBrokerResponse::default()
+        }
         Err(error) => UnregisterBrokerResponse {
             error_code: error.code.code(),
             error_message: Some(error.message.into()),

@@ -17,6 +17,7 @@ use ottla_common::kafka::messages::update_features::response::UpdatableFeatureRe
 use ottla_common::kafka::messages::update_features::{
     UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
+use serde_json::json;
 
 use super::authorization::{Operation, Resource};
 use super::context::Context;
@@ -52,6 +53,10 @@ pub async fn handle(context: Context, request: UpdateFeaturesRequest) -> UpdateF
     }
     match context.parts.admin.update_features(&updates, request.validate_only).await {
         Ok(()) => {
+            for update in updates.iter().filter(|_| !request.validate_only) {
+                let details = || json!({"feature": update.name, "level": update.level});
+                context.audit(Operation::Alter, Resource::Cluster, details);
+            }
             let results = updates.iter().map(|update| UpdatableFeatureResult {
                 feature: update.name.as_str().into(),
                 ..UpdatableFeatureResult::default()

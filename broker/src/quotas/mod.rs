@@ -28,9 +28,6 @@ use limits::{ClientLimits, QuotaScope};
 use rate::{SampledRate, TokenBucket, Windows};
 use sensors::Sensors;
 
-/// The user of every client, until authentication can tell users apart.
-pub const ANONYMOUS: &str = "ANONYMOUS";
-
 /// A client as quotas see it; the client ID may be empty.
 #[derive(Clone, Copy, Debug)]
 pub struct QuotaClient<'a> {

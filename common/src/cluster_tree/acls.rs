@@ -5,7 +5,10 @@ use std::fmt::Write as _;
 use serde::{Deserialize, Serialize};
 
 use super::{InvalidValue, decode, encode, invalid_content};
-use crate::acl::{AclEntry, HostPattern, PatternType, ResourcePattern, ResourceType, UnknownName};
+use crate::acl::{
+    AclEntry, AclOperation, HostPattern, PatternType, Permission, ResourcePattern, ResourceType,
+    UnknownName, WILDCARD_PRINCIPAL,
+};
 
 /// The entries of one resource pattern.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,6 +33,17 @@ struct EntryJson {
 impl ResourceAcls {
     /// The top-level nodes that hold ACLs.
     pub const ROOTS: [&str; 2] = ["/kafka-acl", "/kafka-acl-extended"];
+
+    /// Stands in for a value that cannot be decoded. That may have held a denial, so this denies
+    /// everything, until an administrator deletes its one entry.
+    pub fn closed() -> Self {
+        Self(vec![AclEntry {
+            principal: WILDCARD_PRINCIPAL.to_owned(),
+            host: HostPattern::any(),
+            operation: AclOperation::All,
+            permission: Permission::Deny,
+        }])
+    }
 
     /// The nodes above a pattern's node, parents first. They are created with the first ACL.
     pub fn parents(pattern: &ResourcePattern) -> Vec<String> {

@@ -71,11 +71,6 @@ pub const TLS_VERSIONS: Effect =
 pub const TWO_PHASE_COMMIT: Effect =
     Ignored("two-phase commits (KIP-939) are not final in Kafka and not offered");
 
-/// Ignoring the authorizer would allow clients what it should forbid.
-pub const AUTHORIZER: Effect = Refused(
-    "this broker has no ACLs yet, so clients could do what the authorizer forbids; remove it to \
-     start a broker that gives every client full access",
-);
 /// Ignoring the policy would allow clients what it should forbid.
 pub const POLICY: Effect = Refused(
     "Ottla loads no Java classes, so clients could do what the policy forbids; remove it to start \

@@ -4,6 +4,7 @@
 //! `tests/compat/describe_configs` compares them again. The descriptions are our own, as is the
 //! column that says what effect a key has here ([`effect`]).
 
+mod authorizer;
 pub mod effect;
 mod elsewhere;
 mod group;
@@ -161,12 +162,13 @@ macro_rules! config_keys {
 use config_keys;
 
 /// The tables of broker configs, with their titles in the documentation.
-pub const SECTIONS: [(&str, &[ConfigKey]); 8] = [
+pub const SECTIONS: [(&str, &[ConfigKey]); 9] = [
     ("Server and network", server::SERVER),
     ("Topics, logs and replication", log::LOG),
     ("Groups, offsets and producers", groups::GROUPS),
     ("Security", security::SECURITY),
     ("From files of KRaft", elsewhere::ELSEWHERE),
+    ("Authorizer and audit log", authorizer::AUTHORIZER),
     ("Ottla's own", own::OWN),
     ("Throttles, set at run time only", own::RUN_TIME),
     ("Rarely set", internal::INTERNAL),

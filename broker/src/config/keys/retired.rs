@@ -17,10 +17,9 @@ pub enum Retired {
 use Retired::{Ignored, PartOf, TakenAs};
 
 /// Retired keys by name.
-pub const NAMES: [(&str, Retired); 34] = [
+pub const NAMES: [(&str, Retired); 32] = [
     ("advertised.host.name", PartOf("advertised.listeners")),
     ("advertised.port", PartOf("advertised.listeners")),
-    ("allow.everyone.if.no.acl.found", Ignored(effect::SECURITY.reason())),
     ("auto.include.jmx.reporter", Ignored(effect::METRICS.reason())),
     ("broker.id.generation.enable", Ignored("every broker needs a node.id of its own")),
     ("control.plane.listener.name", Ignored("every listener serves all requests")),
@@ -53,7 +52,6 @@ pub const NAMES: [(&str, Retired); 34] = [
     ("quota.consumer.default", Ignored(DEFAULT_QUOTAS)),
     ("quota.producer.default", Ignored(DEFAULT_QUOTAS)),
     ("reserved.broker.max.id", Ignored("every broker needs a node.id of its own")),
-    ("super.users", Ignored(effect::SECURITY.reason())),
     ("unstable.metadata.versions.enable", Ignored(effect::RELEASED_ONLY.reason())),
     ("zookeeper.clientCnxnSocket", Ignored(COORDINATOR_KEYS)),
     ("zookeeper.connect", TakenAs(&["coordinator.connect"])),

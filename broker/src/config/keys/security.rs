@@ -6,8 +6,8 @@ use super::config_keys;
 config_keys! {
     pub const SECURITY: Kafka;
 
-    String "authorizer.class.name" = "", Any, ReadOnly, AUTHORIZER:
-        "The authorizer that decides who may do what; empty means everyone may do all.";
+    String "authorizer.class.name" = "", Any, ReadOnly, Works:
+        "Kafka's StandardAuthorizer or AclAuthorizer enforces ACLs; empty allows everything.";
     List "config.providers" = "", Any, ClusterWide, PROVIDERS:
         "Names of providers that fill in variables in config values.";
     Int "connection.failed.authentication.delay.ms" = "100", AtLeast(0), ReadOnly, Works:

@@ -14,7 +14,8 @@ use std::sync::Arc;
 
 use ottla_common::cluster_tree::{
     ConfigKind, ConfigOverrides, DelegationToken, DeletedTopic, FinalizedFeatures,
-    PartitionAssignment, PartitionState, ProducerIdBlock, QuotaEntity, TopicAssignment, TreePath,
+    PartitionAssignment, PartitionState, ProducerIdBlock, QuotaEntity, ResourceAcls,
+    TopicAssignment, TreePath,
 };
 use ottla_common::coordination::protocol::Op;
 use ottla_common::types::Zxid;
@@ -50,6 +51,7 @@ impl Plan {
         }
         plan.restore_configs(known, tree);
         plan.restore_tokens(known, tree);
+        plan.restore_acls(known, tree);
         plan.restore_others(known, tree);
         plan
     }
@@ -157,6 +159,25 @@ impl Plan {
                 let (path, version) = (DelegationToken::path(id), Some(held.node_version));
                 self.add_node(Op::Delete { path, version });
             }
+        }
+    }
+
+    /// Also deletes ACLs that only the tree has: a right that was revoked must not come back.
+    fn restore_acls(&mut self, known: &MetadataImage, tree: &MetadataImage) {
+        let lost = known.acl_node_versions.keys();
+        let lost = lost.filter(|pattern| !tree.acl_node_versions.contains_key(*pattern));
+        for pattern in tree.acl_node_versions.keys().chain(lost) {
+            let entries = known.acls.entries(pattern);
+            if entries == tree.acls.entries(pattern) {
+                continue;
+            }
+            let (path, data) =
+                (ResourceAcls::path(pattern), ResourceAcls(entries.to_vec()).encode());
+            self.add_node(match tree.acl_node_versions.get(pattern).copied() {
+                None => create_node(path, data),
+                version if entries.is_empty() => Op::Delete { path, version },
+                version => Op::SetData { path, data, version },
+            });
         }
     }
 

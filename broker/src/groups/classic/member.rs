@@ -69,10 +69,7 @@ impl ClassicMember {
         Self {
             id: value.member_id.as_str().into(),
             instance_id: value.group_instance_id.as_ref().map(|id| id.as_str().into()),
-            client: GroupClient {
-                id: value.client_id.as_str().to_owned(),
-                host: value.client_host.as_str().to_owned(),
-            },
+            client: GroupClient::new(value.client_id.as_str(), value.client_host.as_str()),
             rebalance_timeout_ms,
             session_timeout_ms: value.session_timeout,
             protocols: vec![(protocol.to_owned(), value.subscription.clone())],

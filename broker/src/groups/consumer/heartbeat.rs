@@ -11,7 +11,7 @@ use super::member::{ConsumerMember, LEAVE_GROUP_STATIC_MEMBER_EPOCH, MemberState
 use super::overlay::Overlay;
 use super::reconcile::{Goal, reconcile};
 use super::records::{ConsumerGroupRecord, RecordBuilder};
-use super::subscription::{compile, metadata_hash, resolve};
+use super::subscription::{ResolvedRegex, compile, metadata_hash, resolve};
 use super::target::{Regexes, all_names, assign, names_of, preferred_assignor, subscribed_part};
 use super::{
     ConsumerContext, ConsumerDecision, ConsumerGroup, ConsumerTimer, GroupError, member_timers,
@@ -28,6 +28,8 @@ pub struct HeartbeatResult {
     pub heartbeat_interval_ms: i32,
     /// The partitions that the member may own; `None` if it knows them already.
     pub assignment: Option<Assignment>,
+    /// For [`ConsumerGroup::hide_topics`]; not part of the response.
+    pub hidden_topics: BTreeSet<KafkaString>,
 }
 
 /// The member that has sent a request.
@@ -60,7 +62,8 @@ impl ConsumerGroup {
         context: &ConsumerContext<'_>,
     ) -> Result<ConsumerDecision<HeartbeatResult>, GroupError> {
         let found = self.find(request, context)?;
-        let updated = with_request(&found.member, request, client)?;
+        let mut updated = with_request(&found.member, request, client)?;
+        updated.hidden_topics = self.hidden_topics(&updated.topic_regex, client, context);
         let owned = owned_partitions(request).filter(|_| !found.is_behind);
         let (next, records) = self.advance(&found, &updated, owned.as_ref(), context);
         let timers = timers(&found, &next, context);
@@ -71,8 +74,29 @@ impl ConsumerGroup {
             member_epoch: next.epoch,
             heartbeat_interval_ms: context.settings.heartbeat_interval_ms,
             assignment: (needs_assignment || has_changed).then(|| next.assignment()),
+            hidden_topics: updated.hidden_topics,
         };
         Ok(ConsumerDecision::new(response, records, timers))
+    }
+
+    /// The topics that a regular expression matches and that the client may not describe.
+    fn hidden_topics(
+        &self,
+        regex: &KafkaString,
+        client: &GroupClient,
+        context: &ConsumerContext<'_>,
+    ) -> BTreeSet<KafkaString> {
+        let Some(viewer) = client.viewer.as_ref().filter(|_| !regex.is_empty()) else {
+            return BTreeSet::new();
+        };
+        let hidden = |resolved: &ResolvedRegex| {
+            let names = resolved.topics.iter();
+            names.filter(|name| !viewer.may_describe(name, context.image)).cloned().collect()
+        };
+        match self.regexes.get(regex) {
+            Some(known) if !self.has_stale_topics => hidden(known),
+            _ => hidden(&resolve(regex, context.image, context.now.wall_time_ms)),
+        }
     }
 
     /// Returns the member after its next step towards its target, and the records of this step and
@@ -227,7 +251,9 @@ impl ConsumerGroup {
         let none = ConsumerMember::default();
         let (old, new) = (before.unwrap_or(&none), overlay.member.unwrap_or(&none));
         let is_same_regex = old.topic_regex == new.topic_regex;
-        let is_same = old.topic_names == new.topic_names && is_same_regex;
+        let is_same = old.topic_names == new.topic_names
+            && is_same_regex
+            && old.hidden_topics == new.hidden_topics;
         if is_same && old.assignor == new.assignor && !self.has_stale_topics {
             return Subscribed { epoch: self.epoch, regexes: None };
         }

@@ -1,5 +1,7 @@
 //! Members that leave or time out, and the removal of empty groups.
 
+use std::collections::BTreeSet;
+
 use ottla_common::kafka::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use ottla_common::kafka::wire::KafkaString;
 
@@ -38,6 +40,7 @@ impl ConsumerGroup {
             member_epoch: request.member_epoch,
             heartbeat_interval_ms: 0,
             assignment: None,
+            hidden_topics: BTreeSet::new(),
         };
         let will_return = request.member_epoch == LEAVE_GROUP_STATIC_MEMBER_EPOCH;
         let decision =

@@ -58,6 +58,9 @@ pub struct ConsumerMember {
     pub topic_names: BTreeSet<KafkaString>,
     /// A regular expression for more topics; empty if there is none.
     pub topic_regex: KafkaString,
+    /// The matches of `topic_regex` that it may not describe, as of its last heartbeat. Not
+    /// recorded: each heartbeat finds them again before it hands out an assignment.
+    pub hidden_topics: BTreeSet<KafkaString>,
     /// How long it may take to revoke partitions.
     pub rebalance_timeout_ms: i32,
     /// The assignor that it asks for.

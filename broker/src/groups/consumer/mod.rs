@@ -298,6 +298,14 @@ impl ConsumerGroup {
         self.has_stale_topics &= decision.records.iter().any(is_epoch);
     }
 
+    /// Notes which topics a member may not see, for the assignments that heartbeats of others make.
+    /// A member that is only joining is noted with its next heartbeat.
+    pub fn hide_topics(&mut self, member_id: &str, topics: BTreeSet<KafkaString>) {
+        if let Some(member) = self.members.get_mut(member_id) {
+            member.hidden_topics = topics;
+        }
+    }
+
     /// Notes that a member of the classic protocol has joined again.
     pub fn rejoined(&mut self, member_id: &str) {
         self.rejoin_requested.remove(member_id);

@@ -22,7 +22,8 @@ pub fn names_of<'a>(
     regexes: &'a Regexes,
 ) -> impl Iterator<Item = &'a KafkaString> + use<'a> {
     let resolved = regexes.get(&member.topic_regex);
-    member.topic_names.iter().chain(resolved.into_iter().flat_map(|resolved| &resolved.topics))
+    let matched = resolved.into_iter().flat_map(|resolved| &resolved.topics);
+    member.topic_names.iter().chain(matched.filter(|name| !member.hidden_topics.contains(*name)))
 }
 
 /// The part of a target whose topics the member still subscribes to.
@@ -36,7 +37,8 @@ pub fn subscribed_part(
     let is_subscribed = |id: &TopicId| {
         image.topic_by_id(*id).filter(|topic| topic.id == *id).is_some_and(|topic| {
             member.topic_names.contains(&*topic.name)
-                || resolved.is_some_and(|resolved| resolved.topics.contains(&*topic.name))
+                || (resolved.is_some_and(|resolved| resolved.topics.contains(&*topic.name))
+                    && !member.hidden_topics.contains(&*topic.name))
         })
     };
     let part = target.iter().filter(|(topic, _)| is_subscribed(topic));

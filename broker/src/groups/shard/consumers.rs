@@ -59,7 +59,8 @@ impl GroupShard {
         let Some(Group::Consumer(group)) = self.groups.get_mut(request.group_id.as_str()) else {
             return self.create_consumer_group(request, client, &context, turn);
         };
-        let decision = group.heartbeat(request, client, &context)?;
+        let mut decision = group.heartbeat(request, client, &context)?;
+        group.hide_topics(&request.member_id, std::mem::take(&mut decision.response.hidden_topics));
         group.topics_checked(&decision);
         Ok(carry_out(&request.group_id, decision, turn))
     }

@@ -67,6 +67,16 @@ impl FirstWrites {
         found
     }
 
+    /// For a request without a transactional ID. Its batches are judged by their own flags: there
+    /// is no ID that could authorize a transactional one, so such a batch fails the whole request.
+    pub fn without_id(context: &Context, request: &ProduceRequest) -> Self {
+        let mut partitions = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
+        let is_denied = context.parts.authorizer.is_some()
+            && partitions.any(|data| transactional_header(data).is_some());
+        let refusal = is_denied.then_some(ErrorCode::TransactionalIdAuthorizationFailed);
+        Self { refusal, ..Self::default() }
+    }
+
     fn add(
         &mut self,
         context: &Context,

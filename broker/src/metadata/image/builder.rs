@@ -3,9 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use ottla_common::acl::{
-    AclEntry, AclOperation, HostPattern, Permission, ResourcePattern, WILDCARD_PRINCIPAL,
-};
+use ottla_common::acl::ResourcePattern;
 use ottla_common::cluster_tree::{
     BrokerRegistration, ClusterId, ConfigKind, ConfigOverrides, ControllerEpoch,
     ControllerRegistration, DelegationToken, DeletedTopic, FinalizedFeatures, InvalidValue,
@@ -204,23 +202,15 @@ impl ImageBuilder {
         }
     }
 
-    /// A value that cannot be decoded may have held a denial, so it denies everything until it is
-    /// replaced. Deleting that one entry removes the node.
     fn set_acls(
         &mut self,
         pattern: ResourcePattern,
         data: &[u8],
         stat: &Stat,
     ) -> Result<(), InvalidValue> {
-        let closed = || AclEntry {
-            principal: WILDCARD_PRINCIPAL.to_owned(),
-            host: HostPattern::any(),
-            operation: AclOperation::All,
-            permission: Permission::Deny,
-        };
         let (entries, result) = match ResourceAcls::decode(data) {
             Ok(ResourceAcls(entries)) => (entries, Ok(())),
-            Err(error) => (vec![closed()], Err(error)),
+            Err(error) => (ResourceAcls::closed().0, Err(error)),
         };
         self.image.acl_node_versions.insert(pattern.clone(), stat.version);
         Arc::make_mut(&mut self.image.acls).set(pattern, entries);

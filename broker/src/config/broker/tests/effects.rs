@@ -29,8 +29,9 @@ const READ_BY_NAME: [(&str, &str); 16] = [
 ];
 
 /// Sample values for keys whose type and valid values do not provide any.
-const SAMPLES: [(&str, &str); 11] = [
+const SAMPLES: &[(&str, &str)] = &[
     ("advertised.listeners", "PLAINTEXT://a:1"),
+    ("authorizer.class.name", "kafka.security.authorizer.AclAuthorizer"),
     ("controller.listener.names", "OTHER"),
     ("coordinator.connect", "a:1"),
     ("group.consumer.assignors", "range"),
@@ -40,6 +41,7 @@ const SAMPLES: [(&str, &str); 11] = [
     ("max.connections.per.ip.overrides", "127.0.0.1:5"),
     ("offsets.topic.compression.codec", "2"),
     ("security.inter.broker.protocol", "SSL"),
+    ("super.users", "User:admin"),
     ("log.dir", "/elsewhere"),
 ];
 

@@ -41,7 +41,7 @@ fn a_file_from_the_days_of_zookeeper_starts_a_broker() {
 #[test]
 fn every_older_key_is_warned_of_with_its_line() {
     let warnings = start(ZOOKEEPER_ERA).unwrap().warnings;
-    let ours = ["broker.id", "log.dirs"];
+    let ours = ["broker.id", "log.dirs", "super.users"];
     for (number, line) in (1..).zip(ZOOKEEPER_ERA.lines()) {
         let key = line.split('=').next().unwrap();
         let about = warnings.iter().filter(|warning| {

@@ -1,5 +1,6 @@
 //! Repairs of a restored tree from the image that a broker still holds.
 
+use ottla_common::acl::{ResourcePattern, ResourceType};
 use ottla_common::types::{BrokerId, TopicId, Uuid};
 
 use super::*;
@@ -161,4 +162,29 @@ fn users_and_tokens_are_written_back_and_withdrawn_ones_stay_withdrawn() {
     assert!(written(&plan, &DelegationToken::path("new")).is_some());
     let deletion = Op::Delete { path: DelegationToken::path("old"), version: Some(0) };
     assert!(plan.changes.iter().any(|change| change.ops.contains(&deletion)));
+}
+
+#[test]
+fn acls_are_restored_and_revoked_ones_do_not_come_back() {
+    let pattern = |name: &str| ResourcePattern::literal(ResourceType::Topic, name);
+    let with_acls = |acls: [(&str, &str); 3]| {
+        let mut image = MetadataImage::default();
+        for (name, principal) in acls {
+            let mut entries = ResourceAcls::closed().0;
+            entries[0].principal = principal.to_owned();
+            Arc::make_mut(&mut image.acls).set(pattern(name), entries);
+            image.acl_node_versions.insert(pattern(name), 3);
+        }
+        image
+    };
+    let known = with_acls([("same", "User:a"), ("changed", "User:b"), ("new", "User:a")]);
+    let tree = with_acls([("same", "User:a"), ("changed", "User:a"), ("revoked", "User:a")]);
+    let plan = Plan::of(&known, &tree);
+    for name in ["changed", "new"] {
+        let data = written(&plan, &ResourceAcls::path(&pattern(name))).unwrap();
+        assert_eq!(ResourceAcls::decode(&data).unwrap().0, known.acls.entries(&pattern(name)));
+    }
+    let revoked = Op::Delete { path: "/kafka-acl/Topic/revoked".to_owned(), version: Some(3) };
+    assert!(plan.changes.iter().any(|change| change.ops == [revoked.clone()]));
+    assert_eq!(plan.changes.len(), 3);
 }

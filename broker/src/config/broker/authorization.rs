@@ -1,0 +1,52 @@
+//! The typed configs of the authorizer and of the audit log.
+
+use std::path::PathBuf;
+
+use ottla_common::acl::AclPolicy;
+
+use super::{Problem, Read};
+
+/// Kafka's authorizers for KRaft and for ZooKeeper mode. They decide alike.
+const CLASSES: [&str; 2] = [
+    "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "kafka.security.authorizer.AclAuthorizer",
+];
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AuthorizationConfig {
+    /// Whether `authorizer.class.name` is set.
+    pub is_enabled: bool,
+    pub policy: AclPolicy,
+    /// `audit.log.file`.
+    pub audit_log_file: Option<PathBuf>,
+}
+
+impl AuthorizationConfig {
+    pub(super) fn read(read: &Read<'_>) -> Self {
+        let super_users = AclPolicy::parse_super_users(&read.text("super.users"));
+        let super_users = super_users.map_err(|reason| Problem::new("super.users", reason));
+        Self {
+            is_enabled: read.checked(is_enabled(read)),
+            policy: AclPolicy {
+                super_users: read.checked(super_users),
+                allow_if_no_acl: read.boolean("allow.everyone.if.no.acl.found"),
+            },
+            audit_log_file: read.optional("audit.log.file").map(PathBuf::from),
+        }
+    }
+}
+
+fn is_enabled(read: &Read<'_>) -> Result<bool, Problem> {
+    let key = "authorizer.class.name";
+    match read.optional(key) {
+        Some(class) if !CLASSES.contains(&class.as_str()) => {
+            let reason = format!(
+                "Ottla loads no Java classes, so clients could do what {class} forbids; use {} for \
+                 Kafka's ACLs",
+                CLASSES[0]
+            );
+            Err(Problem::new(key, reason))
+        }
+        class => Ok(class.is_some()),
+    }
+}

@@ -1,0 +1,15 @@
+//! The configs of Kafka's authorizer, which its brokers only pass on, and that of the audit log.
+
+use super::Valid::*;
+use super::config_keys;
+
+config_keys! {
+    pub const AUTHORIZER: Ottla;
+
+    Boolean "allow.everyone.if.no.acl.found" = "false", Any, ReadOnly, Works:
+        "Whether the authorizer allows everything on a resource that no ACL covers.";
+    String "audit.log.file" = null, Any, ReadOnly, Works:
+        "File to which changes and denials are appended as JSON lines. Off if not set.";
+    String "super.users" = "", Any, ReadOnly, Works:
+        "Principals whom the authorizer allows everything, such as User:admin;User:CN=ops.";
+}

@@ -1,0 +1,128 @@
+//! Writes ACLs to the tree, for CreateAcls and DeleteAcls.
+//!
+//! All entries of a resource pattern are one node, which is read and written back with a
+//! compare-and-set. So no broker ever sees a pattern with only some of the entries that stay.
+
+use futures_util::StreamExt as _;
+use ottla_common::acl::{AclEntry, AclFilter, ResourcePattern};
+use ottla_common::cluster_tree::ResourceAcls;
+use ottla_common::coordination::client::CoordinationClientError;
+use ottla_common::coordination::protocol::{NODE_DATA_SIZE_MAX, Op, Request, Stat};
+use ottla_common::kafka::error_code::ErrorCode;
+use ottla_common::types::Zxid;
+use tracing::info;
+
+use super::admin::{AdminError, ClusterAdmin, create_node};
+use super::configs::is_lost_race;
+use crate::limits::ACL_WRITES_IN_FLIGHT_MAX;
+
+/// A change of the entries of one pattern.
+#[derive(Debug)]
+pub enum AclChange<'a> {
+    Add(Vec<AclEntry>),
+    /// Removes the entries that any of the filters selects.
+    Remove(Vec<&'a AclFilter>),
+}
+
+impl AclChange<'_> {
+    /// Returns the entries that it has added or removed.
+    fn apply(&self, entries: &mut Vec<AclEntry>) -> Vec<AclEntry> {
+        entries.sort();
+        entries.dedup();
+        match self {
+            Self::Add(wanted) => {
+                let mut added = wanted.clone();
+                added.sort();
+                added.dedup();
+                added.retain(|entry| entries.binary_search(entry).is_err());
+                entries.extend_from_slice(&added);
+                added
+            }
+            Self::Remove(filters) => {
+                let is_selected = |entry: &mut _| filters.iter().any(|f| f.matches_entry(entry));
+                entries.extract_if(.., is_selected).collect()
+            }
+        }
+    }
+}
+
+/// The entries that were added or removed.
+pub type ChangedAcls = Result<Vec<AclEntry>, AdminError>;
+
+impl ClusterAdmin {
+    /// Changes each pattern independently, and waits until the image shows all changes. The results
+    /// are in the order of `changes`.
+    pub async fn change_acls(
+        &self,
+        changes: &[(ResourcePattern, AclChange<'_>)],
+    ) -> Vec<ChangedAcls> {
+        let writes = changes.iter().map(|(pattern, change)| self.change_pattern(pattern, change));
+        let writes = futures_util::stream::iter(writes.collect::<Vec<_>>());
+        let results: Vec<_> = writes.buffered(ACL_WRITES_IN_FLIGHT_MAX).collect().await;
+        let newest = results.iter().flatten().map(|(zxid, _)| *zxid).max();
+        self.shown_at(newest.unwrap_or_default()).await;
+        results.into_iter().map(|result| result.map(|(_, changed)| changed)).collect()
+    }
+
+    /// Also returns the zxid from which on the tree is as requested.
+    async fn change_pattern(
+        &self,
+        pattern: &ResourcePattern,
+        change: &AclChange<'_>,
+    ) -> Result<(Zxid, Vec<AclEntry>), AdminError> {
+        let failed = |error: CoordinationClientError| AdminError::from_client(&error);
+        let path = ResourceAcls::path(pattern);
+        let mut has_lost = false;
+        loop {
+            let found = self.client.get(&path).await.map_err(failed)?;
+            let stat = found.as_ref().map(|(_, stat)| *stat);
+            let mut acls = found.map_or_else(ResourceAcls::default, |(data, _)| {
+                ResourceAcls::decode(&data).unwrap_or_else(|_| ResourceAcls::closed())
+            });
+            let changed = change.apply(&mut acls.0);
+            if changed.is_empty() {
+                return Ok((stat.map(|stat| stat.mzxid).unwrap_or_default(), changed));
+            }
+            if has_lost && stat.is_none() {
+                for parent in ResourceAcls::parents(pattern) {
+                    self.client.ensure(&parent).await.map_err(failed)?;
+                }
+            }
+            let ops = replacement(pattern, &acls, stat)?;
+            match self.client.request_with_zxid(Request::Multi(ops)).await {
+                Ok((zxid, _)) => {
+                    info!(%pattern, changed = changed.len(), now = acls.0.len(), "changed ACLs");
+                    return Ok((zxid, changed));
+                }
+                // After an unknown outcome, a second attempt could not tell what was changed.
+                Err(error) if error.refusal().is_some() && is_lost_race(&error) => has_lost = true,
+                Err(error) => return Err(failed(error)),
+            }
+        }
+    }
+}
+
+/// The operations that replace the node that was read, if any, with `acls`.
+fn replacement(
+    pattern: &ResourcePattern,
+    acls: &ResourceAcls,
+    read: Option<Stat>,
+) -> Result<Vec<Op>, AdminError> {
+    let (path, data) = (ResourceAcls::path(pattern), acls.encode());
+    if data.len() > NODE_DATA_SIZE_MAX {
+        let text = format!(
+            "The ACLs of {pattern} would take more than {NODE_DATA_SIZE_MAX} bytes. Delete some, \
+             or use narrower resource patterns."
+        );
+        return Err(AdminError::new(ErrorCode::PolicyViolation, text));
+    }
+    let Some(stat) = read else { return Ok(vec![create_node(path, data)]) };
+    // Versions restart at 0 when a node is created again.
+    let version = Some(stat.version);
+    let same_node = Op::Check { path: path.clone(), version, czxid: Some(stat.czxid) };
+    let write = match acls.0.is_empty() {
+        true => Op::Delete { path, version },
+        false => Op::SetData { path, data, version },
+    };
+    Ok(vec![same_node, write])
+}
