@@ -1,7 +1,7 @@
 //! The authorizer, as `User:ANONYMOUS` meets it on a plaintext listener. Tests set that user's
 //! rights behind its back, through the broker's own writer of ACLs.
 
-mod acls;
+pub mod acls;
 mod audit;
 mod table;
 mod visibility;
@@ -130,14 +130,14 @@ impl Guarded {
 }
 
 /// Appends a default element, for the caller to fill.
-fn add<T: Default>(list: &mut Vec<T>) -> &mut T {
+pub fn add<T: Default>(list: &mut Vec<T>) -> &mut T {
     list.push(T::default());
     list.last_mut().unwrap()
 }
 
 /// All error codes other than 0, at any depth of a response.
 fn errors(response: &dyn Debug) -> Vec<i16> {
-    let text = format!("{response:?}");
+    let text = format!("{response:?}").replace(" partition_error_code: ", " error_code: ");
     let fields = text.split(" error_code: ").skip(1);
     let codes = fields.map(|rest| rest.split([',', ' ']).next().unwrap().parse().unwrap());
     codes.filter(|code| *code != 0).collect()

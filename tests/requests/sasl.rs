@@ -2,6 +2,7 @@
 //! other on it.
 
 mod oauth;
+mod rights;
 mod tokens;
 mod users;
 

@@ -36,7 +36,7 @@ pub async fn handle(context: Context, request: ElectLeadersRequest) -> ElectLead
         ..ElectLeadersResponse::default()
     };
     if !context.is_authorized(Operation::Alter, Resource::Cluster) {
-        return denial(&request);
+        return denial(&request, context.version());
     }
     let wanted = match request.election_type {
         PREFERRED => ElectionType::Preferred,
@@ -98,7 +98,7 @@ pub async fn handle(context: Context, request: ElectLeadersRequest) -> ElectLead
 }
 
 /// Repeats the error for each partition: version 0 has no other place for it.
-fn denial(request: &ElectLeadersRequest) -> ElectLeadersResponse {
+fn denial(request: &ElectLeadersRequest, version: i16) -> ElectLeadersResponse {
     let (code, message) = Resource::Cluster.denial();
     let denied = |partition_id: &i32| PartitionResult {
         partition_id: *partition_id,
@@ -112,7 +112,7 @@ fn denial(request: &ElectLeadersRequest) -> ElectLeadersResponse {
         ..ReplicaElectionResult::default()
     });
     ElectLeadersResponse {
-        error_code: code.code(),
+        error_code: if version == 0 { 0 } else { code.code() },
         replica_election_results: results.collect(),
         ..ElectLeadersResponse::default()
     }

@@ -382,7 +382,7 @@ fn no_api_is_served_without_a_row() {
     let open = [17, 18, 36, 60, 71, 72];
     // ListGroups and ListTransactions leave out what is hidden; see `visibility`.
     let listings = [16, 66];
-    // Delegation tokens need a login; see `users`.
+    // Delegation tokens need a login; see `sasl::rights`.
     let with_logins = [38, 39, 40, 41];
     let id = TopicId::ZERO;
     let rows = [records(id), topics(), groups(id), transactions(id), cluster()];

@@ -48,6 +48,8 @@ async fn a_forbidden_topic_looks_like_a_missing_one() {
     let mut guarded = Guarded::start(1, &[]).await;
     let id = guarded.create("secret").await;
     assert_eq!(probe(&mut guarded, "secret").await, probe(&mut guarded, "absent").await);
+    let dirs = describe_log_dirs::DescribeLogDirsRequest { topics: None, ..Default::default() };
+    assert!(guarded.call(1, &dirs).await.results.is_empty());
 
     let mut metadata = MetadataRequest::default();
     let asked = add(metadata.topics.insert(Vec::new()));

@@ -52,9 +52,6 @@ pub const PROVIDERS: Effect =
     Ignored("Ottla loads no Java classes, so variables in values are not replaced");
 pub const PURGATORY: Effect = Ignored("finished requests leave the waiting lists at once");
 pub const RELEASED_ONLY: Effect = Ignored("only released versions are offered");
-pub const SECURITY: Effect = Ignored(
-    "this broker has no TLS, SASL or ACLs yet; any client that can connect has full access",
-);
 pub const SCOPES: Effect = Ignored("ACLs name the subject of an OAuth token, not its scope");
 pub const SETUP_TIMEOUT: Effect =
     Ignored("every connection attempt may take socket.connection.setup.timeout.ms");
