@@ -19,6 +19,7 @@ pub mod net;
 pub mod open_files;
 pub mod principal;
 pub mod process_metrics;
+pub mod protected_mode;
 pub mod scram;
 pub mod security_protocol;
 pub mod shutdown;

@@ -48,6 +48,12 @@ impl ListenerCounts {
     }
 }
 
+/// The host of `host:port`; an IPv6 address without its brackets.
+pub fn host_of(address: &str) -> &str {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    host.trim_start_matches('[').trim_end_matches(']')
+}
+
 /// Binds the first address that `address` (`host:port`; an empty host means all addresses) resolves
 /// to and that can be bound. Errors name the address.
 pub async fn bind(address: &str) -> io::Result<TcpListener> {

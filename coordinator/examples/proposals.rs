@@ -74,7 +74,8 @@ async fn start(
     for (id, listener) in (1..).zip(listeners) {
         let options = EnsembleOptions::new(MemberId(id), folder.join(format!("member-{id}")));
         let options = EnsembleOptions { membership: membership.clone(), ..options };
-        let network = NetworkOptions { listener, key: Arc::default() };
+        let network =
+            NetworkOptions { listener, key: Arc::default(), security: Default::default() };
         let network = (count > 1).then_some(network);
         members.push(Ensemble::start_with_others(options, network, shutdown)?.0);
     }

@@ -10,6 +10,7 @@
 //! | `peer.listen` | own address in `members` | where the other members connect |
 //! | `peer.key` | | shared secret with which members authenticate to each other |
 //! | `peer.auth` | `key` | `none` trusts every connection to the peer port |
+//! | `peer.tls` | false | whether members connect to each other with mutual TLS; see [`members`] |
 //! | `election.timeout.ms` | 300 | minimum time without a leader before an election starts |
 //! | `heartbeat.interval.ms` | 50 | interval between the leader's heartbeats |
 //! | `leader.patience.ms` | 5000 | how long a request waits while there is no leader |
@@ -26,7 +27,10 @@
 //! | `super.digest` | | `user:hash` of the superuser, as in `digest` ACLs |
 //! | `kafka.listener.name` | | the brokers' listener that Kafka clients are sent to; see `kafka` |
 //! | `http.listen` | | address of `/metrics`, `/health` and `/ready`; off if not set |
+//!
+//! [`access`] has the options for logins, [`zookeeper`] those for TLS.
 
+pub mod access;
 mod jaas;
 pub mod members;
 pub mod mistakes;
@@ -37,6 +41,7 @@ use std::path::PathBuf;
 use ottla_common::config::{ConfigError, Settings};
 use ottla_common::types::MemberId;
 
+use self::access::AccessOptions;
 use self::members::EnsembleConfig;
 use self::mistakes::Mistakes;
 use self::zookeeper::{TlsOptions, ZooKeeperOptions};
@@ -83,6 +88,7 @@ pub struct Config {
     pub tls: Option<TlsOptions>,
     pub kafka_listener_name: Option<String>,
     pub http_listen: Option<String>,
+    pub access: AccessOptions,
 }
 
 impl Config {
@@ -107,13 +113,15 @@ impl Config {
             tls: None,
             kafka_listener_name: None,
             http_listen: None,
+            access: AccessOptions::default(),
         }
     }
 
     /// Parses settings. Unknown names are errors. Reports all errors together.
     pub fn from_settings(settings: &Settings) -> Result<Self, ConfigError> {
         let mut mistakes = Mistakes::default();
-        let keys = || KEYS.into_iter().chain(members::KEYS).chain(zookeeper::KEYS);
+        let keys =
+            || KEYS.into_iter().chain(members::KEYS).chain(zookeeper::KEYS).chain(access::KEYS);
         mistakes.or_default(settings.check_keys(|key| keys().any(|known| known == key), keys()));
         let defaults = Self::new(mistakes.or_default(settings.required("data.dir")));
         let member_id = settings.number("id", defaults.member_id.0, 1..=255);
@@ -167,6 +175,7 @@ impl Config {
             tls: mistakes.or_default(TlsOptions::from_settings(settings)),
             kafka_listener_name: text("kafka.listener.name"),
             http_listen: text("http.listen"),
+            access: mistakes.or_default(AccessOptions::from_settings(settings)),
             data_dir: defaults.data_dir,
         };
         mistakes.check()?;
@@ -210,6 +219,17 @@ mod tests {
         ] {
             assert!(error.contains(part), "{part} is missing in {error}");
         }
+    }
+
+    #[test]
+    fn cve_2026_24308_passwords_are_not_printed() {
+        let mut settings = Settings::new();
+        let text = "data.dir=/d\npeer.key=hush\nhttp.auth.token=hush\ntls.listen=:1\npeer.tls=true\n\
+            tls.key.store=k\ntls.key.store.password=hush\ntls.trust.store=t\n\
+            tls.trust.store.password=hush\nauth.digests=a:hushhushhushhushhushhushhus=";
+        settings.add_properties("c", text).unwrap();
+        let config = Config::from_settings(&settings).unwrap();
+        assert!(!format!("{config:?}").contains("hush"), "{config:?}");
     }
 
     #[test]

@@ -4,18 +4,22 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use ottla_common::http::HttpAccess;
 use ottla_common::net::{self, ConnectionLimits, LimitKeys, Listener};
+use ottla_common::protected_mode::{GuardedListener, ProtectedMode};
 use ottla_common::shutdown::Shutdown;
-use ottla_common::tls::{Acceptor, TlsError};
+use ottla_common::tls::{Acceptor, ClientAuth, TlsError};
 use ottla_common::types::MemberId;
 
 pub use crate::config::Config;
+use crate::config::access;
 use crate::config::members::ConfiguredMember;
+use crate::consensus::peers::{PeerSecurity, PeerTls};
 use crate::consensus::raft::{Member, MemberRole, Membership};
 use crate::consensus::{Ensemble, EnsembleOptions, NetworkOptions, StartError};
 use crate::frontends::four_letter::ReportedConfig;
 use crate::frontends::http::disk_space::DiskSpace;
-use crate::frontends::{self, FrontEnds};
+use crate::frontends::{self, Entrance, FrontEnds};
 use crate::limits::HTTP_CONNECTIONS_MAX;
 use crate::metrics::Metrics;
 use crate::requests::sasl::SaslOptions;
@@ -27,6 +31,9 @@ use crate::watches::LiveState;
 
 /// Connections from localhost that are accepted beyond the limit.
 const LOOPBACK_RESERVE: usize = 16;
+
+/// Exists in every data folder that a member has used.
+const LOG_FOLDER: &str = "log";
 
 const HTTP_LIMITS: ConnectionLimits = ConnectionLimits {
     connections_max: HTTP_CONNECTIONS_MAX,
@@ -70,14 +77,20 @@ impl Server {
     /// belong to `shutdown`, so waiting for them waits for the member. Several members can run in
     /// one process, each with its own data folder.
     pub async fn start(config: Config, shutdown: Shutdown) -> Result<RunningServer, Error> {
+        let insecure = config.access.insecure_listeners.clone();
+        let folders = std::slice::from_ref(&config.data_dir);
+        let mode = Arc::new(ProtectedMode::new(insecure, folders, LOG_FOLDER));
         // Binds before loading the state, so that a port in use is reported immediately.
-        let ports = Ports::open(&config).await?;
+        let ports = Ports::open(&config, &mode).await?;
         let (client_address, secure_address) = (ports.client_address, ports.secure_address);
         let http_address = ports.http.as_ref().map(Listener::local_addr).transpose()?;
         let session_tracker =
             SessionTracker::new(config.expiry_tick_ms, config.disconnect_grace_ms);
         let metrics = Arc::new(Metrics::default());
-        let network = network_options(&config).await?;
+        let network = network_options(&config, &mode).await?;
+        let peer_tls = network.as_ref().and_then(|network| network.security.tls.clone());
+        let token = &config.access.http_token;
+        let http_access = http_address.map(|at| HttpAccess::new(token.clone(), at, &mode));
         let options = EnsembleOptions {
             metrics: Arc::clone(&metrics),
             session_tracker: Arc::new(session_tracker),
@@ -89,7 +102,7 @@ impl Server {
         let (ensemble, live) = started.map_err(std::io::Error::from)??;
         let (reported, disk) = (ReportedConfig::of(&config), DiskSpace::new(&config.data_dir));
         let configured = membership_of(&config.ensemble.members);
-        let options = service_options(config, metrics);
+        let options = service_options(config, metrics, mode);
         let member_id = options.member_id;
         let service = Arc::new(Service::new(options, live, ensemble));
         let (expiring, stop) = (Arc::clone(&service), shutdown.clone());
@@ -106,16 +119,25 @@ impl Server {
             });
         }
         let front_ends = Arc::new(FrontEnds::new(Arc::clone(&service), reported));
-        for (listener, acceptor) in ports.listeners {
-            if let Some(acceptor) = acceptor.clone() {
+        if let Some(tls) = peer_tls {
+            shutdown.spawn(tls.acceptor.watch(shutdown.clone()));
+        }
+        for (listener, entrance) in ports.listeners {
+            if let Some(acceptor) = entrance.acceptor.clone() {
                 shutdown.spawn(acceptor.watch(shutdown.clone()));
             }
             let front_ends = Arc::clone(&front_ends);
-            shutdown.spawn(front_ends.serve(listener, acceptor, shutdown.clone()));
+            shutdown.spawn(front_ends.serve(listener, entrance, shutdown.clone()));
         }
-        if let Some(listener) = ports.http {
+        if let Some((listener, access)) = ports.http.zip(http_access) {
             let (front_ends, disk) = (Arc::clone(&front_ends), disk.clone());
-            shutdown.spawn(frontends::http::serve(listener, front_ends, disk, shutdown.clone()));
+            shutdown.spawn(frontends::http::serve(
+                listener,
+                front_ends,
+                disk,
+                access,
+                shutdown.clone(),
+            ));
         }
         shutdown.spawn(disk.watch(shutdown.clone()));
         tracing::info!(
@@ -129,7 +151,11 @@ impl Server {
     }
 }
 
-fn service_options(config: Config, metrics: Arc<Metrics>) -> ServiceOptions {
+fn service_options(
+    config: Config,
+    metrics: Arc<Metrics>,
+    protected_mode: Arc<ProtectedMode>,
+) -> ServiceOptions {
     let zookeeper = config.zookeeper;
     let users = zookeeper.sasl_users.iter().flatten();
     let sasl = SaslOptions {
@@ -148,6 +174,8 @@ fn service_options(config: Config, metrics: Arc<Metrics>) -> ServiceOptions {
         idle_removals_per_minute_max: config.idle_removals_per_minute_max,
         container_unused_max_ms: config.container_unused_max_ms,
         super_digest: config.super_digest,
+        logins: config.access.logins,
+        protected_mode,
         enforces_quota: zookeeper.enforce_quota,
         skips_acl: zookeeper.skip_acl,
         sasl,
@@ -160,7 +188,7 @@ fn service_options(config: Config, metrics: Arc<Metrics>) -> ServiceOptions {
 
 /// The ports for clients.
 struct Ports {
-    listeners: Vec<(Listener, Option<Acceptor>)>,
+    listeners: Vec<(Listener, Entrance)>,
     client_address: SocketAddr,
     secure_address: Option<SocketAddr>,
     /// For metrics and health checks.
@@ -168,17 +196,21 @@ struct Ports {
 }
 
 impl Ports {
-    async fn open(config: &Config) -> Result<Self, Error> {
+    async fn open(config: &Config, mode: &ProtectedMode) -> Result<Self, Error> {
         let limits = ConnectionLimits {
             connections_max: config.connections_max,
             connections_per_ip_max: config.connections_per_ip_max,
             loopback_reserve: LOOPBACK_RESERVE,
         };
+        let has_login = !config.access.logins.schemes.is_empty();
         let mut listeners = Vec::new();
         // Without a plain port there must be a TLS port.
         if !config.listen.is_empty() || config.tls.is_none() {
             let bound = net::bind(&config.listen).await?;
-            listeners.push((Listener::new(bound, limits, LIMIT_KEYS), None));
+            let (name, address) = (access::CLIENT, bound.local_addr()?);
+            let guard = mode.guard(GuardedListener { name, address, has_login });
+            let entrance = Entrance { acceptor: None, guard };
+            listeners.push((Listener::new(bound, limits, LIMIT_KEYS), entrance));
         }
         let mut client_address = None;
         if let Some((listener, _)) = listeners.first() {
@@ -188,8 +220,11 @@ impl Ports {
         if let Some(tls) = &config.tls {
             let acceptor = Acceptor::new(&tls.acceptor_options())?;
             let listener = Listener::new(net::bind(&tls.listen).await?, limits, LIMIT_KEYS);
-            secure_address = Some(listener.local_addr()?);
-            listeners.push((listener, Some(acceptor)));
+            let (name, address) = (access::TLS, listener.local_addr()?);
+            let has_login = has_login || tls.client_auth == ClientAuth::Need;
+            let guard = mode.guard(GuardedListener { name, address, has_login });
+            secure_address = Some(address);
+            listeners.push((listener, Entrance { acceptor: Some(acceptor), guard }));
         }
         let client_address = client_address.or(secure_address);
         let client_address = client_address.ok_or(std::io::ErrorKind::AddrNotAvailable);
@@ -236,13 +271,24 @@ fn membership_of(configured: &BTreeMap<MemberId, ConfiguredMember>) -> Membershi
 }
 
 /// Binds the port for the other members, if this member has any.
-async fn network_options(config: &Config) -> std::io::Result<Option<NetworkOptions>> {
+async fn network_options(
+    config: &Config,
+    mode: &ProtectedMode,
+) -> Result<Option<NetworkOptions>, Error> {
     if config.ensemble.peer_listen.is_empty() {
         return Ok(None);
     }
     let listener = net::bind(&config.ensemble.peer_listen).await?;
-    let key = config.ensemble.peer_key.0.as_bytes().into();
-    Ok(Some(NetworkOptions { listener, key }))
+    let key: Arc<[u8]> = config.ensemble.peer_key.0.as_bytes().into();
+    let tls = config.ensemble.peer_stores.as_ref().map(PeerTls::new).transpose()?;
+    let has_login = tls.is_some() || !key.is_empty();
+    let guarded =
+        GuardedListener { name: access::PEER, address: listener.local_addr()?, has_login };
+    let guard = match config.ensemble.trusts_all {
+        true => mode.open(guarded, "peer.auth is none"),
+        false => mode.guard(guarded),
+    };
+    Ok(Some(NetworkOptions { listener, key, security: PeerSecurity { tls, guard } }))
 }
 
 impl RunningServer {

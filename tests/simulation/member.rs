@@ -181,6 +181,8 @@ impl Member {
             idle_removals_per_minute_max: u32::MAX,
             container_unused_max_ms: 0,
             super_digest: None,
+            logins: Default::default(),
+            protected_mode: Arc::default(),
             enforces_quota: false,
             skips_acl: false,
             kafka_listener_name: None,

@@ -37,6 +37,8 @@ pub struct BrokerRegistration {
     /// A restarted broker that finds its own lock files here, and can lock them, knows that this
     /// process has ended. It need not wait for the session to expire.
     pub lock_files: Vec<String>,
+    /// The listeners that serve other machines without a login. Only shown to people.
+    pub open_listeners: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,6 +71,8 @@ struct BrokerJson {
     shutting_down: bool,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     lock_files: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    open_listeners: Vec<String>,
 }
 
 impl BrokerRegistration {
@@ -97,6 +101,7 @@ impl BrokerRegistration {
             features: self.features.clone(),
             shutting_down: self.shutting_down,
             lock_files: self.lock_files.clone(),
+            open_listeners: self.open_listeners.clone(),
         })
     }
 
@@ -111,6 +116,7 @@ impl BrokerRegistration {
             shutting_down: json.shutting_down,
             registered_at_ms: json.timestamp.parse().unwrap_or(0),
             lock_files: json.lock_files,
+            open_listeners: json.open_listeners,
         })
     }
 }

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 use super::codec::{CodecError, decode_message, encode_frame, take_frame};
+use super::login::CoordinatorLogin;
 use super::protocol::admin::{
     AdminReply, AdminRequest, AdminRequestFrame, AdminResponse, BackupPiece, MemberStatus, Members,
     StateDigest,
@@ -16,6 +16,7 @@ use super::protocol::{
     ClientHello, CoordinationError, FRAME_SIZE_MAX, PREAMBLE, PROTOCOL_VERSION, ServerHello,
     SessionRequest,
 };
+use crate::tls::Stream;
 use crate::types::{MemberId, Zxid};
 
 /// An error of an administrative request.
@@ -38,7 +39,7 @@ pub enum AdminError {
 #[derive(Debug)]
 pub struct AdminClient {
     pub member_id: MemberId,
-    stream: TcpStream,
+    stream: Stream,
     read: BytesMut,
     next_xid: u64,
     timeout: Duration,
@@ -47,18 +48,30 @@ pub struct AdminClient {
 impl AdminClient {
     /// Connects to the member at `address`. `timeout` applies to connecting and to each request.
     pub async fn connect(address: &str, timeout: Duration) -> Result<Self, AdminError> {
+        Self::connect_as(address, &CoordinatorLogin::default(), timeout).await
+    }
+
+    /// Likewise, with TLS and credentials.
+    pub async fn connect_as(
+        address: &str,
+        login: &CoordinatorLogin,
+        timeout: Duration,
+    ) -> Result<Self, AdminError> {
         let opening = async {
-            let stream = TcpStream::connect(address).await.map_err(CodecError::from)?;
-            stream.set_nodelay(true).map_err(CodecError::from)?;
+            let stream = login.dial(address).await.map_err(CodecError::from)?;
             let (read, member_id) = (BytesMut::new(), MemberId(0));
             let mut client = Self { member_id, stream, read, next_xid: 0, timeout };
-            client.hello().await?;
+            client.hello(login).await?;
+            if let Some(digest) = &login.digest {
+                let (scheme, credential) = ("digest".to_owned(), digest.0.clone().into_bytes());
+                client.execute(AdminRequest::Auth { scheme, credential }).await?;
+            }
             Ok(client)
         };
         tokio::time::timeout(timeout, opening).await.map_err(|_| AdminError::TimedOut)?
     }
 
-    async fn hello(&mut self) -> Result<(), AdminError> {
+    async fn hello(&mut self, login: &CoordinatorLogin) -> Result<(), AdminError> {
         let mut bytes = BytesMut::from(&PREAMBLE[..]);
         let hello = ClientHello {
             version_min: 1,
@@ -66,13 +79,19 @@ impl AdminClient {
             client_name: "administrator".to_owned(),
             session: SessionRequest::None,
             last_zxid_seen: Zxid(0),
+            digest: login.digest.clone(),
         };
         encode_frame(&hello, FRAME_SIZE_MAX, &mut bytes)?;
-        self.stream.write_all(&bytes).await.map_err(CodecError::from)?;
+        self.send(&bytes).await?;
         let answer: ServerHello = self.receive().await?;
         answer.session?;
         self.member_id = answer.member_id;
         Ok(())
+    }
+
+    async fn send(&mut self, bytes: &[u8]) -> Result<(), CodecError> {
+        self.stream.write_all(bytes).await?;
+        Ok(self.stream.flush().await?)
     }
 
     async fn receive<T: serde::de::DeserializeOwned>(&mut self) -> Result<T, AdminError> {
@@ -95,7 +114,7 @@ impl AdminClient {
         let asking = async {
             let mut bytes = BytesMut::new();
             encode_frame(&AdminRequestFrame { xid, request }, FRAME_SIZE_MAX, &mut bytes)?;
-            self.stream.write_all(&bytes).await.map_err(CodecError::from)?;
+            self.send(&bytes).await?;
             let reply: AdminReply = self.receive().await?;
             if reply.xid == xid { Ok(reply.result?) } else { Err(AdminError::WrongAnswer) }
         };

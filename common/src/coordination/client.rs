@@ -35,9 +35,13 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::protocol::{CoordinationError, Request, Response, ServerFrame};
+use super::login::CoordinatorLogin;
+use super::protocol::{Acl, CoordinationError, Op, Request, Response, ServerFrame};
 use crate::clock::monotonic_ms;
 use crate::types::{SessionId, Zxid};
+
+/// The ACL of a new node at a path.
+pub type NodeAcl = fn(&str) -> Vec<Acl>;
 
 #[derive(Clone, Debug)]
 pub struct ClientConfig {
@@ -47,7 +51,10 @@ pub struct ClientConfig {
     pub session_timeout_ms: u32,
     /// Appears in the members' logs.
     pub client_name: String,
-    /// Credentials for each connection: scheme and credential.
+    pub login: CoordinatorLogin,
+    /// Replaces the open ACL of every node that this client creates.
+    pub node_acl: Option<NodeAcl>,
+    /// Further credentials for each connection: scheme and credential.
     pub auth: Vec<(String, Vec<u8>)>,
     /// The timeout for a request, including attempts to connect.
     pub request_timeout: Duration,
@@ -60,6 +67,8 @@ impl ClientConfig {
             addresses,
             session_timeout_ms: 6_000,
             client_name: client_name.to_owned(),
+            login: CoordinatorLogin::default(),
+            node_acl: None,
             auth: Vec::new(),
             request_timeout: Duration::from_secs(15),
         }
@@ -163,6 +172,8 @@ struct Shared {
     rewinds: Arc<AtomicU64>,
     request_timeout: Duration,
     addresses: String,
+    login: CoordinatorLogin,
+    node_acl: Option<NodeAcl>,
     connect_errors: watch::Receiver<Option<Arc<str>>>,
     closing: CancellationToken,
 }
@@ -216,6 +227,8 @@ impl Client {
             rewinds: rewinds.clone(),
             request_timeout: config.request_timeout,
             addresses: config.addresses.join(", "),
+            login: config.login.clone(),
+            node_acl: config.node_acl,
             connect_errors,
             closing: CancellationToken::new(),
         };
@@ -251,6 +264,15 @@ impl Client {
 
     pub fn addresses(&self) -> &str {
         &self.shared.addresses
+    }
+
+    pub fn login(&self) -> &CoordinatorLogin {
+        &self.shared.login
+    }
+
+    /// Whether the nodes that this client creates get ACLs.
+    pub fn sets_acls(&self) -> bool {
+        self.shared.node_acl.is_some()
     }
 
     /// Why no member serves the session: the last error of each as readable text. `None` while
@@ -317,8 +339,11 @@ impl Client {
     /// Likewise, with the zxid of the write or of the state that a read saw.
     pub async fn request_with_zxid(
         &self,
-        request: Request,
+        mut request: Request,
     ) -> Result<(Zxid, Response), CoordinationClientError> {
+        if let Some(node_acl) = self.shared.node_acl {
+            set_acls(&mut request, node_acl);
+        }
         let changes_something = changes_something(&request);
         let (reply, mut answer) = oneshot::channel();
         let sent = Arc::new(AtomicBool::new(false));
@@ -372,6 +397,22 @@ impl Client {
 
     fn unreachable(&self) -> CoordinationClientError {
         CoordinationClientError::Unreachable { addresses: self.shared.addresses.clone() }
+    }
+}
+
+fn set_acls(request: &mut Request, node_acl: NodeAcl) {
+    let ops = match request {
+        Request::Write(op) => std::slice::from_mut(op),
+        Request::Multi(ops) => ops.as_mut_slice(),
+        _ => return,
+    };
+    let open = Acl::open();
+    for op in ops {
+        if let Op::Create { path, acl, .. } | Op::CreateWithoutData { path, acl, .. } = op
+            && *acl == open
+        {
+            *acl = node_acl(path);
+        }
     }
 }
 

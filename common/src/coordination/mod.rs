@@ -10,5 +10,6 @@ pub mod admin_client;
 pub mod client;
 pub mod codec;
 pub mod leader_election;
+pub mod login;
 pub mod protocol;
 pub mod subscription;

@@ -54,6 +54,20 @@ pub struct ClientHello {
     pub session: SessionRequest,
     /// The highest zxid that the client has seen. A member that is behind it refuses the session.
     pub last_zxid_seen: Zxid,
+    /// Part of the hello, so that a member that requires a login grants strangers no session. Older
+    /// members ignore it, so clients repeat it in an `Auth` request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub digest: Option<DigestCredential>,
+}
+
+/// `user:password`, which proves an identity of the scheme `digest`.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DigestCredential(pub String);
+
+impl std::fmt::Debug for DigestCredential {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("DigestCredential")
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -588,7 +602,7 @@ pub enum CoordinationError {
     SessionMoved,
     #[error("authentication failed")]
     AuthFailed,
-    /// The member only serves clients that have authenticated with SASL or as the superuser.
+    /// The member only serves clients that have logged in.
     #[error("authentication is required")]
     SaslRequired,
     /// The member knows no leader, so it only serves reads.

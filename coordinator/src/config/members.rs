@@ -3,21 +3,35 @@
 //! `members` is a list of `id=host:port[:port][:role][;client]`: the port for other members;
 //! ZooKeeper's election port, which is only reported to clients; `participant` (the default) or
 //! `observer`; and the `host:port` for clients, which is only reported, too.
+//!
+//! With `peer.tls`, members present the certificate in `peer.tls.key.store` to each other and trust
+//! the authorities in `peer.tls.trust.store`, each with `.password` and `.type`. The defaults are
+//! the stores of the TLS port. A certificate must name its member's host as `members` has it.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
 use ottla_common::config::{ConfigError, Settings};
+use ottla_common::tls::Store;
 use ottla_common::types::MemberId;
 
+use super::access::{PEER, insecure_listeners};
 use super::mistakes::Mistakes;
+use super::zookeeper::store;
 
-pub const KEYS: [&str; 7] = [
+pub const KEYS: [&str; 14] = [
     "members",
     "peer.listen",
     "peer.key",
     "peer.auth",
+    "peer.tls",
+    "peer.tls.key.store",
+    "peer.tls.key.store.password",
+    "peer.tls.key.store.type",
+    "peer.tls.trust.store",
+    "peer.tls.trust.store.password",
+    "peer.tls.trust.store.type",
     "election.timeout.ms",
     "heartbeat.interval.ms",
     "leader.patience.ms",
@@ -46,6 +60,33 @@ impl fmt::Debug for PeerKey {
     }
 }
 
+/// The certificates with which members authenticate to each other.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PeerStores {
+    pub key_store: Store,
+    pub trust_store: Store,
+}
+
+impl PeerStores {
+    /// `None` without `peer.tls`.
+    fn from_settings(settings: &Settings) -> Result<Option<Self>, ConfigError> {
+        if !settings.boolean("peer.tls", false)? {
+            let has_stores = settings.iter().any(|(key, _)| key.starts_with("peer.tls."));
+            return match has_stores && settings.get("peer.tls").is_none() {
+                true => Err(ConfigError::Missing { key: "peer.tls".to_owned() }),
+                false => Ok(None),
+            };
+        }
+        let either = |key: &str| {
+            let own = format!("peer.{key}");
+            let found = store(settings, &own).or_else(|| store(settings, key));
+            found.ok_or(ConfigError::Missing { key: own })
+        };
+        let (key_store, trust_store) = (either("tls.key.store")?, either("tls.trust.store")?);
+        Ok(Some(Self { key_store, trust_store }))
+    }
+}
+
 /// The options of an ensemble.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EnsembleConfig {
@@ -54,6 +95,9 @@ pub struct EnsembleConfig {
     /// `peer.listen`; by default this member's own address in `members`.
     pub peer_listen: String,
     pub peer_key: PeerKey,
+    pub peer_stores: Option<PeerStores>,
+    /// `peer.auth=none`.
+    pub trusts_all: bool,
     pub election_timeout_ms: u64,
     pub heartbeat_interval_ms: u64,
     pub leader_patience_ms: u64,
@@ -65,6 +109,8 @@ impl Default for EnsembleConfig {
             members: BTreeMap::new(),
             peer_listen: String::new(),
             peer_key: PeerKey::default(),
+            peer_stores: None,
+            trusts_all: false,
             election_timeout_ms: 300,
             heartbeat_interval_ms: 50,
             leader_patience_ms: 5_000,
@@ -96,12 +142,18 @@ impl EnsembleConfig {
             _ => Err("expected key or none".to_owned()),
         });
         let trusts_all = mistakes.or_default(trusts_all);
+        let peer_stores = PeerStores::from_settings(settings);
+        let is_decided = trusts_all
+            || !peer_key.0.is_empty()
+            || !matches!(peer_stores, Ok(None))
+            || insecure_listeners(settings).iter().flatten().any(|name| name == PEER);
+        let peer_stores = mistakes.or_default(peer_stores);
         let addresses = members.values().map(|member| member.peer_address.as_str());
         let all_here = addresses.chain([peer_listen.as_str()]).all(is_loopback);
-        if is_readable && members.len() > 1 && peer_key.0.is_empty() && !trusts_all && !all_here {
+        if is_readable && members.len() > 1 && !is_decided && !all_here {
             let reason = "members that are not all on this machine need a peer.key (ottla.peer.key \
-                in a zoo.cfg), the same on all of them; or peer.auth=none, if no one else can \
-                reach their ports";
+                in a zoo.cfg), the same on all of them; or peer.tls=true; or peer.auth=none, if \
+                no one else can reach their ports";
             mistakes.add(malformed("members", reason.to_owned()));
         }
         let mut number = |key: &str, default: u64, bounds| {
@@ -122,6 +174,8 @@ impl EnsembleConfig {
             members,
             peer_listen,
             peer_key,
+            peer_stores,
+            trusts_all,
             election_timeout_ms,
             heartbeat_interval_ms,
             leader_patience_ms,

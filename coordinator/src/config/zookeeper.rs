@@ -19,7 +19,7 @@
 //! | `tls.client.auth` | `need` | client certificates: `need`, `want` or `none` |
 //!
 //! With `zookeeper.require.sasl`, clients of the native protocol must authenticate with
-//! `super.digest`, or connect from localhost if that is not set. Brokers cannot do this.
+//! `super.digest` or one of `auth.digests`, or connect from localhost if neither is set.
 //!
 //! A node can hold 1 MiB of data, or `zookeeper.message.size.max` if that is more.
 //!
@@ -168,21 +168,13 @@ impl TlsOptions {
     /// Parses settings; `None` if no TLS port is configured.
     pub fn from_settings(settings: &Settings) -> Result<Option<Self>, ConfigError> {
         let Some(listen) = settings.get("tls.listen") else { return Ok(None) };
-        let store = |key: &str| {
-            let text = |name: &str| settings.get(&format!("{key}{name}")).map(|s| s.value.clone());
-            text("").map(|path| Store {
-                password: Secret::new(text(".password").unwrap_or_default()),
-                kind: text(".type").map(|kind| kind.to_ascii_uppercase()),
-                ..Store::file(path)
-            })
-        };
         let mut mistakes = Mistakes::default();
         let missing = |key: &str| ConfigError::Missing { key: key.to_owned() };
-        let key_store = store("tls.key.store");
+        let key_store = store(settings, "tls.key.store");
         if key_store.is_none() {
             mistakes.add(missing("tls.key.store"));
         }
-        let trust_store = store("tls.trust.store");
+        let trust_store = store(settings, "tls.trust.store");
         let client_auth = settings.read("tls.client.auth", ClientAuth::Need, |text| {
             match text.to_ascii_lowercase().as_str() {
                 "need" => Ok(ClientAuth::Need),
@@ -199,6 +191,16 @@ impl TlsOptions {
         let listen = listen.value.clone();
         Ok(key_store.map(|key_store| Self { listen, key_store, trust_store, client_auth }))
     }
+}
+
+/// The store that `key`, `key.password` and `key.type` describe.
+pub(super) fn store(settings: &Settings, key: &str) -> Option<Store> {
+    let text = |name: &str| settings.get(&format!("{key}{name}")).map(|s| s.value.clone());
+    text("").map(|path| Store {
+        password: Secret::new(text(".password").unwrap_or_default()),
+        kind: text(".type").map(|kind| kind.to_ascii_uppercase()),
+        ..Store::file(path)
+    })
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ use super::jobs::Event;
 use super::mailbox::Mailbox;
 use super::messages::PeerMessage;
 use super::node::Input;
-use super::peers::{self, PeerOptions, Peers};
+use super::peers::{self, PeerOptions, PeerSecurity, Peers};
 use super::raft::{Membership, MessageKind};
 use crate::limits::PEER_BYTES_RECEIVED_MAX;
 
@@ -35,6 +35,7 @@ pub struct NetworkOptions {
     pub listener: TcpListener,
     /// The secret shared by all members. If empty, members trust everyone who can reach them.
     pub key: Arc<[u8]>,
+    pub security: PeerSecurity,
 }
 
 /// Passes received messages to the driver.
@@ -93,10 +94,10 @@ impl PeerNetwork {
             cluster_id: Mutex::new(cluster_id),
             memory: Arc::new(Semaphore::new(PEER_BYTES_RECEIVED_MAX)),
         });
-        let NetworkOptions { listener, key } = options;
+        let NetworkOptions { listener, key, security } = options;
         let own = configured.members.get(&member_id);
         let address = own.map_or_else(String::new, |own| own.peer_address.clone());
-        let options = PeerOptions { member_id, address, key };
+        let options = PeerOptions { member_id, address, key, security };
         let peers = Peers::start(options, listener, Arc::clone(&receiver), shutdown);
         let members = configured.members.iter();
         let met = members.map(|(id, member)| (*id, member.peer_address.clone()));

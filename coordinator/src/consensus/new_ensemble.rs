@@ -126,6 +126,7 @@ impl RecoverySource {
         }
         files.create_folder(folder)?;
         let lock = files.lock(folder)?;
+        ottla_common::protected_mode::mark(folder).map_err(StorageError::io("mark", folder))?;
         let (folder, committed, last) = (folder.to_owned(), index, index);
         Ok(Self { folder, files, machine, term, membership, committed, last, _lock: lock })
     }

@@ -34,7 +34,11 @@ pub async fn serve<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
                 },
             };
             encode_frame(&AdminReply { xid, result }, FRAME_SIZE_MAX, &mut bytes)?;
-            let sending = tokio::time::timeout(deadline, sink.write_all(&bytes)).await;
+            let sending = async {
+                sink.write_all(&bytes).await?;
+                sink.flush().await
+            };
+            let sending = tokio::time::timeout(deadline, sending).await;
             sending.map_err(std::io::Error::from)??;
             bytes.clear();
         }

@@ -1,6 +1,7 @@
 //! ZooKeeper's four-letter words: a client sends a word, receives a text, and the connection is
-//! closed. They need no authentication, so only the words that the configuration allows are
-//! answered. The texts have ZooKeeper's format (`report`).
+//! closed. Only the words that the configuration allows are answered. A client cannot log in but
+//! by a certificate, so a member that requires a login answers others only `ruok`. The texts have
+//! ZooKeeper's format (`report`).
 
 pub mod figures;
 mod monitor;
@@ -110,6 +111,9 @@ impl FourLetterWords {
         let word = word.unwrap_or_default().into_owned();
         if !self.service.options().zookeeper.allows_word(&word) {
             return Ok(format!("{word} is not executed because it is not in the whitelist.\n"));
+        }
+        if arrival.must_log_in && word != "ruok" {
+            return Ok(format!("{word} is not executed because this member requires a login.\n"));
         }
         match word.as_str() {
             "dirs" | "conf" => {

@@ -5,7 +5,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use ottla_common::http::Pages;
+use ottla_common::http::{HttpAccess, Pages};
 use ottla_common::net::Listener;
 use ottla_common::shutdown::Shutdown;
 
@@ -32,7 +32,8 @@ impl Pages for MemberPages {
     }
 
     fn warnings(&self) -> Vec<String> {
-        self.disk.warning().into_iter().collect()
+        let open = self.front_ends.service().options().protected_mode.warning();
+        self.disk.warning().into_iter().chain(open).collect()
     }
 
     async fn readiness(&self) -> Result<(), String> {
@@ -45,8 +46,9 @@ pub async fn serve(
     listener: Listener,
     front_ends: Arc<FrontEnds>,
     disk: DiskSpace,
+    access: HttpAccess,
     shutdown: Shutdown,
 ) {
     let pages = Arc::new(MemberPages { front_ends, disk });
-    ottla_common::http::serve(listener, pages, shutdown).await;
+    ottla_common::http::serve(listener, pages, access, shutdown).await;
 }

@@ -21,6 +21,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use ottla_common::coordination::protocol::PREAMBLE;
 use ottla_common::net::{ConnectionPermit, Listener};
+use ottla_common::protected_mode::PeerGuard;
 use ottla_common::shutdown::Shutdown;
 use ottla_common::tls::Acceptor;
 pub use ottla_common::tls::{Stream, StreamReader, StreamWriter};
@@ -32,6 +33,8 @@ pub use self::connections::Connections;
 use self::four_letter::{FourLetterWords, ReportedConfig};
 use crate::limits::{FIRST_BYTE_DEADLINE_MS, HELLO_DEADLINE_MS};
 use crate::requests::Service;
+use crate::tree::Identity;
+use crate::watches::ConnectionKind;
 
 /// A connection whose protocol is known, and the bytes that were read to find out.
 #[derive(Debug)]
@@ -40,10 +43,20 @@ pub struct Arrival<S = Stream> {
     pub peer: SocketAddr,
     /// Everything read so far, from the connection's first byte on.
     pub read: BytesMut,
-    /// The subject of the client's certificate in the form of RFC 2253, if it presented one.
-    pub certificate_subject: Option<String>,
+    /// The identity that the client's certificate proves, if it presented one.
+    pub certificate: Option<Identity>,
+    /// Whether the client gets nothing but the protocol's greeting before it logs in.
+    pub must_log_in: bool,
     /// The connection's entry in the list of connections, which counts its traffic.
     pub connection: ConnectionGuard,
+}
+
+/// How a client port admits connections.
+#[derive(Clone, Debug)]
+pub struct Entrance {
+    /// Present on the TLS port.
+    pub acceptor: Option<Acceptor>,
+    pub guard: PeerGuard,
 }
 
 /// The protocol of a connection.
@@ -93,11 +106,11 @@ impl FrontEnds {
         &self.connections
     }
 
-    /// Accepts connections until the member stops; with TLS if there is an acceptor.
+    /// Accepts connections until the member stops.
     pub async fn serve(
         self: Arc<Self>,
         mut listener: Listener,
-        acceptor: Option<Acceptor>,
+        entrance: Entrance,
         shutdown: Shutdown,
     ) {
         self.words.add_listener(listener.counts());
@@ -106,10 +119,10 @@ impl FrontEnds {
                 accepted = listener.accept() => accepted,
                 () = shutdown.stopped() => return,
             };
-            let (front_ends, acceptor) = (Arc::clone(&self), acceptor.clone());
+            let (front_ends, entrance) = (Arc::clone(&self), entrance.clone());
             // Boxed separately, like the future of each protocol: a connection should only need its
             // own memory, not that of the handshake or of the largest protocol.
-            let beginning = Box::pin(front_ends.begin(stream, peer, acceptor, shutdown.clone()));
+            let beginning = Box::pin(front_ends.begin(stream, peer, entrance, shutdown.clone()));
             shutdown.spawn(async move {
                 if let Some(serving) = beginning.await {
                     serving.await;
@@ -124,9 +137,16 @@ impl FrontEnds {
         self: Arc<Self>,
         stream: TcpStream,
         peer: SocketAddr,
-        acceptor: Option<Acceptor>,
+        entrance: Entrance,
         shutdown: Shutdown,
     ) -> Option<Serving> {
+        let Entrance { acceptor, guard } = entrance;
+        // With `zookeeper.require.sasl` sessions have a login, and the guard protects the rest.
+        let is_allowed = guard.allows(&stream, peer);
+        if !is_allowed && !self.service.requires_login() {
+            guard.log_refusal(peer);
+            return None;
+        }
         let now_ms = self.service.clock().wall_time_ms();
         let connection = self.connections.add(peer, acceptor.is_some(), now_ms);
         let beginning = async {
@@ -134,9 +154,13 @@ impl FrontEnds {
                 None => Stream::Plain(stream),
                 Some(acceptor) => Box::pin(acceptor.accept(stream)).await?,
             };
-            let certificate_subject = stream.peer_subject();
+            let subject = stream.peer_subject();
+            let certificate = subject.map(|id| Identity { scheme: "x509".to_owned(), id });
+            let is_login = |proved| self.service.is_login(proved, ConnectionKind::Native);
+            let must_log_in = (!is_allowed || !self.service.options().logins.schemes.is_empty())
+                && !certificate.as_ref().is_some_and(is_login);
             let read = BytesMut::new();
-            recognise(Arrival { stream, peer, read, certificate_subject, connection }).await
+            recognise(Arrival { stream, peer, read, certificate, must_log_in, connection }).await
         };
         let deadline = Duration::from_millis(HELLO_DEADLINE_MS);
         let recognised = tokio::select! {
@@ -144,7 +168,12 @@ impl FrontEnds {
             () = shutdown.stopped() => return None,
         };
         match recognised {
-            Ok(Ok((protocol, arrival))) => self.dispatch(protocol, arrival, shutdown),
+            Ok(Ok((protocol, arrival))) => {
+                if !is_allowed && matches!(protocol, Protocol::Kafka | Protocol::FourLetterWord) {
+                    guard.log_refusal(peer);
+                }
+                self.dispatch(protocol, arrival, shutdown)
+            }
             Ok(Err(error)) => {
                 tracing::debug!(%peer, %error, "connection broke");
                 None
@@ -165,6 +194,11 @@ impl FrontEnds {
         let (peer, service) = (arrival.peer, Arc::clone(&self.service));
         Some(match protocol {
             Protocol::Native => Box::pin(native::serve(arrival, service, shutdown)),
+            // Kafka's clients cannot log in here, and go on to their next bootstrap address.
+            Protocol::Kafka if arrival.must_log_in => {
+                tracing::debug!(%peer, "connection of a Kafka client closed: no login");
+                return None;
+            }
             Protocol::Kafka => Box::pin(async move { self.kafka.serve(arrival, shutdown).await }),
             Protocol::ZooKeeper => Box::pin(zookeeper::serve(arrival, service, shutdown)),
             Protocol::FourLetterWord => Box::pin(async move {

@@ -31,7 +31,7 @@ use crate::limits::{
 use crate::requests::{
     Administrator, ClientRequest, Granted, Opening, Service, SessionQueue, Submission,
 };
-use crate::tree;
+use crate::tree::{self, Identity};
 use crate::watches::{Answer, Closed, ConnectionKind, Outbox, Outgoing};
 
 /// How much is encoded at a time, and how much to read from the socket at least, in bytes.
@@ -55,7 +55,7 @@ struct Requests {
 
 /// Serves a connection from its hello on.
 pub async fn serve(arrival: Arrival, service: Arc<Service>, shutdown: Shutdown) {
-    let Arrival { stream, peer, mut read, connection, .. } = arrival;
+    let Arrival { stream, peer, mut read, certificate, must_log_in, connection } = arrival;
     let _ = read.split_to(PREAMBLE.len());
     let (stream, mut sink) = stream.into_split();
     let has_spoken = Arc::new(AtomicBool::new(false));
@@ -71,8 +71,17 @@ pub async fn serve(arrival: Arrival, service: Arc<Service>, shutdown: Shutdown) 
         Ok(Err(error)) => return tracing::info!(%peer, %error, "connection closed: bad hello"),
         Err(_) => return tracing::debug!(%peer, "connection closed: no hello"),
     };
+    let digest = hello.digest.as_ref().map(|digest| digest.0.as_bytes());
+    let digests = digest.map(|digest| service.digest_identities(digest)).unwrap_or_default();
+    let is_login = |proved| service.is_login(proved, ConnectionKind::Native);
+    let has_logged_in = certificate.iter().chain(digests.first()).any(is_login);
+    if must_log_in && !has_logged_in {
+        return refuse_stranger(sink, peer, digest.is_some(), &service).await;
+    }
+    let proved: Vec<Identity> = certificate.into_iter().chain(digests).collect();
     if hello.session == SessionRequest::None && hello.version_max >= 1 {
-        return serve_administrator(requests, sink, &service, &shutdown).await;
+        let administrator = Administrator::new(peer.ip(), proved);
+        return serve_administrator(requests, sink, administrator, &service, &shutdown).await;
     }
     let is_new = matches!(hello.session, SessionRequest::New { .. });
     let client_name: String = hello.client_name.chars().take(64).collect();
@@ -90,8 +99,8 @@ pub async fn serve(arrival: Arrival, service: Arc<Service>, shutdown: Shutdown) 
             session,
             last_zxid_seen,
             address: peer.ip(),
-            proved: Vec::new(),
-            must_authenticate: service.requires_authentication(peer.ip()),
+            proved,
+            must_authenticate: !has_logged_in && service.requires_authentication(peer.ip()),
             kind: ConnectionKind::Native,
         };
         service.open_session(opening, outbox.clone()).await
@@ -127,10 +136,35 @@ pub async fn serve(arrival: Arrival, service: Arc<Service>, shutdown: Shutdown) 
     );
 }
 
+/// Answers the hello of a client that has not logged in.
+async fn refuse_stranger(
+    mut sink: StreamWriter,
+    peer: SocketAddr,
+    has_tried: bool,
+    service: &Service,
+) {
+    let error = match has_tried {
+        true => CoordinationError::AuthFailed,
+        false => CoordinationError::SaslRequired,
+    };
+    if let Some(refused) = service.refused_logins().count() {
+        tracing::warn!(
+            %peer, refused,
+            "refused a client: {error}. Check its coordinator.user and coordinator.password"
+        );
+    }
+    let (version, member_id) = (PROTOCOL_VERSION, service.member_id());
+    let hello = ServerHello { version, member_id, session: Err(error) };
+    let deadline = Duration::from_millis(CLOSE_DEADLINE_MS);
+    // The connection is closed whether or not the client gets the reason.
+    let _ = tokio::time::timeout(deadline, send(&mut sink, &hello)).await;
+}
+
 /// Serves a connection without a session.
 async fn serve_administrator(
     requests: Requests,
     mut sink: StreamWriter,
+    administrator: Administrator,
     service: &Service,
     shutdown: &Shutdown,
 ) {
@@ -146,7 +180,6 @@ async fn serve_administrator(
     let hello = ServerHello { version, member_id, session: Ok(grant) };
     let serving = async {
         send(&mut sink, &hello).await?;
-        let administrator = Administrator::new(peer.ip());
         admin::serve(stream, sink, read, service, administrator).await
     };
     let served = tokio::select! {

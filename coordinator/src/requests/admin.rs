@@ -1,15 +1,16 @@
 //! Admin requests: status for everyone, changes for the superuser.
 //!
-//! Everyone who can connect may read the status, as with ZooKeeper's four-letter words. Changes,
-//! and backups, to which no ACL applies, need authentication with `super.digest`. If that is not
-//! configured, they are allowed from localhost.
+//! Everyone whom the port admits may read the status, as with ZooKeeper's four-letter words.
+//! Changes, and backups, to which no ACL applies, need the superuser. If none is configured, they
+//! are allowed from localhost, to clients that have all permissions on the root node. Brokers with
+//! an identity protect the root, so a backup is no way around their ACLs.
 
 use std::net::IpAddr;
 
-use ottla_common::coordination::protocol::CoordinationError;
 use ottla_common::coordination::protocol::admin::{
     AdminRequest, AdminResponse, MemberFigures, MemberInfo, MemberStatus, Members,
 };
+use ottla_common::coordination::protocol::{CoordinationError, permission};
 use ottla_common::types::{MemberId, Zxid};
 
 use super::Service;
@@ -24,15 +25,15 @@ use crate::watches::View;
 #[derive(Debug)]
 pub struct Administrator {
     address: IpAddr,
-    is_super: bool,
+    identities: Vec<Identity>,
     proofs: usize,
     backup: Option<Backup>,
 }
 
 impl Administrator {
-    /// A connection that has not authenticated yet.
-    pub fn new(address: IpAddr) -> Self {
-        Self { address: address.to_canonical(), is_super: false, proofs: 0, backup: None }
+    /// A connection with the identities that its certificate and its hello have proved.
+    pub fn new(address: IpAddr, identities: Vec<Identity>) -> Self {
+        Self { address: address.to_canonical(), identities, proofs: 0, backup: None }
     }
 }
 
@@ -75,17 +76,30 @@ impl Service {
         if scheme != "digest" || administrator.proofs > IDENTITIES_MAX {
             return Err(CoordinationError::AuthFailed);
         }
-        let identity: Option<Identity> = acl::digest_identity(credential);
-        let identity = identity.ok_or(CoordinationError::AuthFailed)?;
-        administrator.is_super |= self.is_super(&identity);
+        let identities = self.digest_identities(credential);
+        if identities.is_empty() {
+            return Err(CoordinationError::AuthFailed);
+        }
+        administrator.identities.extend(identities);
         Ok(AdminResponse::Done)
     }
 
     fn may_change(&self, administrator: &Administrator) -> bool {
-        match self.options.super_digest {
-            Some(_) => administrator.is_super,
-            None => administrator.address.is_loopback(),
+        let Administrator { address, identities, .. } = administrator;
+        if identities.iter().any(|identity| self.is_super(identity)) {
+            return true;
         }
+        if self.options.super_digest.is_some() || !address.is_loopback() {
+            return false;
+        }
+        let mut identities = identities.clone();
+        identities.push(Identity { scheme: "ip".to_owned(), id: address.to_string() });
+        let view = self.live.view();
+        let mut permissions = (0..permission::ALL.count_ones()).map(|bit| 1 << bit);
+        self.options.skips_acl
+            || view.tree().node("/").is_some_and(|root| {
+                permissions.all(|permission| acl::allows(&root.acl, permission, &identities))
+            })
     }
 
     async fn change(&self, request: AdminRequest) -> Result<AdminResponse, CoordinationError> {
@@ -180,6 +194,7 @@ impl Service {
             build_version: env!("CARGO_PKG_VERSION").to_owned(),
             figures: self.figures(machine.tree()),
             applies_imports: true,
+            open_listeners: self.options.protected_mode.open_listeners(),
         }
     }
 

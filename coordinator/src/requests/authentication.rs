@@ -1,13 +1,13 @@
-//! Authentication of connections: digest and SASL.
+//! Authentication of connections: digest and SASL, and which identities count as a login.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use ottla_common::coordination::protocol::CoordinationError;
 
-use super::Service;
 use super::sasl::Exchange;
 use super::session_queue::SessionQueue;
+use super::{Service, ServiceOptions};
 use crate::limits::IDENTITIES_MAX;
 use crate::tree::{Identity, acl};
 use crate::watches::{Answer, Closed, ConnectionKind};
@@ -16,28 +16,62 @@ use crate::watches::{Answer, Closed, ConnectionKind};
 const NONCE_SIZE: usize = 18;
 
 impl Service {
-    /// Whether a client of the native protocol, which has no SASL, must authenticate as the
-    /// superuser. Otherwise clients could bypass the authentication that ZooKeeper's protocol
-    /// requires, by using another protocol on the same port. Without a configured superuser,
-    /// localhost is trusted.
+    /// Whether sessions need a login, by `auth.required` or `zookeeper.require.sasl`.
+    pub fn requires_login(&self) -> bool {
+        self.options.sasl.is_required || !self.options.logins.schemes.is_empty()
+    }
+
+    /// Whether a session of the native protocol must log in. With `zookeeper.require.sasl` alone
+    /// it must too, or clients could bypass SASL by using another protocol on the same port; but if
+    /// no digest is configured, localhost is trusted.
     pub fn requires_authentication(&self, address: IpAddr) -> bool {
-        let can_prove = self.options.super_digest.is_some();
-        self.options.sasl.is_required && (can_prove || !address.to_canonical().is_loopback())
+        let ServiceOptions { logins, super_digest, sasl, .. } = &self.options;
+        let can_prove = super_digest.is_some() || !logins.digests.is_empty();
+        !logins.schemes.is_empty()
+            || sasl.is_required && (can_prove || !address.to_canonical().is_loopback())
+    }
+
+    /// Whether a proved identity counts as a login on a connection of this kind. Anyone can make
+    /// up a digest identity, so only configured ones count.
+    pub fn is_login(&self, identity: &Identity, kind: ConnectionKind) -> bool {
+        let is_listed = self.options.logins.schemes.contains(&identity.scheme);
+        let needs_sasl = self.options.sasl.is_required;
+        match identity.scheme.as_str() {
+            "digest" => {
+                let is_known =
+                    self.options.logins.digests.contains(&identity.id) || self.is_super(identity);
+                is_known && (is_listed || needs_sasl && kind == ConnectionKind::Native)
+            }
+            "sasl" => is_listed || needs_sasl,
+            _ => is_listed,
+        }
+    }
+
+    /// The identities that `user:password` proves. A user in `auth.digests` is also known as
+    /// `sasl:user`, so that the ACLs of its nodes outlast a change of its password.
+    pub fn digest_identities(&self, credential: &[u8]) -> Vec<Identity> {
+        let Some(digest) = acl::digest_identity(credential) else { return Vec::new() };
+        let is_listed = self.options.logins.digests.contains(&digest.id);
+        let user = digest.id.split(':').next().filter(|user| is_listed && !user.is_empty());
+        let user = user.map(|user| Identity { scheme: "sasl".to_owned(), id: user.to_owned() });
+        std::iter::once(digest).chain(user).collect()
     }
 }
 
 impl SessionQueue {
     /// Handles an authentication request.
     pub(super) fn authenticate(&mut self, xid: u64, scheme: &str, credential: &[u8]) {
-        let identity = match scheme {
-            "digest" => acl::digest_identity(credential),
+        let identities = match scheme {
+            "digest" => self.service.digest_identities(credential),
             // The address is known without proof.
             "ip" => return self.reply(xid, Ok(Answer::Done)),
-            _ => None,
+            _ => Vec::new(),
         };
-        let is_super = identity.as_ref().is_some_and(|identity| self.service.is_super(identity));
-        if identity.is_some_and(|identity| self.add_identity(identity)) {
-            self.must_authenticate &= !(is_super && self.kind == ConnectionKind::Native);
+        let is_login = identities.first().map(|proved| self.service.is_login(proved, self.kind));
+        if let Some(is_login) = is_login
+            && identities.into_iter().all(|identity| self.add_identity(identity))
+        {
+            self.must_authenticate &= !is_login;
             self.reply(xid, Ok(Answer::Done));
         } else {
             self.refuse(xid);
@@ -70,10 +104,11 @@ impl SessionQueue {
                 });
                 let Ok(proved) = proved else { return self.refuse(xid) };
                 let identity = Identity { scheme: "sasl".to_owned(), id: proved.user };
+                let is_login = self.service.is_login(&identity, self.kind);
                 if !self.add_identity(identity) {
                     return self.refuse(xid);
                 }
-                self.must_authenticate = false;
+                self.must_authenticate &= !is_login;
                 self.reply(xid, Ok(Answer::Token(proved.token)));
             }
         }

@@ -25,8 +25,11 @@ mod writes;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::Duration;
 
 use ottla_common::clock::Clock;
+use ottla_common::log_throttle::LogThrottle;
+use ottla_common::protected_mode::ProtectedMode;
 use ottla_common::types::{MemberId, SessionId};
 
 pub use admin::Administrator;
@@ -37,12 +40,15 @@ pub use session_queue::{SessionQueue, Submission};
 
 use self::secrets::Secrets;
 use self::tasks::Tasks;
+use crate::config::access::Logins;
 use crate::config::zookeeper::ZooKeeperOptions;
 use crate::consensus::Ensemble;
 use crate::metrics::Metrics;
 use crate::sessions::clocks::ClientClocks;
 use crate::tree::Identity;
 use crate::watches::{LiveState, OutboxMemory};
+
+const REFUSALS_LOGGED_EVERY: Duration = Duration::from_secs(10);
 
 /// The options that affect requests.
 #[derive(Clone, Debug)]
@@ -61,6 +67,8 @@ pub struct ServiceOptions {
     pub container_unused_max_ms: u64,
     /// The digest identity (`user:hash`) of the superuser.
     pub super_digest: Option<String>,
+    pub logins: Logins,
+    pub protected_mode: Arc<ProtectedMode>,
     /// Whether hard quotas are enforced.
     pub enforces_quota: bool,
     /// Whether ACLs are ignored.
@@ -91,6 +99,7 @@ pub struct Service {
     leaderless_since_ms: AtomicU64,
     leaderless: AtomicBool,
     outboxes: OutboxMemory,
+    refused_logins: LogThrottle,
 }
 
 impl Service {
@@ -105,12 +114,17 @@ impl Service {
             leaderless_since_ms: AtomicU64::new(u64::MAX),
             leaderless: AtomicBool::new(false),
             outboxes: OutboxMemory::of_this_machine(),
+            refused_logins: LogThrottle::new(REFUSALS_LOGGED_EVERY),
         }
     }
 
     /// Accounts for the data that is queued on all connections.
     pub fn outboxes(&self) -> &OutboxMemory {
         &self.outboxes
+    }
+
+    pub fn refused_logins(&self) -> &LogThrottle {
+        &self.refused_logins
     }
 
     pub fn options(&self) -> &ServiceOptions {

@@ -21,9 +21,9 @@ pub struct Opening {
     /// The highest zxid that the client has seen.
     pub last_zxid_seen: Zxid,
     pub address: IpAddr,
-    /// Identities that the client has proved by a certificate.
+    /// Identities that the client has proved by a certificate or in its hello.
     pub proved: Vec<Identity>,
-    /// Whether the client must authenticate with SASL first.
+    /// Whether the client must log in first.
     pub must_authenticate: bool,
     /// What the client expects of the connection.
     pub kind: ConnectionKind,

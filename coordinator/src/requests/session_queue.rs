@@ -54,7 +54,7 @@ pub struct SessionQueue {
     pub(super) queue: RequestQueue,
     /// Orders the writes: if one is given up, none after it is applied.
     pub(super) writes: WriteChain,
-    /// Whether the client must authenticate with SASL before anything else.
+    /// Whether the client must log in before anything else.
     pub(super) must_authenticate: bool,
     pub(super) sasl: Option<Exchange>,
 }

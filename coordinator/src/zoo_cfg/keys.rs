@@ -3,7 +3,7 @@
 //! listed without their prefix `zookeeper.`.
 
 /// The settings that are used.
-pub const USED: [&str; 55] = [
+pub const USED: [&str; 63] = [
     "4lw.commands.whitelist",
     "DigestAuthenticationProvider.digestAlg",
     "DigestAuthenticationProvider.superDigest",
@@ -43,6 +43,14 @@ pub const USED: [&str; 55] = [
     "ssl.keyStore.passwordPath",
     "ssl.keyStore.type",
     "ssl.ocsp",
+    "ssl.quorum.keyStore.location",
+    "ssl.quorum.keyStore.password",
+    "ssl.quorum.keyStore.passwordPath",
+    "ssl.quorum.keyStore.type",
+    "ssl.quorum.trustStore.location",
+    "ssl.quorum.trustStore.password",
+    "ssl.quorum.trustStore.passwordPath",
+    "ssl.quorum.trustStore.type",
     "ssl.trustStore.location",
     "ssl.trustStore.password",
     "ssl.trustStore.passwordPath",
@@ -134,7 +142,7 @@ const WITHOUT_EFFECT: [Group; 15] = [
         ],
     },
     Group {
-        reason: "members authenticate each other by ottla.peer.key, without certificates",
+        reason: "members authenticate each other by ottla.peer.key, or by sslQuorum with fixed rules",
         names: &[
             "kerberos.canonicalizeHostNames",
             "portUnification",
@@ -266,7 +274,7 @@ const WITHOUT_EFFECT: [Group; 15] = [
 ];
 
 /// Settings without effect whose value asks for what this server always does.
-const HOLDS_ANYWAY: [(&str, &str); 13] = [
+const HOLDS_ANYWAY: [(&str, &str); 16] = [
     ("admin.enableServer", "false"),
     ("audit.enable", "false"),
     ("client.certReload", "true"),
@@ -279,6 +287,9 @@ const HOLDS_ANYWAY: [(&str, &str); 13] = [
     ("localSessionsEnabled", "false"),
     ("multiAddress.enabled", "false"),
     ("portUnification", "false"),
+    ("ssl.quorum.clientAuth", "need"),
+    ("ssl.quorum.hostnameVerification", "true"),
+    ("sslQuorumReloadCertFiles", "true"),
     ("syncEnabled", "true"),
 ];
 

@@ -74,9 +74,21 @@ impl Translation {
             self.set("secureClientPort", "tls.trust.store", String::new());
         }
         self.take("ssl.clientAuth", "tls.client.auth", str::to_owned);
-        for (store, ours) in
-            [("ssl.keyStore", "tls.key.store"), ("ssl.trustStore", "tls.trust.store")]
-        {
+        self.stores("ssl", "tls");
+    }
+
+    /// Translates the stores for connections between members.
+    pub fn quorum_tls(&mut self) {
+        if self.given.boolean("sslQuorum", false).is_ok_and(|is_set| is_set) {
+            self.stores("ssl.quorum", "peer.tls");
+        }
+    }
+
+    /// Translates the key store and the trust store whose keys have these prefixes.
+    fn stores(&mut self, their_prefix: &str, our_prefix: &str) {
+        for (theirs, ours) in [("keyStore", "key.store"), ("trustStore", "trust.store")] {
+            let store = format!("{their_prefix}.{theirs}");
+            let ours = &format!("{our_prefix}.{ours}");
             self.take(&format!("{store}.location"), ours, str::to_owned);
             self.take(&format!("{store}.type"), &format!("{ours}.type"), str::to_owned);
             let option = format!("{ours}.password");

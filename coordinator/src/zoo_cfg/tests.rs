@@ -128,7 +128,6 @@ fn what_has_no_effect_is_told_once_with_reasons_and_what_nobody_knows_is_refused
 fn what_cannot_be_kept_is_refused_and_names_its_line() {
     for (line, part) in [
         ("ssl.crl=true", "revocation"),
-        ("sslQuorum=true", "private network"),
         ("quorum.auth.enableSasl=true", "peer.key"),
         ("authProvider.1=com.example.Mine", "no Java"),
         ("maxClientCnxns=many", "number"),
@@ -174,6 +173,17 @@ fn all_mistakes_are_reported_together_each_with_file_and_line() {
         assert!(is_named, "{key} of line {line} is missing in {error}");
     }
     assert_eq!(error.lines().count(), 11, "{error}");
+}
+
+#[test]
+fn ssl_quorum_names_the_stores_of_the_peer_port() {
+    let text = "sslQuorum=true\nssl.quorum.keyStore.location=k\nssl.quorum.keyStore.password=p\n\
+        ssl.quorum.trustStore.location=t\nssl.quorum.hostnameVerification=true";
+    let stores = config(&format!("{STANDALONE}{text}")).ensemble.peer_stores.unwrap();
+    assert_eq!(stores.key_store.password.expose(), "p");
+    assert_eq!(stores.trust_store, ottla_common::tls::Store::file("t"));
+    let bare = read_text(&format!("{STANDALONE}sslQuorum=true"), None, &[]).unwrap().settings;
+    assert!(Config::from_settings(&bare).unwrap_err().to_string().contains("key.store"));
 }
 
 #[test]

@@ -14,7 +14,7 @@ use crate::config::Config;
 use crate::config::mistakes::Mistakes;
 
 /// Settings that correspond to one of our options, with the same values.
-const SAME: [(&str, &str); 7] = [
+const SAME: [(&str, &str); 8] = [
     ("4lw.commands.whitelist", "zookeeper.four.letter.words"),
     ("DigestAuthenticationProvider.superDigest", "super.digest"),
     ("X509AuthenticationProvider.superUser", "zookeeper.x509.super.user"),
@@ -22,6 +22,7 @@ const SAME: [(&str, &str); 7] = [
     ("java.security.auth.login.config", "zookeeper.jaas.file"),
     ("readonlymode.enabled", "zookeeper.read.only"),
     ("reconfigEnabled", "zookeeper.reconfig"),
+    ("sslQuorum", "peer.tls"),
 ];
 
 /// A translation in progress.
@@ -58,6 +59,7 @@ impl Translation {
             self.take(key, ours, str::to_owned);
         }
         self.authentication();
+        self.quorum_tls();
         self.monitoring();
         for (key, setting) in self.given.iter() {
             if let Some(key) = key.strip_prefix("ottla.") {
@@ -112,9 +114,6 @@ impl Translation {
         let names = "expected false: clients are known by their certificates, not their names";
         only("ssl.clientHostnameVerification", &["false"], names);
         only("DigestAuthenticationProvider.digestAlg", &["SHA1"], "expected SHA1");
-        let plain = "expected false: members do not encrypt what they send each other; connect \
-            them by a private network";
-        only("sslQuorum", &["false"], plain);
         if !has_peer_key {
             let key = "expected false, or ottla.peer.key, the secret by which members authenticate \
                 each other";

@@ -4,20 +4,20 @@ use std::time::Duration;
 
 use futures_util::{SinkExt, StreamExt};
 use tokio::io::AsyncWriteExt;
-use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio_util::codec::{Framed, FramedRead, FramedWrite};
 
 use super::super::codec::{CodecError, MessageCodec};
+use super::super::login::CoordinatorLogin;
 use super::super::protocol::{
     ClientHello, CoordinationError, PREAMBLE, PROTOCOL_VERSION, ServerFrame, ServerHello,
     SessionGrant,
 };
+use crate::tls::{StreamReader, StreamWriter};
 
 /// A connection after the handshake.
 pub struct MemberConnection {
-    pub frames: FramedRead<OwnedReadHalf, MessageCodec<ServerFrame>>,
-    pub requests: FramedWrite<OwnedWriteHalf, MessageCodec<ServerFrame>>,
+    pub frames: FramedRead<StreamReader, MessageCodec<ServerFrame>>,
+    pub requests: FramedWrite<StreamWriter, MessageCodec<ServerFrame>>,
     pub grant: SessionGrant,
 }
 
@@ -36,16 +36,20 @@ pub enum ConnectError {
 /// Connects and performs the handshake, which may take at most `timeout`.
 pub async fn connect(
     address: &str,
+    login: &CoordinatorLogin,
     hello: &ClientHello,
     timeout: Duration,
 ) -> Result<MemberConnection, ConnectError> {
-    let opening = tokio::time::timeout(timeout, open(address, hello));
+    let opening = tokio::time::timeout(timeout, open(address, login, hello));
     opening.await.unwrap_or(Err(ConnectError::NoAnswer))
 }
 
-async fn open(address: &str, hello: &ClientHello) -> Result<MemberConnection, ConnectError> {
-    let mut stream = TcpStream::connect(address).await.map_err(CodecError::from)?;
-    stream.set_nodelay(true).map_err(CodecError::from)?;
+async fn open(
+    address: &str,
+    login: &CoordinatorLogin,
+    hello: &ClientHello,
+) -> Result<MemberConnection, ConnectError> {
+    let mut stream = login.dial(address).await.map_err(CodecError::from)?;
     stream.write_all(&PREAMBLE).await.map_err(CodecError::from)?;
     let mut framed = Framed::new(stream, MessageCodec::<ServerHello>::new());
     framed.send(hello).await?;

@@ -157,7 +157,7 @@ impl Driver {
                 let Some(address) = self.config.addresses.get(place).cloned() else { break };
                 let sent_at_ms = monotonic_ms();
                 let timeout = self.heartbeat_interval().clamp(HELLO_TIMEOUT_MIN, HELLO_TIMEOUT_MAX);
-                match connect(&address, &self.hello(), timeout).await {
+                match connect(&address, &self.config.login, &self.hello(), timeout).await {
                     Ok(connection) => {
                         debug!(address, session_id = %connection.grant.session_id, "connected");
                         self.session_granted(&connection.grant, sent_at_ms);
@@ -199,6 +199,7 @@ impl Driver {
             client_name: self.config.client_name.clone(),
             session,
             last_zxid_seen: self.last_zxid_seen,
+            digest: self.config.login.digest.clone(),
         }
     }
 
@@ -371,7 +372,9 @@ impl Driver {
 
     /// Sends what must come first on each connection: credentials, then the reads to be repeated.
     async fn begin(&mut self, connection: &mut MemberConnection) -> Result<(), String> {
-        for (scheme, credential) in self.config.auth.clone() {
+        let digest = self.config.login.digest.clone();
+        let digest = digest.map(|digest| ("digest".to_owned(), digest.0.into_bytes()));
+        for (scheme, credential) in digest.into_iter().chain(self.config.auth.clone()) {
             let request = Request::Auth { scheme, credential };
             self.send(connection, request, PendingRequest::NoCaller).await?;
         }

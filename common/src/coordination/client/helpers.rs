@@ -8,8 +8,8 @@ use crate::coordination::protocol::{
 };
 
 impl Client {
-    /// Creates a node without access restrictions. Returns its path, which for sequential nodes
-    /// includes the number.
+    /// Creates a node that is open to everyone, unless the client has a `node_acl`. Returns its
+    /// path, which for sequential nodes includes the number.
     pub async fn create(
         &self,
         path: &str,

@@ -135,6 +135,9 @@ pub struct MemberStatus {
     /// Whether the member supports [`Op::Import`](super::Op::Import); older builds do not.
     #[serde(default)]
     pub applies_imports: bool,
+    /// The listeners that serve other machines without a login.
+    #[serde(default)]
+    pub open_listeners: Vec<String>,
 }
 
 /// Figures about a member's log and clients. Counters start with the process.

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use ottla_common::coordination::codec::{CodecError, decode_message, take_frame};
+use ottla_common::tls::Stream;
 use ottla_common::types::MemberId;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
@@ -65,6 +66,9 @@ where
                 continue;
             }
         };
+        if !shared.options.security.guard.admits(&stream, peer) {
+            continue;
+        }
         let place = handshakes.admit();
         number += 1;
         let owner = Arc::clone(&shared);
@@ -95,10 +99,10 @@ where
 /// Runs the handshake. Returns `None` if it failed, after logging the reason.
 async fn greet<M: WireMessage, R: Receiver<M>>(
     shared: &Shared<M, R>,
-    mut stream: TcpStream,
+    socket: TcpStream,
     peer: SocketAddr,
-) -> Option<(TcpStream, Dialler)> {
-    let _ = stream.set_nodelay(true);
+) -> Option<(Stream, Dialler)> {
+    let _ = socket.set_nodelay(true);
     let side = Side {
         member_id: shared.options.member_id,
         key: &shared.options.key,
@@ -106,13 +110,20 @@ async fn greet<M: WireMessage, R: Receiver<M>>(
         address: &shared.options.address,
     };
     let deadline = Duration::from_millis(PEER_HANDSHAKE_DEADLINE_MS);
-    let greeted = handshake::accept(&mut stream, &side, |id| shared.is_member(id));
+    let greeted = async {
+        let mut stream = match &shared.options.security.tls {
+            Some(tls) => tls.acceptor.accept(socket).await?,
+            None => Stream::Plain(socket),
+        };
+        let dialler = handshake::accept(&mut stream, &side, |id| shared.address_of(id)).await?;
+        Ok((stream, dialler))
+    };
     let greeted = tokio::select! {
         greeted = tokio::time::timeout(deadline, greeted) => greeted,
         () = shared.shutdown.stopped() => return None,
     };
     match greeted {
-        Ok(Ok(dialler)) => Some((stream, dialler)),
+        Ok(Ok(greeted)) => Some(greeted),
         Ok(Err(error @ (HandshakeError::Codec(CodecError::Io(_)) | HandshakeError::NotAPeer))) => {
             tracing::debug!(%peer, %error, "no handshake with a member");
             None
@@ -134,7 +145,7 @@ async fn greet<M: WireMessage, R: Receiver<M>>(
 /// Passes a member's messages to the receiver until the connection ends.
 async fn receive_all<M: WireMessage, R: Receiver<M>>(
     shared: &Shared<M, R>,
-    mut stream: TcpStream,
+    mut stream: Stream,
     from: MemberId,
     mut read: BytesMut,
 ) -> Result<(), CodecError> {

@@ -5,6 +5,8 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use ottla_common::coordination::codec::CodecError;
+use ottla_common::net::host_of;
+use ottla_common::tls::Stream;
 use ottla_common::types::MemberId;
 use rustix::net::sockopt;
 use tokio::io::AsyncReadExt;
@@ -60,7 +62,7 @@ async fn connect<M: WireMessage, R: Receiver<M>>(
     shared: &Shared<M, R>,
     to: MemberId,
     address: &str,
-) -> Result<TcpStream, HandshakeError> {
+) -> Result<Stream, HandshakeError> {
     let side = Side {
         member_id: shared.options.member_id,
         key: &shared.options.key,
@@ -68,7 +70,11 @@ async fn connect<M: WireMessage, R: Receiver<M>>(
         address: &shared.options.address,
     };
     let connecting = async {
-        let mut stream = open(address).await?;
+        let socket = open(address).await?;
+        let mut stream = match &shared.options.security.tls {
+            Some(tls) => tls.connector.connect(host_of(address), socket).await?,
+            None => Stream::Plain(socket),
+        };
         handshake::dial(&mut stream, &side, to).await?;
         Ok(stream)
     };
@@ -90,7 +96,7 @@ async fn open(address: &str) -> io::Result<TcpStream> {
 async fn converse<M: WireMessage, R: Receiver<M>>(
     shared: &Shared<M, R>,
     to: MemberId,
-    stream: TcpStream,
+    stream: Stream,
 ) {
     let (mut source, sink) = stream.into_split();
     let link = Arc::new(Link::new(sink));

@@ -13,20 +13,22 @@
 //! the key, the acceptor reveals no reason for a refusal except a different protocol version.
 //!
 //! The key authenticates members. It neither encrypts their messages nor protects a connection from
-//! being hijacked on the path. Where that is a threat, connect members over TLS or a private
-//! network.
+//! being hijacked on the path. `peer.tls` does both. The dialler then checks the acceptor's name
+//! as any TLS client does, and the acceptor checks that the dialler's certificate names the host of
+//! the member that it claims to be. Neither looks anything up in the DNS for that.
 
 use bytes::BytesMut;
 use hmac::{Hmac, KeyInit, Mac};
 use ottla_common::coordination::codec::{
     CodecError, decode_message, encode_frame, encode_message, take_frame,
 };
+use ottla_common::net::host_of;
+use ottla_common::tls::Stream;
 use ottla_common::types::{MemberId, Uuid};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::Sha256;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 const MAGIC: [u8; 8] = *b"OTTLAPR\x01";
 const VERSION: u16 = 1;
@@ -105,6 +107,10 @@ pub enum HandshakeError {
          `ottla coordinator add {0} --peer HOST:PORT --client HOST:PORT`"
     )]
     NotAMember(MemberId),
+    #[error("its certificate does not name the host of member {0}")]
+    WrongName(MemberId),
+    #[error("TLS: {0}")]
+    Tls(String),
     #[error("it refuses: {0}")]
     Refused(String),
 }
@@ -115,9 +121,19 @@ impl From<std::io::Error> for HandshakeError {
     }
 }
 
+impl From<ottla_common::tls::HandshakeError> for HandshakeError {
+    fn from(error: ottla_common::tls::HandshakeError) -> Self {
+        use ottla_common::tls::HandshakeError::{Closed, Io};
+        match error {
+            error @ (Closed | Io(_)) => std::io::Error::from(error).into(),
+            error => Self::Tls(error.to_string()),
+        }
+    }
+}
+
 /// Runs the dialler's side. On success, the acceptor is member `to` and knows the key.
 pub async fn dial(
-    stream: &mut TcpStream,
+    stream: &mut Stream,
     side: &Side<'_>,
     to: MemberId,
 ) -> Result<(), HandshakeError> {
@@ -152,11 +168,11 @@ pub async fn dial(
 }
 
 /// Runs the acceptor's side. Admits known members, and unknown ones of the same ensemble: they may
-/// have been added while this member was away.
+/// have been added while this member was away. `address_of` returns the address of a known member.
 pub async fn accept(
-    stream: &mut TcpStream,
+    stream: &mut Stream,
     side: &Side<'_>,
-    is_member: impl Fn(MemberId) -> bool,
+    address_of: impl Fn(MemberId) -> Option<String>,
 ) -> Result<Dialler, HandshakeError> {
     let mut read = BytesMut::new();
     let hello: Hello = receive(stream, &mut read).await?;
@@ -180,8 +196,16 @@ pub async fn accept(
             return Err(HandshakeError::NotMe(hello.to));
         }
         let is_of_ours = side.cluster_id.is_some() && hello.cluster_id == side.cluster_id;
-        if hello.from == side.member_id || !(is_of_ours || is_member(hello.from)) {
+        let known = address_of(hello.from);
+        if hello.from == side.member_id || !(is_of_ours || known.is_some()) {
             return Err(HandshakeError::NotAMember(hello.from));
+        }
+        // A new or moved member tells its address itself. That counts only with the key, since the
+        // authority may have signed the certificates of other machines too.
+        let told = (!side.key.is_empty()).then_some(&hello.address);
+        let is_named = |address: &String| stream.peer_has_name(host_of(address));
+        if matches!(stream, Stream::Tls(_)) && !known.iter().chain(told).any(is_named) {
+            return Err(HandshakeError::WrongName(hello.from));
         }
         Ok(())
     });
@@ -192,7 +216,7 @@ pub async fn accept(
     Ok(Dialler { member_id: hello.from, address: hello.address, read })
 }
 
-async fn refuse<T>(stream: &mut TcpStream, error: HandshakeError) -> Result<T, HandshakeError> {
+async fn refuse<T>(stream: &mut Stream, error: HandshakeError) -> Result<T, HandshakeError> {
     send(stream, &Answer::Refused { reason: error.to_string() }).await?;
     Err(error)
 }
@@ -223,14 +247,15 @@ fn mac(key: &[u8], side: &[u8], hello: &[u8], nonce: &Nonce) -> Hmac<Sha256> {
     mac
 }
 
-async fn send<T: Serialize>(stream: &mut TcpStream, message: &T) -> Result<(), HandshakeError> {
+async fn send<T: Serialize>(stream: &mut Stream, message: &T) -> Result<(), HandshakeError> {
     let mut bytes = BytesMut::new();
     encode_frame(message, FRAME_SIZE_MAX, &mut bytes)?;
-    Ok(stream.write_all(&bytes).await?)
+    stream.write_all(&bytes).await?;
+    Ok(stream.flush().await?)
 }
 
 async fn receive<T: DeserializeOwned>(
-    stream: &mut TcpStream,
+    stream: &mut Stream,
     read: &mut BytesMut,
 ) -> Result<T, HandshakeError> {
     loop {

@@ -1,6 +1,6 @@
 //! Sends messages to one connected member. A flush writes to the socket on the caller's thread, as
 //! far as the socket accepts it, and leaves the rest to the connection's task: waking that takes
-//! longer than most writes.
+//! longer than most writes. With TLS the task writes everything.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, BytesMut};
 use ottla_common::coordination::codec::CodecError;
+use ottla_common::tls::StreamWriter;
 use parking_lot::Mutex;
+use tokio::io::AsyncWriteExt;
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::Notify;
 
@@ -26,9 +28,15 @@ const WRITTEN_AT_ONCE_MAX: usize = 64 * 1024;
 
 /// The sending side of a connection.
 pub struct Link<M> {
-    sink: OwnedWriteHalf,
+    sink: Sink,
     waiting: Mutex<Waiting<M>>,
     left_to_task: Notify,
+}
+
+enum Sink {
+    Plain(OwnedWriteHalf),
+    /// Only the task takes the lock.
+    Tls(tokio::sync::Mutex<StreamWriter>),
 }
 
 struct Waiting<M> {
@@ -42,7 +50,11 @@ struct Waiting<M> {
 }
 
 impl<M: WireMessage> Link<M> {
-    pub fn new(sink: OwnedWriteHalf) -> Self {
+    pub fn new(sink: StreamWriter) -> Self {
+        let sink = match sink {
+            StreamWriter::Plain(socket) => Sink::Plain(socket),
+            encrypted @ StreamWriter::Tls(_) => Sink::Tls(encrypted.into()),
+        };
         let (messages, bytes) = (VecDeque::new(), BytesMut::new());
         let waiting = Mutex::new(Waiting { messages, size: 0, bytes, is_tasks: false });
         Self { sink, waiting, left_to_task: Notify::new() }
@@ -71,22 +83,12 @@ impl<M: WireMessage> Link<M> {
         // An error here occurs again in the task, which reports it.
         let is_written = waiting.size <= WRITTEN_AT_ONCE_MAX
             && waiting.encode().is_ok()
-            && self.write_now(&mut waiting.bytes).is_ok();
+            && matches!(&self.sink, Sink::Plain(to) if write_now(to, &mut waiting.bytes).is_ok());
         if !is_written {
             waiting.is_tasks = true;
             drop(waiting);
             self.left_to_task.notify_one();
         }
-    }
-
-    fn write_now(&self, bytes: &mut BytesMut) -> io::Result<()> {
-        while !bytes.is_empty() {
-            match self.sink.try_write(bytes)? {
-                0 => return Err(io::ErrorKind::WriteZero.into()),
-                size => bytes.advance(size),
-            }
-        }
-        Ok(())
     }
 
     /// The task: writes what [`Link::flush`] leaves to it, until the connection breaks.
@@ -111,14 +113,32 @@ impl<M: WireMessage> Link<M> {
     }
 
     async fn write_all(&self, mut bytes: BytesMut) -> io::Result<()> {
-        while let Err(error) = self.write_now(&mut bytes) {
+        let socket = match &self.sink {
+            Sink::Plain(socket) => socket,
+            Sink::Tls(sink) => {
+                let mut sink = sink.lock().await;
+                sink.write_all(&bytes).await?;
+                return sink.flush().await;
+            }
+        };
+        while let Err(error) = write_now(socket, &mut bytes) {
             if error.kind() != io::ErrorKind::WouldBlock {
                 return Err(error);
             }
-            self.sink.writable().await?;
+            socket.writable().await?;
         }
         Ok(())
     }
+}
+
+fn write_now(socket: &OwnedWriteHalf, bytes: &mut BytesMut) -> io::Result<()> {
+    while !bytes.is_empty() {
+        match socket.try_write(bytes)? {
+            0 => return Err(io::ErrorKind::WriteZero.into()),
+            size => bytes.advance(size),
+        }
+    }
+    Ok(())
 }
 
 impl<M: WireMessage> Waiting<M> {

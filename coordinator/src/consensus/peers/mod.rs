@@ -7,7 +7,7 @@
 //!
 //! A connection begins with a handshake (`handshake.rs`). Both sides prove that they know the
 //! ensemble's key, and exchange their member IDs and ensemble IDs. Nothing else is read from an
-//! unauthenticated peer.
+//! unauthenticated peer. With `peer.tls`, all of this runs within mutual TLS.
 //!
 //! Frames follow: a 4-byte big-endian length and a message in MessagePack, without field names,
 //! since both sides know the types and there are many entries.
@@ -17,6 +17,7 @@ mod dial;
 mod handshake;
 mod link;
 mod refusals;
+mod security;
 #[cfg(test)]
 mod tests;
 
@@ -33,6 +34,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use self::link::Link;
 use self::refusals::RefusalThrottle;
+pub use self::security::{PeerSecurity, PeerTls};
 use crate::limits::UNLISTED_PEERS_MAX;
 
 /// A message that members exchange.
@@ -64,6 +66,7 @@ pub struct PeerOptions {
     pub address: String,
     /// The secret shared by all members. If empty, members trust everyone who can reach them.
     pub key: Arc<[u8]>,
+    pub security: PeerSecurity,
 }
 
 impl std::fmt::Debug for PeerOptions {
@@ -73,6 +76,7 @@ impl std::fmt::Debug for PeerOptions {
             .field("member_id", &self.member_id)
             .field("address", &self.address)
             .field("key", &key)
+            .field("security", &self.security)
             .finish()
     }
 }
@@ -231,6 +235,10 @@ impl<M: WireMessage, R: Receiver<M>> Shared<M, R> {
             peer.link = None;
         }
         self.receiver.disconnected(to);
+    }
+
+    fn address_of(&self, id: MemberId) -> Option<String> {
+        self.peers.lock().get(&id).map(|peer| peer.address.clone())
     }
 
     fn is_member(&self, id: MemberId) -> bool {

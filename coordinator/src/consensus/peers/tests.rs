@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 
-use super::{PeerOptions, Peers, Receiver, WireMessage};
+use super::{PeerOptions, PeerSecurity, Peers, Receiver, WireMessage};
 use crate::limits::PEER_HANDSHAKES_MAX;
 
 impl WireMessage for String {
@@ -62,7 +62,12 @@ impl Member {
         let address = listener.local_addr().unwrap().to_string();
         let (heard, hears) = mpsc::unbounded_channel();
         let key = key.as_bytes().into();
-        let options = PeerOptions { member_id: MemberId(id), address: address.clone(), key };
+        let options = PeerOptions {
+            member_id: MemberId(id),
+            address: address.clone(),
+            key,
+            security: PeerSecurity::default(),
+        };
         let shutdown = Shutdown::new();
         let receiver = Arc::new(TestReceiver { cluster_id, heard });
         let peers = Peers::start(options, listener, receiver, &shutdown);

@@ -58,7 +58,11 @@ impl Trio {
             wal,
             ..EnsembleOptions::new(MemberId(id), self.folders[&id].path())
         };
-        let network = NetworkOptions { listener, key: b"key".as_slice().into() };
+        let network = NetworkOptions {
+            listener,
+            key: b"key".as_slice().into(),
+            security: Default::default(),
+        };
         let shutdown = Shutdown::new();
         let started = Ensemble::start_with_others((self.change)(options), Some(network), &shutdown);
         let (ensemble, live) = started.unwrap();

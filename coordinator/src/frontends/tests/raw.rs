@@ -93,8 +93,14 @@ impl RawClient {
         let mut stream = TcpStream::connect(address).await.unwrap();
         stream.write_all(&PREAMBLE).await.unwrap();
         let client_name = "test".to_owned();
-        let hello =
-            ClientHello { version_min: 1, version_max: 9, client_name, session, last_zxid_seen };
+        let hello = ClientHello {
+            version_min: 1,
+            version_max: 9,
+            client_name,
+            session,
+            last_zxid_seen,
+            digest: None,
+        };
         let grant = SessionGrant {
             session_id: SessionId(0),
             password: vec![],

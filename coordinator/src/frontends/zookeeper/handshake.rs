@@ -15,7 +15,6 @@ use super::messages::{ConnectRequest, ConnectResponse};
 use crate::frontends::connections::ConnectionGuard;
 use crate::limits::{HELLO_DEADLINE_MS, PASSWORD_SIZE};
 use crate::requests::{Granted, Opening, Service, SessionQueue};
-use crate::tree::Identity;
 use crate::watches::{ConnectionKind, Outbox};
 
 /// Minimum size of the first message, in bytes: old clients that send no password.
@@ -40,7 +39,7 @@ pub async fn open<S>(arrival: Arrival<S>, service: &Arc<Service>) -> io::Result<
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let Arrival { mut stream, peer, mut read, certificate_subject, connection } = arrival;
+    let Arrival { mut stream, peer, mut read, certificate, connection, .. } = arrival;
     let deadline = Duration::from_millis(HELLO_DEADLINE_MS);
     let request = tokio::time::timeout(deadline, first_message(&mut stream, &mut read)).await;
     let request = request.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
@@ -53,13 +52,14 @@ where
             password: request.passwd.unwrap_or_default(),
         },
     };
-    let proved = certificate_subject.map(|id| Identity { scheme: "x509".to_owned(), id });
+    let is_login = |proved| service.is_login(proved, ConnectionKind::ZooKeeper);
+    let must_authenticate = service.requires_login() && !certificate.as_ref().is_some_and(is_login);
     let opening = Opening {
         session,
         last_zxid_seen: Zxid(request.last_zxid_seen),
         address: peer.ip(),
-        proved: proved.into_iter().collect(),
-        must_authenticate: service.options().sasl.is_required,
+        proved: certificate.into_iter().collect(),
+        must_authenticate,
         kind: ConnectionKind::ZooKeeper,
     };
     let outbox = Outbox::new(service.outboxes());
