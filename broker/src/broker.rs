@@ -18,10 +18,15 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use ottla_common::clock::{Clock, wall_time_ms};
-use ottla_common::cluster_tree::{BrokerRegistration, ClusterId, InterBrokerSecret, PARENT_PATHS};
+use ottla_common::cluster_tree::{
+    BrokerRegistration, ClusterId, InterBrokerSecret, PARENT_PATHS, access,
+};
 use ottla_common::coordination::client::{Client, ClientConfig, CoordinationClientError};
+use ottla_common::coordination::login::CoordinatorLogin;
 use ottla_common::coordination::protocol::{CoordinationError, CreateMode};
+use ottla_common::http::HttpAccess;
 use ottla_common::net::{ConnectionLimits, LimitKeys, Listener};
+use ottla_common::protected_mode::ProtectedMode;
 use ottla_common::shutdown::Shutdown;
 use ottla_common::types::{BrokerId, Uuid};
 use tokio::net::TcpListener;
@@ -126,8 +131,8 @@ impl Broker {
         shutdown: &Shutdown,
         background: Shutdown,
     ) -> Result<RunningBroker, Error> {
-        let listeners = bind(&config).await?;
-        let client = client(&config);
+        let mut listeners = bind(&config).await?;
+        let client = client(&config)?;
         let coordinator = CoordinatorWait { client: &client, shutdown };
         coordinator.until_answered(async || client.connected().await).await?;
         refuse_taken_id(&config, &coordinator).await?;
@@ -137,6 +142,7 @@ impl Broker {
         let dialler = dialler(&config, &listeners, secret)?;
         let stored =
             coordinator.until_answered(async || live::stored(&config, &client).await).await?;
+        let protected_mode = listeners::guard(&config, &mut listeners);
         let logs = open_logs(&stored, cluster_id).await?;
         let previous = previous_registration(&config, &client);
         let other = coordinator.until_answered(async || previous.end().await).await?;
@@ -164,7 +170,16 @@ impl Broker {
         };
         coordinator.until_answered(async || directories.advance().await).await?;
         background.spawn(directories.clone().run(background.clone()));
-        let registrar = registrar(&config, previous, &seen, &addresses);
+        let pages = BrokerPages {
+            parts: parts.clone(),
+            broker_epoch: broker_epoch.clone(),
+            connections: limits.connections.clone(),
+            unread: limits.unread.clone(),
+            protected_mode: protected_mode.clone(),
+            has_joined: AtomicBool::default(),
+        };
+        let http_address = monitor(&config, pages, &background).await?;
+        let registrar = registrar(&config, previous, &seen, &addresses, &protected_mode);
         background.spawn(registrar.run(registered, background.clone()));
         let isr_keeper = IsrKeeper {
             client: client.clone(),
@@ -191,14 +206,6 @@ impl Broker {
         background.spawn(parts.metrics.clone().forget_idle_names(background.clone()));
         let clock = Arc::clone(parts.replicas.logs().clock());
         background.spawn(compare_clocks(client.clone(), clock, background.clone()));
-        let pages = BrokerPages {
-            parts: parts.clone(),
-            broker_epoch: broker_epoch.clone(),
-            connections: limits.connections.clone(),
-            unread: limits.unread.clone(),
-            has_joined: AtomicBool::default(),
-        };
-        let http_address = monitor(&config, pages, &background).await?;
         until_ready(&config, &coordinator, &parts.image, &broker_epoch).await?;
         let serving = shutdown.child();
         serve_all(listeners, limits, &config, &parts, &serving);
@@ -282,17 +289,28 @@ async fn monitor(
     };
     let listener = Listener::new(bound, limits, LimitKeys::NONE);
     let address = listener.local_addr().map_err(Error::Listen)?;
-    background.spawn(ottla_common::http::serve(listener, Arc::new(pages), background.clone()));
+    let access = HttpAccess::new(config.access.http_token.clone(), address, &pages.protected_mode);
+    background.spawn(ottla_common::http::serve(
+        listener,
+        Arc::new(pages),
+        access,
+        background.clone(),
+    ));
     Ok(Some(address))
 }
 
-fn client(config: &BrokerConfig) -> Client {
+fn client(config: &BrokerConfig) -> Result<Client, Error> {
+    let get = |key: &str| Some(config.access.coordinator_login.get(key)?.expose().to_owned());
+    let login = CoordinatorLogin::from_properties(&get).map_err(Error::Config)?;
+    let sets_acls = login.has_identity() && config.access.coordinator_set_acl;
     let addresses = config.coordinator.addresses.clone();
     let name = format!("broker {}", config.broker_id);
-    Client::start(ClientConfig {
+    Ok(Client::start(ClientConfig {
+        login,
+        node_acl: sets_acls.then_some(access::node_acl),
         session_timeout_ms: config.coordinator.session_timeout_ms,
         ..ClientConfig::new(addresses, &name)
-    })
+    }))
 }
 
 fn previous_registration(config: &BrokerConfig, client: &Client) -> PreviousRegistration {
@@ -326,8 +344,9 @@ fn id_in_use(holder: &IdHolder) -> Error {
     ))
 }
 
-/// Creates the parent nodes of the tree, and the cluster ID unless another broker has.
+/// Protects the tree, and creates its parent nodes and the cluster ID unless another broker has.
 async fn agree_on_cluster(client: &Client) -> Result<Uuid, CoordinationClientError> {
+    access::protect(client).await?;
     for path in PARENT_PATHS {
         client.ensure(path).await?;
     }
@@ -548,6 +567,7 @@ fn registrar(
     previous: PreviousRegistration,
     image: &ImageHandle,
     addresses: &BTreeMap<String, SocketAddr>,
+    protected_mode: &ProtectedMode,
 ) -> Registrar {
     let ports = addresses.iter().map(|(name, address)| (name.clone(), address.port())).collect();
     let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
@@ -557,6 +577,7 @@ fn registrar(
             endpoints: config.advertised_endpoints(&ports, &host_name),
             rack: config.rack.clone(),
             features: features::supported(),
+            open_listeners: protected_mode.open_listeners(),
             registered_at_ms: wall_time_ms(),
             ..BrokerRegistration::default()
         },

@@ -20,6 +20,7 @@ use ottla_common::kafka::ApiKey;
 use ottla_common::metrics::Durations;
 use ottla_common::net::SharedLimits;
 use ottla_common::process_metrics::ProcessMetrics;
+use ottla_common::protected_mode::ProtectedMode;
 use ottla_common::tls::Acceptor;
 use ottla_common::types::TopicPartition;
 use prometheus_client::collector::Collector;
@@ -42,6 +43,7 @@ pub struct BrokerPages {
     pub broker_epoch: watch::Receiver<Option<i64>>,
     pub connections: SharedLimits,
     pub unread: UnreadReplies,
+    pub protected_mode: Arc<ProtectedMode>,
     /// Whether this broker has joined a cluster with a controller since it started.
     pub has_joined: AtomicBool,
 }
@@ -109,7 +111,7 @@ impl Pages for BrokerPages {
                  coordinators"
             )
         });
-        full.chain(silence).collect()
+        full.chain(silence).chain(self.protected_mode.warning()).collect()
     }
 
     async fn readiness(&self) -> Result<(), String> {

@@ -68,6 +68,7 @@ impl Fixture {
             listeners: Vec::new(),
             rack: None,
             shutting_down: false,
+            open_listeners: Vec::new(),
         };
         image.brokers.insert(BROKER, Arc::new(broker));
         self.publisher.publish(Arc::new(image));

@@ -7,9 +7,10 @@ use std::time::Duration;
 use ottla_common::clock::monotonic_ms;
 use ottla_common::kafka::client::ClientOptions;
 use ottla_common::net::{BACKLOG_MIN, SocketOptions};
+use ottla_common::protected_mode::{self, GuardedListener, PeerGuard, ProtectedMode};
 use ottla_common::security_protocol::SecurityProtocol;
 use ottla_common::shutdown::Shutdown;
-use ottla_common::tls::{Acceptor, TlsError};
+use ottla_common::tls::{Acceptor, ClientAuth, TlsError};
 use tokio::net::TcpListener;
 
 use super::live::ListenerLimits;
@@ -25,11 +26,13 @@ use crate::network::memory::MemoryBudget;
 use crate::network::transport::ListenerTls;
 use crate::replication::peer::Dialler;
 use crate::security::inter_broker::Secret;
+use crate::storage::meta_properties;
 
 pub struct Bound {
     pub name: String,
     protocol: SecurityProtocol,
     tls: Option<Arc<ListenerTls>>,
+    guard: PeerGuard,
     listener: TcpListener,
     pub address: SocketAddr,
 }
@@ -51,9 +54,29 @@ pub async fn bind(config: &BrokerConfig) -> Result<Vec<Bound>, Error> {
         })?;
         let address = listener.local_addr().map_err(Error::Listen)?;
         let (name, protocol) = (endpoint.listener.clone(), protocol_of(endpoint));
-        bound.push(Bound { name, protocol, tls, listener, address });
+        bound.push(Bound { name, protocol, tls, listener, address, guard: PeerGuard::default() });
     }
     Ok(bound)
+}
+
+/// Applies protected mode to the listeners. It must run before the logs are opened, while new log
+/// directories can still be told from those of an earlier build.
+pub fn guard(config: &BrokerConfig, listeners: &mut [Bound]) -> Arc<ProtectedMode> {
+    let insecure = &config.access.insecure_listeners;
+    for name in insecure.iter().flatten() {
+        let mut known = listeners.iter().map(|bound| &*bound.name).chain([protected_mode::HTTP]);
+        if !known.any(|known| known.eq_ignore_ascii_case(name)) {
+            tracing::warn!("insecure.listeners names {name:?}, which is not one of the listeners");
+        }
+    }
+    let mode = ProtectedMode::new(insecure.clone(), &config.log_dirs, meta_properties::FILE);
+    for bound in listeners {
+        let client_auth = config.tls.get(&bound.name).map(|tls| tls.acceptor.client_auth);
+        let has_login = bound.protocol.has_sasl() || client_auth == Some(ClientAuth::Need);
+        let (name, address) = (bound.name.as_str(), bound.address);
+        bound.guard = mode.guard(GuardedListener { name, address, has_login });
+    }
+    Arc::new(mode)
 }
 
 fn load_tls(config: &TlsConfig) -> Result<Arc<ListenerTls>, TlsError> {
@@ -111,6 +134,7 @@ pub fn serve_all(
             connections: limits.connections.clone(),
             own_connections: own.connections,
             creation_rate: own.creation_rate,
+            guard: bound.guard,
             gate: gate(parts),
             ..ListenerConfig::new(&bound.name, budget.clone(), limits.unread.clone())
         };

@@ -72,6 +72,12 @@ impl CoordinatorWait<'_> {
                         CoordinationError::SessionExpired | CoordinationError::Unavailable,
                     )),
                 ) => last_error = Some(error),
+                Err(error @ CoordinationClientError::Refused(CoordinationError::NoAuth { .. })) => {
+                    return Err(Error::Coordinator(format!(
+                        "{error}: the cluster's znodes have ACLs. Give this broker the \
+                         coordinator.user and coordinator.password of the other brokers"
+                    )));
+                }
                 Err(error) => return Err(Error::Coordinator(error.to_string())),
             }
             tokio::select! {
@@ -120,7 +126,8 @@ impl CoordinatorWait<'_> {
         };
         warn!(
             "waiting for the coordinator: {reason}. Check that a majority of its members is \
-             running at the addresses in coordinator.connect"
+             running at the addresses in coordinator.connect. If they are, their logs say whether \
+             they refuse this broker"
         );
     }
 }

@@ -12,6 +12,7 @@ use super::keys::{self, Value};
 use super::listeners::{self, OwnListenerLimits};
 use super::{BrokerLayers, Overrides, relations};
 
+mod access;
 mod authorization;
 mod check;
 mod groups;
@@ -22,6 +23,7 @@ mod sasl;
 mod tls;
 mod transactions;
 
+pub use access::AccessConfig;
 pub use authorization::AuthorizationConfig;
 pub use groups::{ConsumerGroupsConfig, GroupsConfig};
 pub use sasl::{
@@ -63,6 +65,7 @@ pub struct BrokerConfig {
     pub log_dirs: Vec<PathBuf>,
     pub http_listen: Option<String>,
     pub coordinator: CoordinatorConfig,
+    pub access: AccessConfig,
     pub network: NetworkConfig,
     pub replication: ReplicationConfig,
     /// Background work on all logs. The configs of single logs are in [`super::TopicConfig`].
@@ -311,6 +314,7 @@ impl BrokerConfig {
             http_listen: read.optional("http.listen"),
             log_dirs: read.checked(check::log_dirs(&read)),
             coordinator: read.coordinator(),
+            access: AccessConfig::read(&read),
             network: read.network(),
             replication: read.replication(),
             logs: read.logs(),

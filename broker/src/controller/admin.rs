@@ -14,6 +14,7 @@ use ottla_common::cluster_tree::{
     PartitionState, TopicAssignment,
 };
 use ottla_common::coordination::client::{Client, CoordinationClientError};
+use ottla_common::coordination::login::CoordinatorLogin;
 use ottla_common::coordination::protocol::{Acl, CoordinationError, CreateMode, Op};
 use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::types::{BrokerId, TopicId, Uuid, Zxid};
@@ -80,6 +81,10 @@ impl ClusterAdmin {
     /// The same time, if it is so long that this broker's metadata may be stale.
     pub fn silence(&self) -> Option<Duration> {
         self.client.silence()
+    }
+
+    pub fn coordinator_login(&self) -> &CoordinatorLogin {
+        self.client.login()
     }
 
     /// Creates a topic and elects its first leaders.

@@ -93,6 +93,7 @@ mod tests {
                 listeners: Vec::new(),
                 rack: None,
                 shutting_down: false,
+                open_listeners: Vec::new(),
             };
             image.brokers.insert(id, Arc::new(broker));
         }

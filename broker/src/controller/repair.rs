@@ -125,6 +125,8 @@ impl TreeRepair {
 
     async fn attempt(&self, known: &MetadataImage) -> Result<(), RepairError> {
         self.check_cluster(known).await?;
+        // The older tree may be from before the brokers had an identity.
+        ottla_common::cluster_tree::access::protect(&self.client).await?;
         for path in PARENT_PATHS {
             self.client.ensure(path).await?;
         }

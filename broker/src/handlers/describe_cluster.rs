@@ -18,6 +18,7 @@ use ottla_common::kafka::messages::describe_cluster::response::DescribeClusterBr
 use ottla_common::kafka::messages::describe_cluster::{
     DescribeClusterRequest, DescribeClusterResponse,
 };
+use ottla_common::kafka::open_listeners;
 use ottla_common::kafka::{ErrorCode, metadata_age, traffic};
 
 use super::Served;
@@ -70,6 +71,7 @@ fn describe(context: &Context, request: &DescribeClusterRequest) -> DescribeClus
             host: endpoint.host.as_str().into(),
             port: i32::from(endpoint.port),
             rack: broker.rack.as_deref().map(Into::into),
+            unknown_tagged_fields: open_listeners::fields(&broker.open_listeners).collect(),
             ..DescribeClusterBroker::default()
         })
     });

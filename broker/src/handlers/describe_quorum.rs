@@ -61,7 +61,8 @@ pub async fn handle(context: Context, request: DescribeQuorumRequest) -> Describ
     if !matches!(asked.as_slice(), [(name, numbers)] if is_it(name, numbers)) {
         return unknown(&asked);
     }
-    match ask(&context.parts.config.coordinator.addresses, COORDINATOR_TIMEOUT).await {
+    let login = context.parts.admin.coordinator_login();
+    match ask(&context.parts.config.coordinator.addresses, login, COORDINATOR_TIMEOUT).await {
         Ok(ensemble) => describe(&context, &ensemble),
         Err(error) => {
             tracing::warn!(%error, "cannot get the state of the coordinators");

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use ottla_common::coordination::admin_client::{AdminClient, AdminError};
+use ottla_common::coordination::login::CoordinatorLogin;
 use ottla_common::coordination::protocol::MemberStatus;
 use ottla_common::coordination::protocol::admin::Members;
 
@@ -20,10 +21,14 @@ pub struct Ensemble {
 ///
 /// # Errors
 /// If no member answers.
-pub async fn ask(addresses: &[String], timeout: Duration) -> Result<Ensemble, AdminError> {
+pub async fn ask(
+    addresses: &[String],
+    login: &CoordinatorLogin,
+    timeout: Duration,
+) -> Result<Ensemble, AdminError> {
     let mut best = Err(AdminError::TimedOut);
     for address in addresses {
-        let answer = match ask_member(address, timeout).await {
+        let answer = match ask_member(address, login, timeout).await {
             Ok(answer) => answer,
             Err(error) => {
                 best = best.map_err(|_| error);
@@ -35,7 +40,7 @@ pub async fn ask(addresses: &[String], timeout: Duration) -> Result<Ensemble, Ad
         }
         // A member may not know the leader's client address, and a wildcard address such as
         // `0.0.0.0` leads to this machine's own member.
-        if let Some(leaders_answer) = from_leader(&answer, timeout).await
+        if let Some(leaders_answer) = from_leader(&answer, login, timeout).await
             && leaders_answer.is_from_leader()
         {
             return Ok(leaders_answer);
@@ -51,12 +56,20 @@ impl Ensemble {
     }
 }
 
-async fn from_leader(answer: &Ensemble, timeout: Duration) -> Option<Ensemble> {
+async fn from_leader(
+    answer: &Ensemble,
+    login: &CoordinatorLogin,
+    timeout: Duration,
+) -> Option<Ensemble> {
     let address = &answer.members.members.get(&answer.members.leader_id?)?.client_address;
-    ask_member(address, timeout).await.ok()
+    ask_member(address, login, timeout).await.ok()
 }
 
-async fn ask_member(address: &str, timeout: Duration) -> Result<Ensemble, AdminError> {
-    let mut client = AdminClient::connect(address, timeout).await?;
+async fn ask_member(
+    address: &str,
+    login: &CoordinatorLogin,
+    timeout: Duration,
+) -> Result<Ensemble, AdminError> {
+    let mut client = AdminClient::connect_as(address, login, timeout).await?;
     Ok(Ensemble { members: client.members().await?, status: client.status().await? })
 }

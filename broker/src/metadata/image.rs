@@ -84,6 +84,8 @@ pub struct BrokerImage {
     pub rack: Option<String>,
     /// Whether the broker is in controlled shutdown.
     pub shutting_down: bool,
+    /// The listeners that serve other machines without a login.
+    pub open_listeners: Vec<String>,
 }
 
 #[cfg(test)]
@@ -91,7 +93,14 @@ impl BrokerImage {
     /// A broker that registered at zxid 1000, for tests.
     pub fn registered(id: BrokerId) -> Arc<Self> {
         let (listeners, rack) = (Vec::new(), None);
-        Arc::new(Self { id, broker_epoch: 1000, listeners, rack, shutting_down: false })
+        Arc::new(Self {
+            id,
+            broker_epoch: 1000,
+            listeners,
+            rack,
+            shutting_down: false,
+            open_listeners: Vec::new(),
+        })
     }
 }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use ottla_common::log_throttle::LogThrottle;
 use ottla_common::net::{ConnectionLimits, ConnectionPermit, LimitKeys, Listener, SharedLimits};
+use ottla_common::protected_mode::PeerGuard;
 use ottla_common::security_protocol::SecurityProtocol;
 use ottla_common::shutdown::Shutdown;
 use tokio::net::{TcpListener, TcpStream};
@@ -40,6 +41,7 @@ pub struct ListenerConfig {
     pub own_connections: SharedLimits,
     pub rules: ConnectionRules,
     pub creation_rate: CreationRate,
+    pub guard: PeerGuard,
     pub gate: Gate,
     /// The memory of all requests in flight, shared by all listeners.
     pub budget: MemoryBudget,
@@ -60,6 +62,7 @@ impl ListenerConfig {
             own_connections: unlimited(),
             rules,
             creation_rate: CreationRate::default(),
+            guard: PeerGuard::default(),
             gate: Arc::new(|_| Ok(())),
             budget,
             unread,
@@ -84,6 +87,9 @@ pub async fn serve<D: Dispatch>(
             () = shutdown.stopped() => return,
             accepted = listener.accept() => accepted,
         };
+        if !config.guard.admits(&socket, peer) {
+            continue;
+        }
         rate = config.creation_rate.paced(rate, Instant::now());
         let delay = rate.as_mut().map_or(Duration::ZERO, |rate| rate.take(Instant::now()));
         if !delay.is_zero() {

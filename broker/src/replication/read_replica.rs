@@ -47,6 +47,7 @@ mod tests {
                 listeners: Vec::new(),
                 rack: Some(rack.to_owned()),
                 shutting_down: false,
+                open_listeners: Vec::new(),
             };
             image.brokers.insert(id, Arc::new(broker));
         }

@@ -29,6 +29,7 @@ fn a_broker_registration_has_kafkas_json() {
         shutting_down: true,
         registered_at_ms: 1_700_000_000_000,
         lock_files: Vec::new(),
+        open_listeners: Vec::new(),
     };
     assert_eq!(BrokerRegistration::path(BrokerId(1)), "/brokers/ids/1");
     let written = text(broker.encode());

@@ -13,10 +13,36 @@ config_keys! {
         "Addresses of the coordinators, host:port each.";
     Int "coordinator.connection.timeout.ms" = "5000", AtLeast(1), ReadOnly, Works:
         "Time that a connection to a coordinator may take.";
+    Password "coordinator.password" = null, Any, ReadOnly, Works:
+        "Password of coordinator.user.";
     Int "coordinator.session.timeout.ms" = "6000", AtLeast(500), ReadOnly, Works:
         "A broker that its coordinators do not hear of for this long is gone.";
+    Boolean "coordinator.set.acl" = "true", Any, ReadOnly, Works:
+        "Whether a broker with a password or certificate protects the znodes with ACLs.";
+    Boolean "coordinator.ssl.enable" = "false", Any, ReadOnly, Works:
+        "Whether connections to the coordinators use TLS.";
+    Password "coordinator.ssl.key.password" = null, Any, ReadOnly, Works:
+        "Password of the key, if it is not that of its store.";
+    String "coordinator.ssl.keystore.location" = null, Any, ReadOnly, Works:
+        "File with the key and certificate that this broker shows the coordinators.";
+    Password "coordinator.ssl.keystore.password" = null, Any, ReadOnly, Works:
+        "Password of that file.";
+    String "coordinator.ssl.keystore.type" = null, Any, ReadOnly, Works:
+        "PEM, PKCS12 or JKS; by default the content decides.";
+    String "coordinator.ssl.truststore.location" = null, Any, ReadOnly, Works:
+        "File with the authorities of the coordinators' certificates; by default the system's.";
+    Password "coordinator.ssl.truststore.password" = null, Any, ReadOnly, Works:
+        "Password of that file.";
+    String "coordinator.ssl.truststore.type" = null, Any, ReadOnly, Works:
+        "PEM, PKCS12 or JKS; by default the content decides.";
+    String "coordinator.user" = null, Any, ReadOnly, Works:
+        "Name with which brokers log in to the coordinators, the same for all of them.";
+    Password "http.auth.token" = null, Any, ReadOnly, Works:
+        "Bearer token or basic password for /metrics and the details of /health and /ready.";
     String "http.listen" = null, Any, ReadOnly, Works:
         "Address, host:port, where monitoring asks /metrics, /health and /ready. Off if not set.";
+    List "insecure.listeners" = null, Any, ReadOnly, Works:
+        "Listeners without a login that serve other machines too, by name; HTTP is http.listen.";
     Password "sasl.scram.initial.users" = null, Any, ReadOnly, Works:
         "Users made at startup while none exist, each as SCRAM-SHA-512=[name=N,password=P].";
 }

@@ -61,7 +61,7 @@ pub const NAMES: [(&str, Retired); 32] = [
     ("zookeeper.session.timeout.ms", TakenAs(&["coordinator.session.timeout.ms"])),
     (
         "zookeeper.set.acl",
-        Ignored("the brokers' znodes are open to every client of the coordinators"),
+        Ignored("brokers with a coordinator.user protect their znodes, see coordinator.set.acl"),
     ),
     ("zookeeper.sync.time.ms", Ignored(COORDINATOR_KEYS)),
     ("replica.lag.max.messages", Ignored("replica.lag.time.max.ms alone decides who is in sync")),
@@ -82,7 +82,7 @@ pub const PREFIXES: [(&str, Retired); 14] = [
     ("password.encoder.", Ignored("dynamic configs are stored without encryption")),
     ("rlmm.config.", Ignored(effect::TIERED.reason())),
     ("rsm.config.", Ignored(effect::TIERED.reason())),
-    ("zookeeper.ssl.", Ignored("connections to the coordinators are not encrypted yet")),
+    ("zookeeper.ssl.", Ignored("coordinator.ssl.enable and coordinator.ssl.* set up TLS")),
 ];
 
 const HAND_OVER: &str = "controlled shutdown is tried once, with a fixed timeout";

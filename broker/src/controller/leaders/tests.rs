@@ -14,6 +14,7 @@ fn cluster(live: &[i32], topics: &[&str]) -> MetadataImage {
             listeners: Vec::new(),
             rack: None,
             shutting_down: false,
+            open_listeners: Vec::new(),
         };
         image.brokers.insert(id, Arc::new(broker));
     }

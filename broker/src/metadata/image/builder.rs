@@ -133,6 +133,7 @@ impl ImageBuilder {
             listeners: registration.endpoints,
             rack: registration.rack,
             shutting_down: registration.shutting_down,
+            open_listeners: registration.open_listeners,
         };
         self.image.brokers.insert(id, Arc::new(broker));
         self.delta.brokers = true;

@@ -14,12 +14,17 @@ use std::time::Duration;
 
 use anyhow::bail;
 use clap::Subcommand;
-use ottla_common::coordination::client::{Client, ClientConfig, CoordinationClientError};
+use ottla_common::coordination::client::{Client, ClientConfig};
+use ottla_common::coordination::login::CoordinatorLogin;
 
 use crate::context::Context;
 
 /// How long a command waits for a response from the coordinator.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// What to try if no member serves a command.
+const ADVICE: &str = "is it running? --coordinators names other addresses, --command-config a \
+    login, \"ottla dev\" starts one";
 
 #[derive(Debug, Subcommand)]
 pub enum CoordinatorCommand {
@@ -94,13 +99,15 @@ pub async fn run(context: &Context, command: CoordinatorCommand) -> anyhow::Resu
 pub async fn connect(context: &Context) -> anyhow::Result<Client> {
     let mut config = ClientConfig::new(context.coordinators.clone(), "ottla");
     config.request_timeout = REQUEST_TIMEOUT;
-    match Client::connect(config).await {
-        Err(error @ CoordinationClientError::Unreachable { .. }) => {
-            bail!(
-                "{error} (is it running? --coordinators names other addresses, \"ottla dev\" \
-                 starts one)"
-            )
-        }
-        other => Ok(other?),
-    }
+    config.login = login(context)?;
+    let client = Client::start(config);
+    let Err(error) = client.connected().await else { return Ok(client) };
+    let reasons = client.connect_errors().map(|reasons| format!(": {reasons}"));
+    bail!("{error}{} ({ADVICE})", reasons.unwrap_or_default())
+}
+
+/// TLS and credentials, from the `coordinator.*` keys of the client properties.
+fn login(context: &Context) -> anyhow::Result<CoordinatorLogin> {
+    CoordinatorLogin::from_properties(&|key| context.properties.get(key))
+        .map_err(anyhow::Error::msg)
 }

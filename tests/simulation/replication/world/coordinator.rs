@@ -288,6 +288,7 @@ impl ReplicationWorld {
                 listeners: Vec::new(),
                 rack: None,
                 shutting_down: false,
+                open_listeners: Vec::new(),
             };
             image.brokers.insert(*id, Arc::new(broker));
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ottla_client::admin::{Admin, ConfigResource};
-use ottla_common::kafka::metadata_age;
+use ottla_common::kafka::{metadata_age, open_listeners};
 use ottla_common::types::BrokerId;
 use serde_json::{Value, json};
 
@@ -61,6 +61,8 @@ pub async fn print(output: Output, admin: &Admin) -> anyhow::Result<()> {
             rows.push([(*id).into(), none.clone(), none, role, state, leaders, replicas, unknown]);
         }
     }
+    let open = cluster.brokers.iter().map(|broker| (broker.broker_id, open_listeners::get(broker)));
+    let open: BTreeMap<i32, Vec<String>> = open.filter(|(_, names)| !names.is_empty()).collect();
     let head = ["broker", "address", "rack", "role", "state", "leaders", "replicas", "disk"];
     if output.json {
         let names = |row: [Value; 8]| {
@@ -71,6 +73,7 @@ pub async fn print(output: Output, admin: &Admin) -> anyhow::Result<()> {
             "cluster_id": cluster.cluster_id.as_str(),
             "metadata_age_seconds": metadata_age.map(|age| age.as_secs()),
             "brokers": rows.into_iter().map(names).collect::<Vec<_>>(),
+            "open_listeners": open,
             "topics": described.len(),
             "partitions": health.partitions,
             "under_replicated": health.under_replicated,
@@ -104,6 +107,12 @@ pub async fn print(output: Output, admin: &Admin) -> anyhow::Result<()> {
         for name in names.iter().take(NAMED_MAX) {
             output.line(format_args!("{what}: {name}"))?;
         }
+    }
+    for (id, names) in open {
+        let names = names.join(", ");
+        let names = names.escape_debug();
+        output
+            .line(format_args!("open to anyone, without a login: broker {id}, listener {names}"))?;
     }
     Ok(())
 }

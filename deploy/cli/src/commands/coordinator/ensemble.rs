@@ -95,11 +95,7 @@ pub struct TopArguments {
 impl AuthArguments {
     /// Connects to the members and authenticates.
     pub async fn open(&self, context: &Context) -> anyhow::Result<EnsembleClient> {
-        let mut ensemble = EnsembleClient::open(context).await?;
-        if let Some(credentials) = &self.auth {
-            ensemble.authenticate(credentials).await?;
-        }
-        Ok(ensemble)
+        EnsembleClient::open_as(context, self.auth.as_deref()).await
     }
 }
 
@@ -111,6 +107,11 @@ pub async fn status(context: &Context) -> anyhow::Result<()> {
     for status in &statuses {
         if let Some(failure) = &status.figures.failure {
             eprintln!("Member {} accepts no more changes: {failure}", status.member_id);
+        }
+        if !status.open_listeners.is_empty() {
+            let (id, names) = (status.member_id, status.open_listeners.join(", "));
+            let names = names.escape_debug();
+            eprintln!("Member {id} is open to anyone, without a login: listener {names}");
         }
     }
     Ok(())

@@ -7,10 +7,11 @@ use std::time::Duration;
 use anyhow::{anyhow, bail};
 use futures_util::future::join_all;
 use ottla_common::coordination::admin_client::{AdminClient, AdminError};
-use ottla_common::coordination::protocol::CoordinationError;
+use ottla_common::coordination::login::CoordinatorLogin;
 use ottla_common::coordination::protocol::admin::{
     AdminRequest, MemberStatus, Members, StateDigest,
 };
+use ottla_common::coordination::protocol::{CoordinationError, DigestCredential};
 use ottla_common::types::MemberId;
 use tokio::time::Instant;
 
@@ -38,17 +39,20 @@ pub struct EnsembleClient {
 impl EnsembleClient {
     /// Connects to the members of --coordinators, and to the other members that they know.
     pub async fn open(context: &Context) -> anyhow::Result<Self> {
+        Self::open_as(context, None).await
+    }
+
+    /// Likewise, as `user:password` in place of the user in the client properties.
+    pub async fn open_as(context: &Context, credentials: Option<&str>) -> anyhow::Result<Self> {
+        let mut login = super::login(context)?;
+        login.digest = credentials.map(|text| DigestCredential(text.to_owned())).or(login.digest);
         let (members, missing, known) = (BTreeMap::new(), Vec::new(), Members::default());
         let mut ensemble = Self { members, missing, known };
-        ensemble.connect(&context.coordinators).await;
+        ensemble.connect(&context.coordinators, &login).await;
         let Some(first) = ensemble.members.values_mut().next() else {
             let reasons: Vec<String> =
                 ensemble.missing.iter().map(|(at, why)| format!("{at}: {why}")).collect();
-            bail!(
-                "no coordinator member answers: {} (is it running? --coordinators names other \
-                 addresses, \"ottla dev\" starts one)",
-                reasons.join("; ")
-            )
+            bail!("no coordinator member answers: {} ({})", reasons.join("; "), super::ADVICE)
         };
         ensemble.known = first.members().await?;
         let others = ensemble.known.members.iter();
@@ -58,13 +62,14 @@ impl EnsembleClient {
         let others = others.map(|(_, member)| member.client_address.clone());
         let tried: Vec<&String> = ensemble.missing.iter().map(|(address, _)| address).collect();
         let others: Vec<String> = others.filter(|address| !tried.contains(&address)).collect();
-        ensemble.connect(&others).await;
+        ensemble.connect(&others, &login).await;
         Ok(ensemble)
     }
 
-    async fn connect(&mut self, addresses: &[String]) {
-        let connecting =
-            addresses.iter().map(|address| AdminClient::connect(address, REQUEST_TIMEOUT));
+    async fn connect(&mut self, addresses: &[String], login: &CoordinatorLogin) {
+        let connecting = addresses
+            .iter()
+            .map(|address| AdminClient::connect_as(address, login, REQUEST_TIMEOUT));
         for (address, connected) in addresses.iter().zip(join_all(connecting).await) {
             match connected {
                 Ok(client) => {
@@ -77,18 +82,6 @@ impl EnsembleClient {
 
     pub fn reaches(&self, id: MemberId) -> bool {
         self.members.contains_key(&id)
-    }
-
-    /// Authenticates with all members as `user:password`.
-    pub async fn authenticate(&mut self, credentials: &str) -> anyhow::Result<()> {
-        let request = AdminRequest::Auth {
-            scheme: "digest".to_owned(),
-            credential: credentials.as_bytes().to_vec(),
-        };
-        for client in self.members.values_mut() {
-            client.execute(request.clone()).await?;
-        }
-        Ok(())
     }
 
     /// The state of all members that answer. The others become `missing`.

@@ -115,6 +115,7 @@ pub async fn run(context: &Context, arguments: ImportArguments) -> anyhow::Resul
     check_members(context, &members).await?;
     let mut config = ClientConfig::new(members.clone(), "ottla import");
     config.request_timeout = WRITE_TIMEOUT;
+    config.login = super::login(context)?;
     let auth = arguments.auth.iter();
     config.auth =
         auth.map(|credentials| ("digest".to_owned(), credentials.clone().into_bytes())).collect();

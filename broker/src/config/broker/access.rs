@@ -1,0 +1,38 @@
+//! The configs with which a broker logs in to the coordinators, and those of protected mode.
+
+use std::collections::BTreeMap;
+
+use ottla_common::config::Secret;
+
+use super::Read;
+
+/// The keys that `CoordinatorLogin` reads, besides those with [`TLS_PREFIX`].
+const LOGIN_KEYS: [&str; 2] = ["coordinator.user", "coordinator.password"];
+const TLS_PREFIX: &str = "coordinator.ssl.";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AccessConfig {
+    /// As text, since reading a config opens no files: the stores are read when the broker starts.
+    pub coordinator_login: BTreeMap<String, Secret>,
+    pub coordinator_set_acl: bool,
+    pub http_token: Option<Secret>,
+    /// `None` if the key is not set, which differs from an empty list.
+    pub insecure_listeners: Option<Vec<String>>,
+}
+
+impl AccessConfig {
+    pub(super) fn read(read: &Read<'_>) -> Self {
+        let file = read.layers.file;
+        let is_for_login = |key: &str| LOGIN_KEYS.contains(&key) || key.starts_with(TLS_PREFIX);
+        let login = file.iter().filter(|(key, _)| is_for_login(key));
+        let login = login.map(|(key, value)| (key.clone(), Secret::new(value.clone())));
+        let token = file.get("http.auth.token").filter(|token| !token.is_empty());
+        let insecure = "insecure.listeners";
+        Self {
+            coordinator_login: login.collect(),
+            coordinator_set_acl: read.boolean("coordinator.set.acl"),
+            http_token: token.cloned().map(Secret::new),
+            insecure_listeners: file.contains_key(insecure).then(|| read.list(insecure)),
+        }
+    }
+}
