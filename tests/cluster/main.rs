@@ -34,3 +34,4 @@ mod t78_quotas;
 mod t79_operators;
 mod t80_monitoring;
 mod t85_tls;
+mod t87_coordinator_login;

@@ -277,6 +277,24 @@ mod tests {
     }
 
     #[test]
+    fn cve_2026_100252_authzid_must_be_the_user() {
+        let verify = |authzid: &str| {
+            let parameters = DigestParameters {
+                exchange: &exchange(),
+                cnonce: "OA6MHXh6VqTrRk",
+                uri: "imap/elwood.innosoft.com",
+                authzid: Some(authzid),
+            };
+            let response = parameters.digest(&parameters.secret("chris", "secret"), "AUTHENTICATE");
+            let token = TOKEN.replace("d388dad90d4bbd760a152321f2143af7", &response);
+            let token = format!("{token},authzid=\"{authzid}\"");
+            exchange().verify(token.as_bytes(), &users(&[("chris", "secret"), ("admin", "other")]))
+        };
+        assert_eq!(verify("chris").unwrap().user, "chris");
+        assert_eq!(verify("admin"), Err(Refused("authzid is another user")));
+    }
+
+    #[test]
     fn every_field_counts() {
         let users = users(&[("chris", "secret")]);
         for (from, to) in [

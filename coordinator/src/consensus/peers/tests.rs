@@ -13,6 +13,8 @@ use tokio::sync::mpsc;
 use super::{PeerOptions, PeerSecurity, Peers, Receiver, WireMessage};
 use crate::limits::PEER_HANDSHAKES_MAX;
 
+mod tls;
+
 impl WireMessage for String {
     fn size(&self) -> usize {
         self.len()
@@ -58,16 +60,21 @@ struct Member {
 
 impl Member {
     async fn start(id: u64, key: &str, cluster_id: Option<Uuid>) -> Self {
+        Self::start_with(id, key, cluster_id, PeerSecurity::default()).await
+    }
+
+    async fn start_with(
+        id: u64,
+        key: &str,
+        cluster_id: Option<Uuid>,
+        security: PeerSecurity,
+    ) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let (heard, hears) = mpsc::unbounded_channel();
         let key = key.as_bytes().into();
-        let options = PeerOptions {
-            member_id: MemberId(id),
-            address: address.clone(),
-            key,
-            security: PeerSecurity::default(),
-        };
+        let options =
+            PeerOptions { member_id: MemberId(id), address: address.clone(), key, security };
         let shutdown = Shutdown::new();
         let receiver = Arc::new(TestReceiver { cluster_id, heard });
         let peers = Peers::start(options, listener, receiver, &shutdown);
@@ -143,7 +150,7 @@ async fn what_a_socket_does_not_take_at_once_arrives_in_its_order() {
 }
 
 #[tokio::test]
-async fn who_has_another_key_or_another_ensemble_or_is_unknown_is_not_heard() {
+async fn cve_2018_8012_a_member_without_proof_cannot_join() {
     let cluster = |byte| Some(Uuid([byte; 16]));
     let mut one = Member::start(1, "key", cluster(1)).await;
     let wrong_key = Member::start(2, "Key", cluster(1)).await;

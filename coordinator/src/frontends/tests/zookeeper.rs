@@ -13,6 +13,7 @@ use crate::frontends::zookeeper::messages::*;
 
 mod configured;
 mod large;
+mod login;
 
 /// How long to wait for anything before a test fails.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -403,7 +404,7 @@ async fn watches_that_stay_are_left_and_removed() {
 }
 
 #[tokio::test]
-async fn who_may_not_read_a_node_hears_nothing_of_it() {
+async fn cve_2024_23944_watches_tell_no_paths_that_may_not_be_read() {
     let member = TestMember::start().await;
     let (mut watcher, mut owner) =
         (Client::open(member.address).await, Client::open(member.address).await);
