@@ -116,6 +116,9 @@ class Load:
             thread.stopping.set()
         for thread in self.threads:
             thread.join(30)
+        # Ends the producers, which would otherwise connect to the next cell's cluster at the same addresses.
+        for client in self.clerks + self.copiers:
+            client.transactions.producer = None
 
 
 def run(name, cell, cluster, rounds):

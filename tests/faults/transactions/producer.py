@@ -8,7 +8,7 @@ from confluent_kafka import KafkaError, KafkaException, Producer
 
 from cluster import Failed
 
-CALL_TIMEOUT_S, PATIENCE_S = 10, 120
+CALL_TIMEOUT_S, RETRY_TIMEOUT_S = 10, 120
 # No fault lasts this long, so the coordinator ends only transactions whose producers are gone.
 TRANSACTION_TIMEOUT_MS = 120_000
 # One commit in this many is an abort instead.
@@ -23,12 +23,12 @@ QUIET.disabled = True
 # Clients find restarted brokers quickly. They do not bootstrap again when all brokers are down: after that,
 # librdkafka 2.16 waits for its discarded handle of the group's coordinator, and never sends TxnOffsetCommit.
 CLIENT = {"reconnect.backoff.ms": 20, "reconnect.backoff.max.ms": 200, "retry.backoff.ms": 20, "log_level": 0,
-          "metadata.recovery.strategy": "none", "logger": QUIET}
+          "metadata.recovery.strategy": "none", "allow.auto.create.topics": False, "logger": QUIET}
 
 
 def repeat(call, *arguments):
     """Repeats a call for as long as its error allows that."""
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + RETRY_TIMEOUT_S
     while True:
         try:
             return call(*arguments, CALL_TIMEOUT_S)
@@ -37,7 +37,7 @@ def repeat(call, *arguments):
             if not error.retriable():
                 raise
             if time.monotonic() > deadline:
-                raise Failed(f"{call.__name__} still fails after {PATIENCE_S} s: {error}") from None
+                raise Failed(f"{call.__name__} still fails after {RETRY_TIMEOUT_S} s: {error}") from None
             time.sleep(0.05)
 
 
@@ -60,7 +60,7 @@ class Transactions:
         self.start()
 
     def start(self):
-        deadline = time.monotonic() + PATIENCE_S
+        deadline = time.monotonic() + RETRY_TIMEOUT_S
         while True:
             try:
                 self.producer = start(self.bootstrap, self.transactional_id)
