@@ -32,6 +32,9 @@ pub struct InitArguments {
     /// [default: 3, or 1 with fewer than three hosts]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u8).range(1..=7))]
     members: Option<u8>,
+    /// Run the coordinator members on these servers instead.
+    #[arg(long, value_delimiter = ',', value_name = "HOST,…", conflicts_with = "members")]
+    coordinator_hosts: Vec<Host>,
     /// The absolute path to which you will copy a server's folder on that server
     /// [default: DIR/servers/HOST]
     #[arg(long, value_name = "DIR")]
@@ -78,15 +81,18 @@ pub fn run(output: Output, arguments: &InitArguments) -> anyhow::Result<()> {
 impl<'a> Plan<'a> {
     /// Checks all that can be checked before the first file is written.
     fn new(arguments: &'a InitArguments) -> anyhow::Result<Self> {
-        let InitArguments { hosts, install_dir, data_dir, .. } = arguments;
-        let mut numbered = hosts.iter().enumerate();
-        if let Some((_, host)) = numbered.find(|(index, host)| hosts[..*index].contains(host)) {
-            return Err(misuse(format!("--hosts names {host} twice")));
+        let InitArguments { hosts, coordinator_hosts, install_dir, data_dir, .. } = arguments;
+        for (flag, hosts) in [("--hosts", hosts), ("--coordinator-hosts", coordinator_hosts)] {
+            let mut numbered = hosts.iter().enumerate();
+            if let Some((_, host)) = numbered.find(|(index, host)| hosts[..*index].contains(host)) {
+                return Err(misuse(format!("{flag} names {host} twice")));
+            }
         }
         let count = arguments.members.map_or(if hosts.len() < 3 { 1 } else { 3 }, usize::from);
-        let Some(members) = hosts.get(..count) else {
+        let Some(first_hosts) = hosts.get(..count) else {
             return Err(misuse(format!("--members {count} needs at least as many --hosts")));
         };
+        let members = if coordinator_hosts.is_empty() { first_hosts } else { coordinator_hosts };
         let ports = [arguments.port, arguments.coordinator_port, arguments.peer_port];
         if ports[0] == ports[1] || ports[..2].contains(&ports[2]) {
             return Err(misuse("--port, --coordinator-port and --peer-port must differ"));
@@ -122,21 +128,30 @@ impl<'a> Plan<'a> {
         let authority = folder.create_authority()?;
         let trusted = files::text(&folder.file(CA_CERTIFICATE))?;
         let mut expires = String::new();
-        for (id, host) in (1..).zip(&self.arguments.hosts) {
+        for host in self.servers() {
             let dir = folder.server(host.as_str());
             let names = [host.to_string()];
             let issued = authority.issue(Holder::Server(&names), self.arguments.common.days)?;
             create(&dir.join(SERVER_KEY_STORE), &issued.key_store)?;
             create_public(&dir.join(CA_CERTIFICATE), &trusted)?;
-            create(&dir.join(BROKER_FILE), &self.broker(id, host)?)?;
-            if self.members.contains(host) {
-                create(&dir.join(COORDINATOR_FILE), &self.coordinator(id, host)?)?;
-            }
             expires = issued.expires.to_string();
+        }
+        for (id, host) in (1..).zip(&self.arguments.hosts) {
+            create(&folder.server(host.as_str()).join(BROKER_FILE), &self.broker(id, host)?)?;
+        }
+        for (id, host) in (1..).zip(self.members) {
+            let file = folder.server(host.as_str()).join(COORDINATOR_FILE);
+            create(&file, &self.coordinator(id, host)?)?;
         }
         create(&folder.file(CLIENT_PROPERTIES), &secrets.client(folder.root(), addresses)?)?;
         create(&folder.file(KCAT_PROPERTIES), &secrets.kcat(folder.root(), addresses)?)?;
         Ok(expires)
+    }
+
+    /// The hosts of brokers and of members, each once.
+    fn servers(&self) -> impl Iterator<Item = &Host> {
+        let brokers = &self.arguments.hosts;
+        self.members.iter().filter(|member| !brokers.contains(member)).chain(brokers)
     }
 
     /// Where a server finds its files.
@@ -198,10 +213,10 @@ impl<'a> Plan<'a> {
             "Created a certificate authority, the files of {} and the administrator \"{ADMIN}\".\n\
              The servers' certificates expire on {expires} (\"ottla secure renew\").\n\
              Keep {} off the servers.",
-            count_of(arguments.hosts.len(), "server"),
+            count_of(self.servers().count(), "server"),
             word(folder.root(), CA_KEY),
         )];
-        for host in &arguments.hosts {
+        for host in self.servers() {
             let (here, there) = (folder.server(host.as_str()), self.installed(host));
             let to = if here == there { "the same path".to_owned() } else { shell_word(&there) };
             lines.push(format!("\nCopy {} to {to} on {host}, and run there:", shell_word(&here)));
@@ -209,7 +224,9 @@ impl<'a> Plan<'a> {
                 let file = word(&there, COORDINATOR_FILE);
                 lines.push(format!("  ottla coordinator serve --config {file}"));
             }
-            lines.push(format!("  ottla broker --config {}", word(&there, BROKER_FILE)));
+            if arguments.hosts.contains(host) {
+                lines.push(format!("  ottla broker --config {}", word(&there, BROKER_FILE)));
+            }
         }
         lines.push(format!("\n{}", first_steps(folder)));
         lines.join("\n")
