@@ -1,6 +1,10 @@
 """Restarts three brokers and three coordinators, one after the other, three times, while clients write and read.
 
-usage: rolling.py FOLDER NAME=COMMAND…      each COMMAND runs with BOOTSTRAP and TOPIC as arguments (see client.py)
+usage: rolling.py FOLDER EARLIER NAME=COMMAND…
+
+The servers start with the programs in EARLIER, and are restarted with those in FOLDER, in EARLIER, and in FOLDER again:
+if the two differ, that is an upgrade, a downgrade and an upgrade. Each COMMAND runs with BOOTSTRAP and TOPIC as
+arguments (see client.py).
 """
 
 import os
@@ -14,7 +18,7 @@ sys.path.insert(0, os.path.join(os.path.dirname(__file__), "../../../faults"))
 import network  # noqa: E402
 from cluster import NODES, TOPIC, Cluster, Failed, until  # noqa: E402
 
-CLIENT_TIMEOUT_S, ROUNDS = 150, 3
+CLIENT_TIMEOUT_S = 150
 
 
 def are_whole(cluster, topics):
@@ -23,19 +27,26 @@ def are_whole(cluster, topics):
         len(partition["isr"]) == 3 for topic in found for partition in topic[0]["partitions"])
 
 
-def restart_all(cluster, topics):
+def use(process, binaries):
+    process.command[0] = os.path.join(binaries, os.path.basename(process.command[0]))
+
+
+def restart(process, binaries):
+    process.terminate()
+    use(process, binaries)
+    process.start()
+
+
+def restart_all(cluster, topics, binaries):
     for node in NODES:
-        cluster.brokers[node].terminate()
-        cluster.brokers[node].start()
-        cluster.heals()
-        until(lambda: are_whole(cluster, topics), "every replica is in sync")
-        print(f"restarted broker {node}", flush=True)
-    for node in NODES:
-        cluster.members[node].terminate()
-        cluster.members[node].start()
+        restart(cluster.members[node], binaries)
         until(lambda: votes(cluster, node), f"coordinator {node} answers")
         cluster.heals()
-        print(f"restarted coordinator {node}", flush=True)
+    for node in NODES:
+        restart(cluster.brokers[node], binaries)
+        cluster.heals()
+        until(lambda: are_whole(cluster, topics), "every replica is in sync")
+    print(f"all servers run from {binaries}", flush=True)
 
 
 def votes(cluster, node):
@@ -57,16 +68,19 @@ def outcome(name, client):
 
 
 def main():
-    binaries, clients, passed = sys.argv[1], {}, 0
+    binaries, earlier, *commands = sys.argv[1:]
+    clients, passed = {}, 0
     with tempfile.TemporaryDirectory(prefix="rolling-") as base:
         cluster = Cluster(binaries, base, network.Loopback(), {})
+        for process in [*cluster.members.values(), *cluster.brokers.values()]:
+            use(process, earlier)
         try:
             cluster.start()
             until(lambda: cluster.are_registered(3), "all brokers are registered")
-            for topic in [TOPIC, *(argument.split("=")[0] for argument in sys.argv[2:])]:
+            for topic in [TOPIC, *(argument.split("=")[0] for argument in commands)]:
                 cluster.retry("topics", "create", topic, "--partitions", "12", "--if-not-exists",
                                   "--replication-factor", "3", "--config", "min.insync.replicas=2")
-            for argument in sys.argv[2:]:
+            for argument in commands:
                 name, command = argument.split("=", 1)
                 clients[name] = subprocess.Popen(
                     [*shlex.split(command), cluster.bootstrap(), name],
@@ -74,8 +88,8 @@ def main():
             for name, client in clients.items():
                 if client.stdout.readline().strip() != "ready":
                     raise Failed(f"the client {name} did not start")
-            for _ in range(ROUNDS):
-                restart_all(cluster, list(clients))
+            for programs in binaries, earlier, binaries:
+                restart_all(cluster, list(clients), programs)
             time.sleep(2)
             for name, client in clients.items():
                 output, is_good = outcome(name, client)
@@ -87,8 +101,8 @@ def main():
             for client in clients.values():
                 client.kill()
             cluster.stop()
-    print(f"rolling: {passed} passed, {len(sys.argv) - 2 - passed} failed")
-    sys.exit(passed != len(sys.argv) - 2)
+    print(f"rolling: {passed} passed, {len(commands) - passed} failed")
+    sys.exit(passed != len(commands))
 
 
 main()

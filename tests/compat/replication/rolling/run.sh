@@ -1,10 +1,12 @@
 #!/usr/bin/env bash
 # Kafka's Java client, confluent-kafka and franz-go write and read during a rolling restart of three brokers and three
 # coordinators. No error may reach the application, and every acknowledged record must be read.
-# usage: run.sh FOLDER      FOLDER has `ottla`, `ottla-broker` and `ottla-coordinator`
+# usage: run.sh FOLDER [COMMIT]
+# FOLDER has `ottla`, `ottla-broker` and `ottla-coordinator`. With COMMIT, the cluster begins with the servers of that
+# commit, which are built once, and is upgraded, downgraded and upgraded again.
 # Needs a JDK with mvn, python3 with venv, and Go. Downloads into $SUITES_DIR (default: target/suites).
 set -euo pipefail
-binaries=$(realpath "${1:?usage: run.sh FOLDER}")
+binaries=$(realpath "${1:?usage: run.sh FOLDER [COMMIT]}")
 here=$(cd "$(dirname "$0")" && pwd)
 suites=${SUITES_DIR:-$here/../../../../target/suites}
 work=$suites/rolling
@@ -15,7 +17,17 @@ kafka=$here/../../java/kafka
 venv=$suites/confluent_kafka/venv
 [ -x "$venv/bin/python" ] || { python3 -m venv "$venv" && "$venv/bin/pip" install -q confluent-kafka; }
 (cd "$here" && GOPATH=$suites/go/path GOCACHE=$suites/go/cache GOFLAGS=-modcacherw go build -o "$work/client" .)
-exec python3 "$here/rolling.py" "$binaries" \
+earlier=$binaries
+if [ $# -gt 1 ]; then
+    earlier=$work/$2/target/debug
+    if [ ! -x "$earlier/ottla-broker" ] || [ ! -x "$earlier/ottla-coordinator" ]; then
+        mkdir -p "$work/$2"
+        git -C "$here/../../../.." archive "$2" | tar -x -C "$work/$2"
+        (cd "$work/$2" && CARGO_TARGET_DIR=target CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0 \
+            cargo build --quiet --locked --package ottla-broker --package ottla-coordinator)
+    fi
+fi
+exec python3 "$here/rolling.py" "$binaries" "$earlier" \
     "java=$kafka source $here/Client.java" \
     "librdkafka=$venv/bin/python $here/client.py" \
     "franz-go=$work/client"
