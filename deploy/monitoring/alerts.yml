@@ -1,0 +1,80 @@
+# Alerts for Prometheus. docs/operations.md says for each what to do.
+groups:
+  - name: ottla
+    rules:
+      - alert: OttlaServerDown
+        expr: up{job=~"ottla-(broker|coordinator)"} == 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }} {{ $labels.instance }} does not answer"
+      - alert: OttlaOfflinePartitions
+        expr: max(ottla_broker_offline_partitions) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value }} partitions have no leader"
+      - alert: OttlaBelowMinIsr
+        expr: sum(ottla_broker_under_min_isr_partitions) > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value }} partitions refuse acks=all: too few replicas are in sync"
+      - alert: OttlaUnderReplicated
+        expr: sum(ottla_broker_under_replicated_partitions) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} partitions have replicas that are not in sync"
+      - alert: OttlaUncleanElection
+        expr: sum(increase(ottla_broker_unclean_leader_elections_total[1h])) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "A replica that was not in sync became a leader: records may be lost"
+      - alert: OttlaCoordinatorsWithoutLeader
+        expr: max(ottla_coordinator_knows_leader) == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The coordinators have no leader"
+      - alert: OttlaBrokerWithoutCoordinator
+        expr: ottla_broker_coordinator_contact_age_seconds > 10
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Broker {{ $labels.instance }} cannot reach the coordinators"
+      - alert: OttlaDiskFilling
+        expr: ottla_broker_disk_free_bytes / ottla_broker_disk_size_bytes < 0.15
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.dir }} on {{ $labels.instance }} has {{ $value | humanizePercentage }} free"
+      - alert: OttlaConsumerGroupStalled
+        expr: max by (group, topic) (min_over_time(ottla_broker_consumer_group_lag[10m]) > 0 and changes(ottla_broker_consumer_group_offset[10m]) == 0)
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Group {{ $labels.group }} has unread records of {{ $labels.topic }} and commits nothing"
+      - alert: OttlaOpenFilesNearLimit
+        expr: process_open_fds{job=~"ottla-.*"} / process_max_fds > 0.8
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its open files"
+      - alert: OttlaCertificateExpiring
+        expr: ottla_broker_tls_certificate_expiry_timestamp_seconds - time() < 30 * 86400
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"

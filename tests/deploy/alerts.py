@@ -1,0 +1,244 @@
+#!/usr/bin/env python3
+"""Lets a real Prometheus scrape a secure cluster, and fires and clears each alert of deploy/monitoring by a fault.
+First checks that all metrics which alerts and dashboards name exist, and that Prometheus answers each panel.
+
+usage: alerts.py FOLDER [--hold]
+
+FOLDER has `ottla`, `ottla-broker`, `ottla-coordinator` and `replication-load`. Only the durations of the rules are
+changed, to a few seconds. --hold prints Prometheus' address and waits for Enter before the faults, to look at the
+dashboards. Needs `prometheus` and `promtool` (Debian: prometheus), root and loop devices; exits with 77 without.
+"""
+
+import contextlib
+import glob
+import json
+import os
+import re
+import resource
+import shutil
+import subprocess
+import sys
+import tempfile
+import urllib.parse
+import urllib.request
+
+HERE = os.path.dirname(os.path.abspath(__file__))
+MONITORING = os.path.join(HERE, "..", "..", "deploy", "monitoring")
+sys.path.insert(0, os.path.join(HERE, "..", "faults"))
+import network  # noqa: E402
+import power_cut  # noqa: E402
+from cluster import NODES, PARTITIONS, TOPIC, Cluster, Failed, Load, until  # noqa: E402
+
+HTTP_PORT, DISK_SIZE = 9180, 256 << 20
+
+
+class WatchedCluster(Cluster):
+    def member_settings(self, node):
+        return {**super().member_settings(node), "http.listen": self.network.address("coordinator", node, HTTP_PORT)}
+
+    def broker_settings(self, node):
+        return {**super().broker_settings(node), "http.listen": self.network.address("broker", node, HTTP_PORT),
+                "offsets.topic.num.partitions": 3}
+
+    def client(self, *command, text=""):
+        subprocess.run([f"{self.binaries}/ottla", *command, "-b", self.bootstrap(), *self.login], input=text,
+                       text=True, check=True, timeout=90, stdout=subprocess.DEVNULL, stderr=self.log)
+
+
+class Prometheus:
+    def __init__(self, cluster, base):
+        self.address = cluster.network.address("prometheus", 1, 9090)
+        with open(os.path.join(MONITORING, "alerts.yml")) as file:
+            self.rules = file.read()
+        with open(os.path.join(MONITORING, "prometheus.yml")) as file:
+            config = file.read().replace("15s", "1s")
+        for kind in "broker", "coordinator":
+            targets = [cluster.network.address(kind, node, HTTP_PORT) for node in NODES]
+            config = re.sub(r'\["one\.example.*\]', json.dumps(targets), config, count=1)
+        short = re.sub(r"\[\d+[mh]\]", "[8s]", re.sub(r"for: \w+", "for: 1s", self.rules))
+        token = cluster.security.settings("broker")["http.auth.token"]
+        for name, text in ("prometheus.yml", config), ("alerts.yml", short), ("ottla-token", token):
+            with open(os.path.join(base, name), "w") as file:
+                file.write(text)
+        self.process = subprocess.Popen(
+            ["prometheus", f"--config.file={base}/prometheus.yml", f"--storage.tsdb.path={base}/tsdb",
+             f"--web.listen-address={self.address}", "--log.level=warn"])
+
+    def get(self, path, **parameters):
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        url = f"http://{self.address}/api/v1/{path}?{urllib.parse.urlencode(parameters)}"
+        with opener.open(url, timeout=30) as response:
+            return json.load(response)["data"]
+
+    def query(self, expression):
+        return self.get("query", query=expression)["result"]
+
+    def scrapes_all(self):
+        with contextlib.suppress(OSError):
+            return len(self.query("up == 1")) == 2 * len(NODES)
+        return False
+
+    def firing(self):
+        return {alert["labels"]["alertname"] for alert in self.get("alerts")["alerts"] if alert["state"] == "firing"}
+
+    def stop(self):
+        self.process.kill()
+        self.process.wait()
+
+
+def check_dashboards(prometheus):
+    """Returns the number of the panels' queries."""
+    queries = []
+    for path in glob.glob(os.path.join(MONITORING, "dashboards", "*.json")):
+        with open(path) as file:
+            queries += [target["expr"] for panel in json.load(file)["panels"] for target in panel["targets"]]
+    named = set(re.findall(r"\b(?:ottla|process)_\w+", " ".join([prometheus.rules, *queries])))
+    missing = named
+
+    def are_exposed():
+        nonlocal missing
+        missing = named - set(prometheus.get("label/__name__/values"))
+        return not missing
+
+    try:
+        until(are_exposed, "all metrics are exposed", timeout_s=30)
+    except Failed:
+        raise Failed(f"no server exposes {sorted(missing)}") from None
+    for query in queries:
+        query = re.sub(r"\$(topic|group)", ".*", query.replace("$__rate_interval", "5m"))
+        until(lambda: prometheus.query(query), f"there is data for {query}", timeout_s=30)
+    return len(queries)
+
+
+# Each fault is in force at its `yield`, which names the alerts that must fire, and is over when it returns.
+
+def stalled_group(cluster):
+    cluster.client("produce", "orders", text="unread\n")
+    yield {"OttlaConsumerGroupStalled"}
+    cluster.client("consume", "orders", "--group", "billing", "--exit-at-end")
+
+
+def dead_broker(cluster):
+    cluster.brokers[3].kill()
+    yield {"OttlaServerDown", "OttlaUnderReplicated", "OttlaBelowMinIsr", "OttlaOfflinePartitions"}
+    cluster.brokers[3].start()
+
+
+def unclean_election(cluster):
+    cluster.retry("topics", "create", "fragile", "--partitions", "1", "--replication-factor", "2",
+                  "--config", "unclean.leader.election.enable=true")
+    leader, follower = cluster.ottla("topics", "describe", "fragile")[0]["partitions"][0]["replicas"]
+    cluster.brokers[follower].terminate()
+    cluster.client("produce", "fragile", text="lost\n")
+    cluster.brokers[leader].kill()
+    cluster.brokers[follower].start()
+    yield {"OttlaUncleanElection"}
+    cluster.brokers[leader].start()
+
+
+def no_majority(cluster):
+    for node in 1, 2:
+        cluster.members[node].kill()
+    yield {"OttlaCoordinatorsWithoutLeader", "OttlaBrokerWithoutCoordinator"}
+    for node in 1, 2:
+        cluster.members[node].start()
+
+
+def filling_disk(cluster):
+    disk = cluster.disks["broker", 1].mount_point
+    filler, usage = os.path.join(disk, "filler"), shutil.disk_usage(disk)
+    with open(filler, "wb") as file:
+        os.posix_fallocate(file.fileno(), 0, usage.free - usage.total // 8)
+    yield {"OttlaDiskFilling"}
+    os.remove(filler)
+
+
+def few_files(cluster):
+    pid = cluster.brokers[2].process.pid
+    before = resource.prlimit(pid, resource.RLIMIT_NOFILE)
+    resource.prlimit(pid, resource.RLIMIT_NOFILE, (len(os.listdir(f"/proc/{pid}/fd")) * 10 // 9, before[1]))
+    yield {"OttlaOpenFilesNearLimit"}
+    resource.prlimit(pid, resource.RLIMIT_NOFILE, before)
+
+
+def expiring_certificate(cluster):
+    def renew(days):
+        subprocess.run([f"{cluster.binaries}/ottla", "secure", "renew", "--dir", cluster.security.folder,
+                        "--days", str(days)], check=True, stdout=subprocess.DEVNULL)
+
+    renew(7)
+    yield {"OttlaCertificateExpiring"}
+    renew(365)
+
+
+FAULTS = [stalled_group, dead_broker, unclean_election, no_majority, filling_disk, few_files, expiring_certificate]
+
+
+def start_cluster(binaries, base, stack):
+    os.mkdir(os.path.join(base, "disk"))
+    disk = power_cut.Disk(os.path.join(base, "disk"), DISK_SIZE)
+    stack.callback(disk.close)
+    cluster = WatchedCluster(binaries, base, network.Loopback(), {("broker", 1): disk}, is_secure=True)
+    stack.callback(cluster.stop)
+    cluster.start()
+    until(lambda: cluster.are_registered(3), "all brokers are registered")
+    cluster.retry("topics", "create", TOPIC, "-p", str(PARTITIONS), "-r", "3", "--config", "min.insync.replicas=3")
+    cluster.retry("topics", "create", "orders", "-p", "1", "-r", "3")
+    cluster.retry("topics", "create", "unreplicated", "-p", "3", "-r", "1")
+    cluster.client("produce", "orders", text="read\n")
+    cluster.client("consume", "orders", "--group", "billing", "--from-beginning", "--exit-at-end")
+    return cluster
+
+
+def fire_all(cluster, prometheus):
+    fired = set()
+    for fault in FAULTS:
+        for expected in fault(cluster):
+            until(lambda: expected <= prometheus.firing(), f"{sorted(expected)} fire", pause_s=0.3)
+            fired |= expected
+        until(lambda: prometheus.scrapes_all() and not prometheus.firing(), f"no alert fires after {fault.__name__}",
+              pause_s=0.3)
+        print(f"{fault.__name__}: fired and cleared {', '.join(sorted(expected))}", flush=True)
+    without_fault = set(re.findall(r"alert: (\w+)", prometheus.rules)) - fired
+    if without_fault:
+        raise Failed(f"no fault fires {sorted(without_fault)}")
+    return len(fired)
+
+
+def main():
+    if len(sys.argv) < 2 or sys.argv[1].startswith("-"):
+        sys.exit(__doc__)
+    power_cut.skip_unless_possible()
+    if not (shutil.which("prometheus") and shutil.which("promtool")):
+        power_cut.skip("prometheus and promtool are not on the PATH")
+    subprocess.run(["promtool", "check", "rules", os.path.join(MONITORING, "alerts.yml")], check=True)
+    with contextlib.ExitStack() as stack:
+        base = stack.enter_context(tempfile.TemporaryDirectory(prefix="alerts-"))
+        cluster = start_cluster(os.path.abspath(sys.argv[1]), base, stack)
+        prometheus = Prometheus(cluster, base)
+        stack.callback(prometheus.stop)
+        until(prometheus.scrapes_all, "Prometheus scrapes all servers")
+        load = Load(cluster)
+        stack.callback(load.end)
+        # Rates need requests and errors between two scrapes.
+        for _ in range(2):
+            cluster.ottla("topics", "create", "orders")
+            cluster.client("consume", "orders", "--group", "billing", "--exit-at-end")
+            load.goes_on()
+        print(f"{check_dashboards(prometheus)} queries of the dashboards have data", flush=True)
+        if "--hold" in sys.argv:
+            input(f"Prometheus listens on {prometheus.address}; Enter continues\n")
+        load.end()
+        until(lambda: not prometheus.firing(), "no alert fires in a healthy cluster")
+        try:
+            fired = fire_all(cluster, prometheus)
+        except Failed as failed:
+            raise Failed(f"{failed}; firing: {sorted(prometheus.firing())}; {cluster.ended()}") from None
+    print(f"alerts: {fired} passed, 0 failed")
+
+
+if __name__ == "__main__":
+    try:
+        main()
+    except Failed as failed:
+        sys.exit(f"FAILED alerts: {failed}")
