@@ -45,6 +45,13 @@ enum Task {
         /// Flags of the script
         arguments: Vec<String>,
     },
+    /// Build a Debian package, and with --static an archive of static programs. All flags go to
+    /// `deploy/package`: see `cargo dev package --help`
+    #[command(trailing_var_arg = true, allow_hyphen_values = true, disable_help_flag = true)]
+    Package {
+        /// Flags of the script
+        arguments: Vec<String>,
+    },
     /// Check a recorded history of coordinator requests, for example for linearizability
     History {
         /// The history: one JSON object per line, as `tests/faults/ensemble.py --history` writes it
@@ -61,6 +68,7 @@ fn main() -> ExitCode {
         Task::History { file } => check_history(&file),
         Task::Sim { arguments } => simulate(&arguments),
         Task::Faults { arguments } => faults(&arguments),
+        Task::Package { arguments } => package(&arguments),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
@@ -132,6 +140,12 @@ fn faults(arguments: &[String]) -> anyhow::Result<()> {
     let mut command = Command::new("python3");
     command.args(["tests/faults/brokers.py", "--binaries", "target/release"]);
     command.args(arguments).current_dir(root());
+    run(command)
+}
+
+fn package(arguments: &[String]) -> anyhow::Result<()> {
+    let mut command = Command::new(root().join("deploy/package"));
+    command.args(arguments);
     run(command)
 }
 

@@ -1,0 +1,25 @@
+#!/usr/bin/env bash
+# Checks the Kubernetes manifests against Kubernetes' schemas, and the compose file with "docker compose config".
+# Neither needs an engine, and neither runs a container.
+# usage: manifests.sh FOLDER      FOLDER has `ottla`
+# Installs kubernetes-validate into $SUITES_DIR (default: target/suites). Needs python3 with venv, and Docker Compose 2.
+set -euo pipefail
+PATH=$(realpath "${1:?usage: manifests.sh FOLDER}"):$PATH
+top=$(cd "$(dirname "$0")/../.." && pwd)
+venv=${SUITES_DIR:-$top/target/suites}/manifests/venv
+[ -x "$venv/bin/kubernetes-validate" ] || { python3 -m venv "$venv" && "$venv/bin/pip" install -q kubernetes-validate; }
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+"$top/deploy/kubernetes/make-secrets" test "$work/secure" >"$work/secrets.yaml"
+"$venv/bin/kubernetes-validate" --strict "$work/secrets.yaml" "$top"/deploy/kubernetes/*.yaml
+
+if docker compose version >/dev/null 2>&1; then
+    compose="docker compose"
+elif command -v docker-compose >/dev/null; then
+    compose=docker-compose
+else
+    echo "skipped: the compose file needs Docker Compose"
+    exit 77
+fi
+$compose -f "$top/deploy/container/compose.yaml" config --quiet
+echo "manifests: 2 passed, 0 failed"
