@@ -229,9 +229,34 @@ transactions() { # One transaction is committed, another stays open until the cl
     ordered "transactions forceTerminate, new" transactions "${at[@]}" forceTerminateTransaction --transactionalId links-new
 }
 
+security() { # On a cluster of its own, with TLS and SCRAM. Each change is made by one tool and undone by the other.
+    local dir=$work/secure-$brokers
+    "$ottla" dev --secure --json --dir "$dir" --port 0 --coordinator-port 0 --brokers "$brokers" \
+        >"$dir.ready" 2>"$keep/ottla-secure-$brokers.log" &
+    pids+=($!)
+    for _ in $(seq 100); do [ -s "$dir.ready" ] && break; sleep 0.2; done
+    local file=$dir/secure/client.properties
+    local at=(--bootstrap-server "$(sed -n 's/^bootstrap.servers=//p' "$file")" --command-config "$file")
+    local producer=(--allow-principal User:alice --producer --topic orders)
+    local denial=(--deny-principal User:bob --deny-host 192.0.2.1 --operation Read --group g- --resource-pattern-type prefixed)
+    real acls "${at[@]}" --add "${denial[@]}" >/dev/null
+    link acls "${at[@]}" --add "${producer[@]}" >/dev/null
+    unordered "acls add, existing" acls "${at[@]}" --add "${denial[@]}"
+    unordered "acls list" acls "${at[@]}" --list
+    unordered "acls list, a principal" acls "${at[@]}" --list --principal User:alice
+    ordered "acls list, match" acls "${at[@]}" --list --group g-1 --resource-pattern-type match
+    link acls "${at[@]}" --remove --force "${denial[@]}"
+    real acls "${at[@]}" --remove --force "${producer[@]}"
+    ordered "acls list, none" acls "${at[@]}" --list
+    ordered "configs, a credential" configs "${at[@]}" --alter --user alice --add-config 'SCRAM-SHA-512=[iterations=8192,password=p]'
+    unordered "configs, credentials" configs "${at[@]}" --describe --entity-type users
+    real delegation-tokens "${at[@]}" --create --max-life-time-period -1 --renewer-principal User:alice >/dev/null
+    ordered "delegation-tokens describe" delegation-tokens "${at[@]}" --describe
+}
+
 for brokers in ${BROKERS:-1 3}; do
     begin
-    for part in ${PARTS:-groups partitions cluster transactions}; do "$part"; done
+    for part in ${PARTS:-groups partitions cluster transactions security}; do "$part"; done
     stop
 done
 echo "$equal calls equal, $explained allowed differences, $refused not allowed"

@@ -194,8 +194,14 @@ async fn add(flags: &Acls) -> anyhow::Result<()> {
             "You must specify one of: --allow-principal, --deny-principal when trying to add ACLs.",
         ));
     }
-    let acls: Vec<AclBinding> = acls.into_iter().collect();
     let admin = flags.admin().await?;
+    let exact: Vec<AclFilter> = acls.iter().cloned().map(AclFilter::from).collect();
+    for existing in matching(&admin, &exact).await? {
+        let (pattern, entry) = (pattern_text(&existing.pattern), entry_lines([&existing.entry]));
+        print(format_args!("Acl (pattern={pattern}, entry={}) already exists.", entry.trim()))?;
+        acls.remove(&existing);
+    }
+    let acls: Vec<AclBinding> = acls.into_iter().collect();
     for of_one in acls.chunk_by(|one, next| one.pattern == next.pattern) {
         let entries = entry_lines(of_one.iter().map(|acl| &acl.entry));
         let pattern = pattern_text(&of_one[0].pattern);

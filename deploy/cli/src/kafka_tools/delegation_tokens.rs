@@ -117,12 +117,20 @@ pub async fn run(flags: &DelegationTokens) -> anyhow::Result<()> {
         "renew" => {
             let period_ms = required("renew-time-period", flags.renew_time_period)?;
             let hmac = flags.hmac()?;
+            print(format_args!(
+                "Calling renew token operation with hmac :{} , renew-time-period :{period_ms}",
+                STANDARD.encode(&hmac)
+            ))?;
             let expiry_ms = flags.admin().await?.renew_token(hmac, period_ms).await?;
             print(format_args!("Completed renew operation. New expiry date : {}", date(expiry_ms)))
         }
         "expire" => {
             let period_ms = required("expiry-time-period", flags.expiry_time_period)?;
             let hmac = flags.hmac()?;
+            print(format_args!(
+                "Calling expire token operation with hmac :{} , expire-time-period :{period_ms}",
+                STANDARD.encode(&hmac)
+            ))?;
             let expiry_ms = flags.admin().await?.expire_token(hmac, period_ms).await?;
             print(format_args!("Completed expire operation. New expiry date : {}", date(expiry_ms)))
         }

@@ -1,0 +1,237 @@
+//! Clusters from `ottla secure init` and `ottla dev --secure`, used as docs/security.md describes.
+
+#![allow(clippy::unwrap_used)]
+
+use std::io::{BufRead, BufReader, Write};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Output, Stdio};
+use std::time::{Duration, Instant};
+
+use assert_cmd::cargo::CommandCargoExt;
+use ottla_common::net::{SERVERS_PORTS, free_ports};
+use serde_json::Value;
+
+/// A refusal must come well before the minute that retries would take.
+const AT_ONCE: Duration = Duration::from_secs(20);
+
+fn ottla(line: &str) -> Command {
+    let mut command = Command::cargo_bin("ottla").unwrap();
+    command.args(line.split(' ')).env("OTTLA_COMMAND_CONFIG", "");
+    command.env_remove("OTTLA_BOOTSTRAP_SERVER").env_remove("OTTLA_COORDINATORS");
+    command
+}
+
+fn run(command: &mut Command, input: &str) -> Output {
+    let piped = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = piped.spawn().unwrap();
+    // A command that is refused may exit before it reads.
+    let _ = child.stdin.take().unwrap().write_all(input.as_bytes());
+    child.wait_with_output().unwrap()
+}
+
+fn done(command: &mut Command, input: &str) -> String {
+    let output = run(command, input);
+    assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+fn assert_refused(command: &mut Command, reason: &str) {
+    let began = Instant::now();
+    let output = run(command, "record\n");
+    let message = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.code() == Some(1) && message.contains(reason), "{command:?}: {message}");
+    assert!(began.elapsed() < AT_ONCE, "{command:?} took {:?}", began.elapsed());
+}
+
+/// A server that is killed at the end of its test.
+struct Server(Child);
+
+impl Server {
+    fn spawn(command: &mut Command) -> Self {
+        Self(command.stdout(Stdio::piped()).spawn().unwrap())
+    }
+
+    /// Waits for the line that a server prints when it is ready.
+    fn ready(&mut self) -> String {
+        let mut line = String::new();
+        BufReader::new(self.0.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
+        assert!(!line.is_empty(), "the server did not start");
+        line
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        self.0.kill().unwrap();
+        self.0.wait().unwrap();
+    }
+}
+
+/// A file of client properties.
+struct Login(PathBuf);
+
+impl Login {
+    /// The same cluster, without the login on the coordinators, and with other values for some
+    /// keys.
+    fn with(&self, name: &str, properties: &str) -> Self {
+        let own = std::fs::read_to_string(&self.0).unwrap();
+        let is_secret = |line: &&str| {
+            ["sasl.jaas.config", "coordinator.user", "coordinator.password"]
+                .iter()
+                .any(|key| line.starts_with(key))
+        };
+        let shared: Vec<&str> = own.lines().filter(|line| !is_secret(line)).collect();
+        let file = self.0.with_file_name(format!("{name}.properties"));
+        std::fs::write(&file, format!("{}\n{properties}\n", shared.join("\n"))).unwrap();
+        Self(file)
+    }
+
+    fn of(&self, user: &str, password: &str) -> Self {
+        self.with(user, &format!("sasl.username={user}\nsasl.password={password}"))
+    }
+
+    fn ottla(&self, line: &str) -> Command {
+        let mut command = ottla(line);
+        command.arg("--command-config").arg(&self.0);
+        command
+    }
+
+    fn does(&self, line: &str) -> String {
+        done(&mut self.ottla(line), "")
+    }
+
+    /// `line` begins with the name of a link in `bin`.
+    fn tool(&self, bin: &Path, line: &str) -> String {
+        let (name, flags) = line.split_once(' ').unwrap();
+        let mut command = Command::new(bin.join(name));
+        done(command.args(flags.split(' ')).arg("--command-config").arg(&self.0), "")
+    }
+}
+
+#[test]
+fn three_servers_from_secure_init_serve_only_those_with_a_login_and_rights() {
+    let dir = tempfile::tempdir().unwrap();
+    let port = free_ports(3, fastrand::u16(SERVERS_PORTS)).unwrap();
+    let hosts = ["127.0.0.1", "127.0.0.2", "127.0.0.3"];
+    let ports = format!("--port {port} --coordinator-port {} --peer-port {}", port + 1, port + 2);
+    let mut init = ottla(&format!("secure init --hosts {} {ports} --dir", hosts.join(",")));
+    done(init.arg(dir.path()), "");
+    assert_refused(&mut init, "nothing is overwritten");
+    let file = |host: &str, name: &str| dir.path().join("servers").join(host).join(name);
+    let admin = Login(dir.path().join("client.properties"));
+    for secret in [dir.path().join("ca.key"), file(hosts[0], "server.pem"), admin.0.clone()] {
+        assert_eq!(secret.metadata().unwrap().permissions().mode() & 0o077, 0, "{secret:?}");
+    }
+    // The certificates in use are renewed ones, which must fit the authority's.
+    done(ottla("secure renew --dir").arg(dir.path()), "");
+    let start = |command: &str, name: &str| {
+        let mut servers = hosts.map(|host| Server::spawn(ottla(command).arg(file(host, name))));
+        servers.iter_mut().for_each(|server| drop(server.ready()));
+        servers
+    };
+    let _coordinators = start("coordinator serve --config", "coordinator.properties");
+    let _brokers = start("broker --config", "broker.properties");
+
+    let created: Value =
+        serde_json::from_str(&admin.does("users set alice --generate --json")).unwrap();
+    let alice = admin.of("alice", created["password"].as_str().unwrap());
+    admin.does("topics create orders -p 3 -r 3");
+    assert_refused(&mut alice.ottla("produce orders"), "ottla acls add");
+    assert_refused(&mut alice.ottla("consume orders -f -e"), "ottla acls add");
+    assert_refused(&mut alice.ottla("users set eve --generate"), "ottla acls add");
+    assert!(admin.does("acls explain alice write topic:orders").starts_with("Denied"));
+
+    admin.does("acls add alice --producer --consumer --topic orders --group shop");
+    let explained = admin.does("acls explain alice write topic:orders");
+    assert!(explained.starts_with("Allowed: Allow User:alice to Write"), "{explained}");
+    assert!(admin.does("acls explain admin alter cluster").contains("super.users"));
+    done(&mut alice.ottla("produce orders"), "one\n");
+    assert_eq!(alice.does("consume orders -f -n 1 --group shop"), "one\n");
+    assert_refused(&mut alice.ottla("consume orders -f -n 1 --group other"), "ottla acls add");
+
+    assert_refused(&mut admin.of("mallory", "guess").ottla("topics list"), "password");
+    assert_refused(&mut ottla(&format!("topics list -b 127.0.0.1:{port}")), "expects TLS");
+    let anonymous = admin.with("anonymous", "security.protocol=SSL");
+    assert_refused(&mut anonymous.ottla("topics list"), "SASL");
+    assert_refused(&mut anonymous.ottla("coordinator get /cluster/inter_broker_secret"), "");
+    assert_eq!(admin.does("coordinator status --json").lines().count(), 3);
+
+    admin.does("acls remove alice --yes");
+    assert_refused(&mut alice.ottla("produce orders"), "ottla acls add");
+    admin.does("users delete alice");
+    assert_refused(&mut alice.ottla("topics list"), "password");
+}
+
+/// `ottla dev` on free ports, and its administrator.
+fn dev(dir: &Path, flags: &str) -> (Server, Login) {
+    let mut command = ottla(&format!("dev --json --port 0 --coordinator-port 0 {flags}--dir"));
+    let mut server = Server::spawn(command.arg(dir));
+    let ready: Value = serde_json::from_str(&server.ready()).unwrap();
+    (server, Login(ready["command_config"].as_str().unwrap().into()))
+}
+
+#[test]
+fn a_secure_dev_cluster_keeps_its_users_and_tokens_and_stays_secure() {
+    let dir = tempfile::tempdir().unwrap();
+    let (server, admin) = dev(dir.path(), "--secure ");
+    done(&mut admin.ottla("users set bob --password-stdin"), "two words\n");
+    let token = admin.of("bob", "two words").does("tokens create");
+    drop(server);
+
+    let (_server, admin) = dev(dir.path(), "");
+    let users = done(ottla("users list").env("OTTLA_COMMAND_CONFIG", &admin.0), "");
+    assert!(users.contains("admin") && users.contains("bob"), "{users}");
+    let (bob, with_token) = (admin.of("bob", "two words"), admin.with("token", &token));
+    with_token.does("topics list");
+    assert_refused(&mut with_token.ottla("tokens create"), "not with a token");
+    let listed: Value = serde_json::from_str(&bob.does("tokens list --json")).unwrap();
+    assert_eq!(listed["owner"], "User:bob");
+    let id = listed["id"].as_str().unwrap();
+    bob.does(&format!("tokens renew {id}"));
+    bob.does(&format!("tokens expire {id}"));
+    assert_refused(&mut with_token.ottla("topics list"), "password");
+
+    // Changing one's own password takes two requests, which must both pass.
+    done(&mut admin.ottla("users set admin --password-stdin"), "changed\n");
+    assert_refused(&mut admin.ottla("users list"), "password");
+    admin.of("admin", "changed").does("users list");
+}
+
+#[test]
+fn kafkas_tools_manage_credentials_acls_and_tokens() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_server, admin) = dev(&dir.path().join("data"), "--secure ");
+    let bin = dir.path().join("bin");
+    done(ottla("kafka-links").arg(&bin), "");
+    let tool = |line: &str| admin.tool(&bin, line);
+
+    tool("kafka-configs.sh --alter --user carol --add-config SCRAM-SHA-512=[password=secret]");
+    assert_eq!(
+        tool("kafka-configs.sh --describe --entity-type users --entity-name carol"),
+        "SCRAM credential configs for user-principal 'carol' are SCRAM-SHA-512=iterations=4096\n"
+    );
+    tool("kafka-topics.sh --create --topic logs-1");
+    let carol = admin.of("carol", "secret");
+    assert_eq!(carol.tool(&bin, "kafka-topics.sh --list").trim(), "");
+    let acl = "--allow-principal User:carol --operation Describe --topic logs- \
+        --resource-pattern-type prefixed";
+    tool(&format!("kafka-acls.sh --add {acl}"));
+    assert_eq!(
+        tool("kafka-acls.sh --list"),
+        "Current ACLs for resource `ResourcePattern(resourceType=TOPIC, name=logs-, \
+         patternType=PREFIXED)`:\n\t(principal=User:carol, host=*, operation=DESCRIBE, \
+         permissionType=ALLOW)\n\n"
+    );
+    assert_eq!(carol.tool(&bin, "kafka-topics.sh --list"), "logs-1\n");
+    tool(&format!("kafka-acls.sh --remove --force {acl}"));
+    assert_eq!(tool("kafka-acls.sh --list"), "");
+
+    let created = tool("kafka-delegation-tokens.sh --create --max-life-time-period -1");
+    let hmac = created.lines().last().unwrap().split_whitespace().nth(1).unwrap();
+    tool(&format!("kafka-delegation-tokens.sh --renew --renew-time-period -1 --hmac {hmac}"));
+    assert!(tool("kafka-delegation-tokens.sh --describe").contains("Total number of tokens : 1"));
+    tool(&format!("kafka-delegation-tokens.sh --expire --expiry-time-period -1 --hmac {hmac}"));
+    tool("kafka-configs.sh --alter --user carol --delete-config SCRAM-SHA-512");
+    assert_eq!(tool("kafka-configs.sh --describe --user carol"), "");
+}
