@@ -212,7 +212,8 @@ impl Cluster {
 
     /// Returns a connection to any broker: an open one if possible, else the first that succeeds
     /// among the known brokers, then the bootstrap servers. Starts the next attempt when the
-    /// previous one fails or is slow. Fails with `NoBootstrapServer` if none succeeds.
+    /// previous one fails or is slow. Fails with `NoBootstrapServer` if none succeeds, unless
+    /// retrying cannot help: after a refused login, or a TLS failure on first contact.
     pub async fn any_connection(&self) -> Result<Connection, ClientError> {
         let metadata = self.metadata();
         for broker in metadata.brokers.keys() {
@@ -232,6 +233,7 @@ impl Cluster {
         let mut attempts = known.chain(bootstrap);
         let mut under_way = FuturesUnordered::new();
         let mut reason = "none is configured".to_owned();
+        let mut tls_failure = None;
         // A server that hangs must not block the attempts to reach the others.
         loop {
             let more = attempts.next();
@@ -244,12 +246,19 @@ impl Cluster {
             match ended.await {
                 Some(Some(Ok(connection))) => return Ok(connection),
                 Some(Some(Err(error @ ClientError::InvalidAddress { .. }))) => return Err(error),
+                Some(Some(Err(error @ ClientError::Refused { .. }))) if !error.is_retriable() => {
+                    return Err(error);
+                }
+                // Only this server's certificate may be wrong.
+                Some(Some(Err(error @ ClientError::Tls { .. }))) => tls_failure = Some(error),
                 Some(Some(Err(error))) => reason = error.to_string(),
                 Some(None) if is_last => break,
                 Some(None) | None => {}
             }
         }
-        Err(ClientError::NoBootstrapServer { reason })
+        // Of a cluster that was reached before, another broker may return.
+        let tls_failure = tls_failure.filter(|_| metadata.brokers.is_empty());
+        Err(tls_failure.unwrap_or(ClientError::NoBootstrapServer { reason }))
     }
 
     /// Returns the connection to the controller, or to any broker if the controller is unknown or

@@ -162,9 +162,15 @@ pub async fn connect(
     bootstrap_servers: &[String],
     options: ClusterOptions,
 ) -> anyhow::Result<Cluster> {
+    let has_login = options.client.security.sasl.is_some();
     Cluster::connect(bootstrap_servers, options).await.map_err(|error| match error {
         ClientError::NoBootstrapServer { reason } => anyhow::anyhow!(
             "{reason} (--bootstrap-server names other addresses, \"ottla dev\" starts a cluster)"
+        ),
+        // A listener with SASL answers ApiVersions, and closes the connection at the next request.
+        error @ ClientError::Disconnected { api: "Metadata", .. } if !has_login => anyhow::anyhow!(
+            "{error} (if the listener requires a login, --command-config names a file with \
+             security.protocol=SASL_SSL or SASL_PLAINTEXT, a user and a password)"
         ),
         error => error.into(),
     })
