@@ -111,7 +111,9 @@ fn info(file: &Path) -> anyhow::Result<()> {
 
 fn format(arguments: &Format) -> anyhow::Result<()> {
     if !arguments.add_scram.is_empty() {
-        return Err(misuse("--add-scram is not offered: there are no SASL logins yet"));
+        return Err(misuse(
+            "--add-scram is not offered: put its value into sasl.scram.initial.users in the broker's file",
+        ));
     }
     let id = &arguments.cluster_id;
     if id.parse::<Uuid>().is_err() {
