@@ -118,8 +118,9 @@ pub const REQUEST_MEMORY_MIN: usize = 128 * 1024 * 1024;
 /// Pieces of responses per system call.
 pub const WRITE_PIECES_MAX: usize = 64;
 
-/// Bytes of responses that are encrypted at once: four full TLS records. A client that does not read
-/// keeps at most this much ciphertext in memory, which [`UNREAD_REPLY_SIZE_MAX`] does not include.
+/// Bytes of responses that are encrypted at once: four full TLS records. A client that does not
+/// read keeps at most this much ciphertext in memory, which [`UNREAD_REPLY_SIZE_MAX`] does not
+/// include.
 pub const TLS_CHUNK_SIZE: usize = 64 * 1024;
 
 /// Bytes of a file that are copied at once where `sendfile` is unavailable.

@@ -1,6 +1,6 @@
 //! The broker's metrics for Prometheus and its health checks, served at `http.listen`; see
-//! [`ottla_common::http`]. Names begin with `ottla_broker_` or `process_`; times are in seconds, sizes in
-//! bytes.
+//! [`ottla_common::http`]. Names begin with `ottla_broker_` or `process_`; times are in seconds,
+//! sizes in bytes.
 //!
 //! They include the lag of each consumer group that this broker coordinates, for partitions that it
 //! replicates. The number of series per partition and group is bounded by

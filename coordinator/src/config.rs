@@ -224,7 +224,8 @@ mod tests {
     #[test]
     fn cve_2026_24308_passwords_are_not_printed() {
         let mut settings = Settings::new();
-        let text = "data.dir=/d\npeer.key=hush\nhttp.auth.token=hush\ntls.listen=:1\npeer.tls=true\n\
+        let text = "data.dir=/d\npeer.key=hush\nhttp.auth.token=hush\ntls.listen=:1\n\
+                    peer.tls=true\n\
             tls.key.store=k\ntls.key.store.password=hush\ntls.trust.store=t\n\
             tls.trust.store.password=hush\nauth.digests=a:hushhushhushhushhushhushhus=";
         settings.add_properties("c", text).unwrap();

@@ -1,5 +1,5 @@
-//! Brokers that log in to their coordinator: the ACLs of new znodes, and the upgrade of data that an
-//! earlier build left open.
+//! Brokers that log in to their coordinator: the ACLs of new znodes, and the upgrade of data that
+//! an earlier build left open.
 
 use std::path::Path;
 use std::time::Duration;

@@ -30,7 +30,8 @@ pub fn managed(context: &Context, hmac: &[u8]) -> Result<Arc<DelegationToken>, E
     Ok(token)
 }
 
-/// Lets a token that is still valid expire after a period, at most at its maximum. Returns the time.
+/// Lets a token that is still valid expire after a period, at most at its maximum. Returns the
+/// time.
 pub async fn expire_after(
     context: &Context,
     token: &DelegationToken,

@@ -51,7 +51,8 @@ impl Authorizer {
         let principal = || who.principal.to_string();
         match (!is_allowed).then(|| self.denials.count()).flatten() {
             Some(denials) => info!(
-                principal = ?principal(), %host, %operation, %resource_type, ?name, request, denials,
+                principal = ?principal(), %host, %operation, %resource_type, ?name, request,
+                denials,
                 "access denied: {rule}"
             ),
             None => debug!(

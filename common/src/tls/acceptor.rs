@@ -107,7 +107,7 @@ impl Acceptor {
                     tracing::info!(%store, "new connections use the replaced certificates");
                 }
                 Ok(Err(error)) => {
-                    tracing::error!(%error, "cannot use the replaced certificates, the old ones stay");
+                    tracing::error!(%error, "cannot use the new certificates, the old ones stay");
                 }
                 Ok(Ok(false)) | Err(_) => {}
             }

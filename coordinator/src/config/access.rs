@@ -3,12 +3,12 @@
 //! | name | default | meaning |
 //! |---|---|---|
 //! | `auth.required` | | the schemes that count as a login: `digest`, `x509`, `sasl` |
-//! | `auth.digests` | | the `user:hash` of those who may log in by `digest`, besides `super.digest` |
+//! | `auth.digests` | | `user:hash` of all who may log in by `digest`, besides the superuser |
 //! | `http.auth.token` | | the token for metrics and for the details of health checks |
-//! | `insecure.listeners` | | which of `CLIENT`, `TLS`, `PEER`, `HTTP` serve anyone without a login |
+//! | `insecure.listeners` | | which of `CLIENT`, `TLS`, `PEER`, `HTTP` are open to anyone |
 //!
-//! With `auth.required`, a client must prove an identity of one of its schemes before anything else,
-//! in every protocol. Without it, protected mode applies: see [`protected_mode`].
+//! With `auth.required`, a client must prove an identity of one of its schemes before anything
+//! else, in every protocol. Without it, protected mode applies: see [`protected_mode`].
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -142,7 +142,7 @@ const WITHOUT_EFFECT: [Group; 15] = [
         ],
     },
     Group {
-        reason: "members authenticate each other by ottla.peer.key, or by sslQuorum with fixed rules",
+        reason: "members authenticate each other by ottla.peer.key, or by sslQuorum",
         names: &[
             "kerberos.canonicalizeHostNames",
             "portUnification",

@@ -25,8 +25,9 @@ pub struct GlobalArguments {
     // has, which is a number.
     #[arg(short, long, global = true, value_name = "ADDRESSES")]
     coordinators: Option<String>,
-    /// Client properties, Java's or librdkafka's: TLS, login, bootstrap.servers, coordinator.connect
-    /// [default: $OTTLA_COMMAND_CONFIG, or ~/.config/ottla/client.properties if it exists]
+    /// Client properties, Java's or librdkafka's: TLS, login, bootstrap.servers,
+    /// coordinator.connect [default: $OTTLA_COMMAND_CONFIG, or ~/.config/ottla/client.properties if
+    /// it exists]
     #[arg(long, global = true, value_name = "FILE")]
     command_config: Option<PathBuf>,
     /// Print JSON, one object per line

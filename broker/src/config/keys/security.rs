@@ -82,7 +82,8 @@ config_keys! {
         "Issuer claim of OAuth assertions.";
     Boolean "sasl.oauthbearer.assertion.claim.jti.include" = "false", Any, ReadOnly, BROKER_LOGIN:
         "Whether OAuth assertions bear an id of their own.";
-    Int "sasl.oauthbearer.assertion.claim.nbf.seconds" = "60", Between(0, 3600), ReadOnly, BROKER_LOGIN:
+    Int "sasl.oauthbearer.assertion.claim.nbf.seconds" = "60", Between(0, 3600), ReadOnly,
+        BROKER_LOGIN:
         "Seconds before now from which an OAuth assertion is good.";
     String "sasl.oauthbearer.assertion.claim.sub" = null, Any, ReadOnly, BROKER_LOGIN:
         "Subject claim of OAuth assertions.";
@@ -90,13 +91,15 @@ config_keys! {
         "File that holds a ready OAuth assertion.";
     String "sasl.oauthbearer.assertion.private.key.file" = null, Any, ReadOnly, BROKER_LOGIN:
         "File of the key that signs OAuth assertions.";
-    Password "sasl.oauthbearer.assertion.private.key.passphrase" = null, Any, ReadOnly, BROKER_LOGIN:
+    Password "sasl.oauthbearer.assertion.private.key.passphrase" = null, Any, ReadOnly,
+        BROKER_LOGIN:
         "Passphrase of the key that signs OAuth assertions.";
     String "sasl.oauthbearer.assertion.template.file" = null, Any, ReadOnly, BROKER_LOGIN:
         "File with further claims of OAuth assertions.";
     String "sasl.oauthbearer.client.credentials.client.id" = null, Any, ReadOnly, BROKER_LOGIN:
         "Client id for the OAuth client-credentials grant.";
-    Password "sasl.oauthbearer.client.credentials.client.secret" = null, Any, ReadOnly, BROKER_LOGIN:
+    Password "sasl.oauthbearer.client.credentials.client.secret" = null, Any, ReadOnly,
+        BROKER_LOGIN:
         "Client secret for the OAuth client-credentials grant.";
     Int "sasl.oauthbearer.clock.skew.seconds" = "30", Any, ReadOnly, Works:
         "Seconds by which the clocks of broker and OAuth provider may differ.";
@@ -113,7 +116,8 @@ config_keys! {
     String "sasl.oauthbearer.jwks.endpoint.url" = null, Any, ReadOnly, Works:
         "Where the OAuth provider's keys are found.";
     Class "sasl.oauthbearer.jwt.retriever.class" =
-        "org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever", Any, ReadOnly, BROKER_LOGIN:
+        "org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever", Any, ReadOnly,
+        BROKER_LOGIN:
         "Java class that fetches OAuth tokens; Ottla loads no Java classes.";
     Class "sasl.oauthbearer.jwt.validator.class" =
         "org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator", Any, ReadOnly, Works:
@@ -143,7 +147,7 @@ config_keys! {
         "TLS cipher suites that may be used; all if empty.";
     String "ssl.client.auth" = "none", OneOf(&["required", "requested", "none"]),
         PerBroker, Works:
-        "Whether clients must or may show a certificate; on SASL_SSL only with a listener's prefix.";
+        "Whether clients must or may show a certificate; on SASL_SSL only with the prefix.";
     List "ssl.enabled.protocols" = "TLSv1.2,TLSv1.3", Any, PerBroker, Works:
         "TLS versions that may be used.";
     String "ssl.endpoint.identification.algorithm" = "https", Any, PerBroker, Works:

@@ -8,7 +8,7 @@ use ottla_common::kafka::messages::alter_user_scram_credentials::AlterUserScramC
 use ottla_common::kafka::messages::alter_user_scram_credentials::request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
-use ottla_common::kafka::messages::describe_user_scram_credentials::DescribeUserScramCredentialsRequest;
+use ottla_common::kafka::messages::describe_user_scram_credentials as describe;
 use ottla_common::kafka::messages::describe_user_scram_credentials::request::UserName;
 use ottla_common::scram::ScramMechanism;
 
@@ -33,7 +33,7 @@ impl Admin {
         user: Option<&str>,
     ) -> Result<BTreeMap<String, UserCredentials>, ClientError> {
         let users = user.map(|name| vec![UserName { name: name.into(), ..Default::default() }]);
-        let request = DescribeUserScramCredentialsRequest { users, ..Default::default() };
+        let request = describe::DescribeUserScramCredentialsRequest { users, ..Default::default() };
         let response = self.cluster.send_to_any(&request).await?;
         check("listing users", response.error_code, response.error_message.as_ref())?;
         let mut described = BTreeMap::new();

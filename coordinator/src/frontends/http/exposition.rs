@@ -1,6 +1,6 @@
-//! A member's metrics for Prometheus. Names begin with `ottla_coordinator_` or `process_`; times are in
-//! seconds, sizes in bytes. Metrics that ZooKeeper has too are also exported under ZooKeeper's
-//! names (`zookeeper`).
+//! A member's metrics for Prometheus. Names begin with `ottla_coordinator_` or `process_`; times
+//! are in seconds, sizes in bytes. Metrics that ZooKeeper has too are also exported under
+//! ZooKeeper's names (`zookeeper`).
 
 use std::fmt;
 

@@ -11,7 +11,7 @@ use ottla_client::admin::Admin;
 use serde::Serialize;
 use serde_json::Value;
 
-use self::rates::{Counters, Rate, Rates};
+use self::rates::{Rate, Rates, TrafficReading};
 use super::cluster::status::{Health, survey};
 use super::{groups, topics};
 use crate::context::Context;
@@ -51,11 +51,11 @@ pub async fn run(context: &Context, arguments: &ClusterTopArguments) -> anyhow::
     let (admin, output) = (context.admin().await?, context.output);
     let clears = !output.json && std::io::stdout().is_terminal();
     let rounds = arguments.rounds.unwrap_or(if output.json { 1 } else { u64::MAX });
-    let mut earlier = Counters::read(&admin).await?;
+    let mut earlier = TrafficReading::read(&admin).await?;
     earlier.require_report()?;
     for _ in 0..rounds {
         tokio::time::sleep(Duration::from_millis(arguments.interval_ms)).await;
-        let counters = Counters::read(&admin).await?;
+        let counters = TrafficReading::read(&admin).await?;
         let rates = counters.rates_since(&earlier, arguments.limit);
         earlier = counters;
         let (_, health) = survey(&topics::describe(&admin, &[]).await?);

@@ -62,7 +62,8 @@ impl DelegationTokens {
         let mut given = actions.into_iter().filter(|(_, is_given)| *is_given);
         let (Some((action, _)), None) = (given.next(), given.next()) else {
             return Err(misuse(
-                "Command must include exactly one action: --create, --renew, --expire or --describe",
+                "Command must include exactly one action: --create, --renew, --expire or \
+                 --describe",
             ));
         };
         check_options(

@@ -112,7 +112,7 @@ fn info(file: &Path) -> anyhow::Result<()> {
 fn format(arguments: &Format) -> anyhow::Result<()> {
     if !arguments.add_scram.is_empty() {
         return Err(misuse(
-            "--add-scram is not offered: put its value into sasl.scram.initial.users in the broker's file",
+            "--add-scram is not offered: put its value into the broker's sasl.scram.initial.users",
         ));
     }
     let id = &arguments.cluster_id;

@@ -15,7 +15,7 @@ use crate::output::{Output, size_text};
 const NAMED_MAX: usize = 20;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Load {
+pub struct BrokerLoad {
     leaders: usize,
     replicas: usize,
 }
@@ -117,7 +117,7 @@ pub async fn print(output: Output, admin: &Admin) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn state(is_cordoned: bool, load: Load) -> &'static str {
+fn state(is_cordoned: bool, load: BrokerLoad) -> &'static str {
     match (is_cordoned, load.replicas) {
         (false, _) => "up",
         (true, 0) => "drained",
@@ -142,8 +142,8 @@ async fn disk(output: Output, admin: &Admin, broker: BrokerId) -> Value {
     if output.json { size.into() } else { size_text(size as f64).into() }
 }
 
-pub fn survey(topics: &[Topic]) -> (BTreeMap<i32, Load>, Health) {
-    let mut loads: BTreeMap<i32, Load> = BTreeMap::new();
+pub fn survey(topics: &[Topic]) -> (BTreeMap<i32, BrokerLoad>, Health) {
+    let mut loads: BTreeMap<i32, BrokerLoad> = BTreeMap::new();
     let mut health = Health::default();
     for topic in topics {
         for partition in &topic.partitions {
@@ -191,7 +191,7 @@ mod tests {
 
     #[test]
     fn a_cordoned_broker_without_replicas_is_drained() {
-        let with = |replicas| Load { leaders: 0, replicas };
+        let with = |replicas| BrokerLoad { leaders: 0, replicas };
         let states = [(false, 0), (true, 2), (true, 0)].map(|(is, has)| state(is, with(has)));
         assert_eq!(states, ["up", "draining", "drained"]);
     }
@@ -202,8 +202,8 @@ mod tests {
             vec![partition(0, 1, &[1, 2]), partition(1, 2, &[2]), partition(2, -1, &[1])];
         let topic = Topic { name: Some("t".into()), partitions, ..Topic::default() };
         let (loads, health) = survey(&[topic]);
-        assert_eq!(loads[&1], Load { leaders: 1, replicas: 3 });
-        assert_eq!(loads[&2], Load { leaders: 1, replicas: 3 });
+        assert_eq!(loads[&1], BrokerLoad { leaders: 1, replicas: 3 });
+        assert_eq!(loads[&2], BrokerLoad { leaders: 1, replicas: 3 });
         assert_eq!((health.partitions, health.not_preferred), (3, 1));
         assert_eq!(health.under_replicated, ["t-1", "t-2"]);
         assert_eq!(health.offline, ["t-2"]);

@@ -11,7 +11,7 @@ use serde::Serialize;
 /// How long a broker may take, so that one that hangs does not freeze the screen.
 const BROKER_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub struct Counters {
+pub struct TrafficReading {
     read_at: Instant,
     /// `None` for a broker that did not answer, or without a report.
     brokers: BTreeMap<i32, Option<TrafficReport>>,
@@ -36,7 +36,7 @@ pub struct Rates {
     pub clients: Vec<Rate>,
 }
 
-impl Counters {
+impl TrafficReading {
     pub async fn read(admin: &Admin) -> anyhow::Result<Self> {
         let ids = admin.describe_cluster(false).await?.brokers.into_iter().map(|b| b.broker_id);
         let request = traffic::request();
@@ -135,14 +135,15 @@ mod tests {
     fn rates_add_up_over_brokers_that_answered_twice_and_survive_a_restart() {
         let read_at = Instant::now();
         let brokers = [(1, report(&[("a", 100), ("idle", 7)])), (2, report(&[("b", 900)]))];
-        let earlier = Counters { read_at, brokers: brokers.into() };
+        let earlier = TrafficReading { read_at, brokers: brokers.into() };
         let brokers = [
             (1, report(&[("a", 300), ("b", 400), ("idle", 7)])),
             (2, report(&[("b", 200)])),
             (3, report(&[("a", 1_000_000)])),
             (4, None),
         ];
-        let now = Counters { read_at: read_at + Duration::from_secs(2), brokers: brokers.into() };
+        let now =
+            TrafficReading { read_at: read_at + Duration::from_secs(2), brokers: brokers.into() };
         let rates = now.rates_since(&earlier, 5);
         let topics = rates.topics.iter().map(|rate| (&*rate.name, rate.produced_bytes_per_second));
         assert_eq!(topics.collect::<Vec<_>>(), [("b", 300), ("a", 100)]);
