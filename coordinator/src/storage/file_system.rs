@@ -5,7 +5,7 @@ use std::any::Any;
 use std::fmt;
 use std::fs::{self, File, OpenOptions};
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{FallocateFlags, FlockOperation};
@@ -48,6 +48,9 @@ pub trait OpenFile: fmt::Debug + Send + Sync {
     fn length(&self) -> io::Result<u64>;
 }
 
+/// Logs, snapshots and backups hold every znode, whatever its ACL, so others may not read them.
+const FILE_MODE: u32 = 0o640;
+
 /// Fills reserved space.
 static ZEROS: [u8; 64 * 1024] = [0; 64 * 1024];
 
@@ -65,8 +68,9 @@ impl FileSystem for SystemFiles {
     }
 
     fn create(&self, path: &Path) -> io::Result<Box<dyn OpenFile>> {
-        let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(path);
-        Ok(Box::new(file?))
+        let mut options = OpenOptions::new();
+        options.read(true).write(true).create(true).truncate(true).mode(FILE_MODE);
+        Ok(Box::new(options.open(path)?))
     }
 
     fn open(&self, path: &Path) -> io::Result<Box<dyn OpenFile>> {
@@ -144,5 +148,20 @@ impl OpenFile for File {
 
     fn length(&self) -> io::Result<u64> {
         Ok(self.metadata()?.len())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    fn other_users_cannot_read_a_new_file() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("backup");
+        SystemFiles.create(&path).unwrap();
+        assert_eq!(fs::metadata(path).unwrap().permissions().mode() & 0o007, 0);
     }
 }
