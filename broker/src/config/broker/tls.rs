@@ -13,6 +13,13 @@ use crate::config::principal_mapping::PrincipalMapping;
 const CLIENT_AUTH: &str = "ssl.client.auth";
 const RULES: &str = "ssl.principal.mapping.rules";
 
+/// The Java classes that decide which certificates count and whom they name, each with Kafka's own,
+/// whose work the broker does itself. Ignoring any other class is not safe.
+const CLASSES: [(&str, &str); 2] = [
+    ("principal.builder.class", "authenticator.DefaultKafkaPrincipalBuilder"),
+    ("ssl.engine.factory.class", "ssl.DefaultSslEngineFactory"),
+];
+
 #[derive(Clone, Debug, PartialEq)]
 pub struct TlsConfig {
     pub acceptor: AcceptorOptions,
@@ -71,6 +78,7 @@ fn of_listener(
         return Err(TlsError::setting(CLIENT_AUTH, reason));
     }
     options.protocols.check()?;
+    check_classes(keys)?;
     let reload_checks = ReloadChecks {
         keeps_subject: !is_true("ssl.allow.dn.changes"),
         keeps_names: !is_true("ssl.allow.san.changes"),
@@ -88,6 +96,18 @@ fn of_listener(
         principal_mapping: principal_mapping.map_err(|why| TlsError::setting(RULES, why))?,
         checks_names: options.checks_name,
     })
+}
+
+fn check_classes(keys: &ListenerKeys<'_>) -> Result<(), TlsError> {
+    for (key, known) in CLASSES {
+        let class = keys.text(key).unwrap_or_default().trim();
+        let short = class.strip_prefix("org.apache.kafka.common.security.");
+        if !class.is_empty() && short != Some(known) {
+            let reason = format!("Ottla loads no Java classes, so {class} cannot check clients");
+            return Err(TlsError::setting(key, reason));
+        }
+    }
+    Ok(())
 }
 
 /// Why an `ssl.*` key has no effect on these listeners; `None` if it has one. `listener` is the
@@ -146,6 +166,8 @@ mod tests {
             ("ssl.cipher.suites=TLS_RSA_WITH_NULL_SHA", "choose among"),
             ("ssl.principal.mapping.rules=RULE:a", "expected DEFAULT or RULE"),
             ("ssl.keystore.key=k", "ssl.keystore.certificate.chain"),
+            ("principal.builder.class=a.B", "a.B cannot check clients"),
+            ("listener.name.out.ssl.engine.factory.class=a.B", "a.B cannot check clients"),
         ] {
             let error = config(&format!("ssl.keystore.location=k {setting}")).unwrap_err();
             assert!(error.contains(message), "{setting}: {error}");

@@ -152,8 +152,8 @@ config_keys! {
         "TLS versions that may be used.";
     String "ssl.endpoint.identification.algorithm" = "https", Any, PerBroker, Works:
         "Whether other brokers' certificates must name their hosts: https, or empty for no check.";
-    Class "ssl.engine.factory.class" = null, Any, PerBroker, JAVA:
-        "Java class that makes TLS engines; Ottla loads no Java classes.";
+    Class "ssl.engine.factory.class" = null, Any, PerBroker, Works:
+        "Java class that makes TLS engines; only that of Kafka itself is accepted.";
     Password "ssl.key.password" = null, Any, PerBroker, Works:
         "Password of the private key, if it is not that of the key file.";
     String "ssl.keymanager.algorithm" = "SunX509", Any, PerBroker, JAVA_TLS:
