@@ -101,6 +101,9 @@ fn reason(name: &str, setting: &Setting, listeners: &[Endpoint]) -> Option<Strin
         return Some(format!("there is no listener {}", listener.to_ascii_uppercase()));
     }
     match key.effect {
+        Effect::Works if is_of_tls(key) && keys::mechanism_in(name, key.name).is_some() => {
+            Some(format!("brokers read it only as listener.name.{listener}.{}", key.name))
+        }
         Effect::Works if is_of_tls(key) => reason_of_tls(key, setting, Some(listener), listeners),
         Effect::Works if !OF_LISTENERS.contains(&key.name) => {
             Some(format!("{} holds for all listeners alike", key.name))

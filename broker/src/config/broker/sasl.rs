@@ -32,6 +32,13 @@ pub const SASL_LISTENER_KEYS: [&str; 17] = [
     "sasl.server.max.receive.size",
 ];
 
+/// Those of them that cannot differ between the mechanisms of a listener.
+const OF_ALL_MECHANISMS: [&str; 3] = [
+    "connection.failed.authentication.delay.ms",
+    "sasl.enabled.mechanisms",
+    "sasl.server.max.receive.size",
+];
+
 /// The Java classes whose work the broker does itself. Any other class would decide who logs in,
 /// so ignoring it is not safe.
 const KNOWN_CLASSES: [&str; 7] = [
@@ -307,11 +314,18 @@ pub(super) fn unused(name: &str, key: &str, listeners: &[Endpoint]) -> Option<&'
     if !applies(name, listeners) {
         return Some("it applies only to SASL_PLAINTEXT and SASL_SSL listeners");
     }
-    // `listener`, `name`, the listener and the mechanism.
-    let has_mechanism = name.strip_suffix(key)?.split_terminator('.').count() >= 4;
-    match key {
-        "sasl.jaas.config" if !has_mechanism => {
+    let is_offered = |name: &str| {
+        matches!(name, "PLAIN" | "OAUTHBEARER") || ScramMechanism::from_name(name).is_some()
+    };
+    match keys::mechanism_in(name, key).map(str::to_ascii_uppercase) {
+        None if key == "sasl.jaas.config" => {
             Some("brokers read it only as listener.name.LISTENER.MECHANISM.sasl.jaas.config")
+        }
+        Some(_) if OF_ALL_MECHANISMS.contains(&key) => {
+            Some("it holds for all mechanisms of a listener, so its prefix must name none")
+        }
+        Some(mechanism) if !is_offered(&mechanism) => {
+            Some("its prefix names no SASL mechanism that is offered")
         }
         _ => None,
     }
@@ -395,6 +409,19 @@ mod tests {
         assert_eq!(config.sasl.initial_users.len(), 2);
         assert_eq!(config.warnings, [""; 0]);
         assert!(!format!("{:?}", config.sasl).contains("hush"));
+    }
+
+    #[test]
+    fn a_key_with_a_prefix_that_is_never_read_draws_a_warning() {
+        for (key, value, reason) in [
+            ("scram-sha512.connections.max.reauth.ms", "9", "no SASL mechanism that is offered"),
+            ("plain.sasl.server.max.receive.size", "999", "all mechanisms of a listener"),
+            ("plain.ssl.client.auth", "required", "listener.name.sasl_plaintext.ssl.client.auth"),
+        ] {
+            let key = format!("listener.name.sasl_plaintext.{key}");
+            let config = config(&[(MECHANISMS, "SCRAM-SHA-512"), (&key, value)]).unwrap();
+            assert!(config.warnings.concat().contains(reason), "{key}: {:?}", config.warnings);
+        }
     }
 
     #[test]

@@ -215,6 +215,12 @@ pub fn listener_key(name: &str) -> Option<&'static ConfigKey> {
     }
 }
 
+/// What stands between the listener and `key` in `listener.name.<listener>.<mechanism>.<key>`.
+pub fn mechanism_in<'a>(name: &'a str, key: &str) -> Option<&'a str> {
+    let prefix = name.strip_prefix("listener.name.")?.strip_suffix(key)?.strip_suffix('.')?;
+    prefix.split_once('.').map(|(_, mechanism)| mechanism)
+}
+
 /// The broker configs that are the defaults of a topic config, in order of precedence. Their names
 /// end with the unit of their values.
 pub fn broker_synonyms_of_topic_key(name: &str) -> &'static [&'static str] {
