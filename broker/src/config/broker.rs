@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::fmt;
 use std::path::PathBuf;
 
 use ottla_common::cluster_tree::Endpoint;
@@ -43,7 +44,7 @@ pub const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAware
 
 /// The configs with which the broker was started. For values that can change at run time, use
 /// [`BrokerConfig::with_overrides`].
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, PartialEq)]
 pub struct BrokerConfig {
     /// Everything that was set, as text: the [`BrokerLayers::file`] layer.
     pub properties: Overrides,
@@ -76,6 +77,17 @@ pub struct BrokerConfig {
     pub transaction_topic: TransactionTopicConfig,
     pub quotas: QuotasConfig,
     pub authorization: AuthorizationConfig,
+}
+
+/// Leaves out the values of `properties`, among which are passwords and keys.
+impl fmt::Debug for BrokerConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("BrokerConfig")
+            .field("broker_id", &self.broker_id)
+            .field("listeners", &self.listeners)
+            .field("properties", &self.properties.keys())
+            .finish_non_exhaustive()
+    }
 }
 
 /// The time windows in which quota usage is measured.

@@ -408,7 +408,7 @@ mod tests {
         assert_eq!(found, [("PLAIN", None), ("SCRAM-SHA-512", Some(9))]);
         assert_eq!(config.sasl.initial_users.len(), 2);
         assert_eq!(config.warnings, [""; 0]);
-        assert!(!format!("{:?}", config.sasl).contains("hush"));
+        assert!(!format!("{config:?} {:?}", config.sasl).contains("hush"));
     }
 
     #[test]
