@@ -22,6 +22,7 @@ pub async fn start(parts: &Arc<Parts>, background: &Shutdown) -> Result<(), Erro
         provider.load().await.map_err(Error::Config)?;
         background.spawn(provider.clone().keep_fresh(background.clone()));
     }
+    warn_of_open_tree(parts);
     create_initial_users(parts).await?;
     if !parts.config.sasl.listeners.is_empty() {
         background.spawn(review_sessions(parts.clone(), background.clone()));
@@ -32,8 +33,21 @@ pub async fn start(parts: &Arc<Parts>, background: &Shutdown) -> Result<(), Erro
     Ok(())
 }
 
-/// Once the cluster has any SCRAM user, the list is ignored: a restart neither resets a password
-/// nor brings a deleted user back.
+/// Logins and ACLs are only as safe as the tree that holds them and the inter-broker secret.
+fn warn_of_open_tree(parts: &Parts) {
+    let restricts = parts.authorizer.is_some() || !parts.config.sasl.listeners.is_empty();
+    let has_identity = parts.admin.coordinator_login().has_identity();
+    if restricts && !(has_identity && parts.config.access.coordinator_set_acl) {
+        warn!(
+            "this broker checks logins or ACLs, but sets no ACLs on its znodes: any client of the \
+             coordinators may be able to change users and ACLs, and to act as a broker. Set \
+             coordinator.user and coordinator.password, and leave coordinator.set.acl on"
+        );
+    }
+}
+
+/// While the cluster has any SCRAM user, the list is ignored: a restart resets no password, and
+/// brings a deleted user back only if no other is left.
 async fn create_initial_users(parts: &Parts) -> Result<(), Error> {
     let image = parts.image.load();
     let is_credential = |key: &String| ScramMechanism::from_name(key).is_some();
