@@ -272,7 +272,7 @@ pub const ACL_FIELD_SIZE_MAX: usize = 1024;
 /// flushes.
 pub const ACL_WRITES_IN_FLIGHT_MAX: usize = 64;
 
-/// Bytes of audit lines that may wait for the disk: about three requests of [`ACL_CHANGES_MAX`].
+/// Bytes of audit lines that may wait for the disk: about four requests of [`ACL_CHANGES_MAX`].
 pub const AUDIT_QUEUE_SIZE_MAX: usize = 16 * 1024 * 1024;
 
 /// The characters of a client ID or a resource name that an audit line contains.

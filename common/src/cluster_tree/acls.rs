@@ -31,9 +31,6 @@ struct EntryJson {
 }
 
 impl ResourceAcls {
-    /// The top-level nodes that hold ACLs.
-    pub const ROOTS: [&str; 2] = ["/kafka-acl", "/kafka-acl-extended"];
-
     /// Stands in for a value that cannot be decoded. That may have held a denial, so this denies
     /// everything, until an administrator deletes its one entry.
     pub fn closed() -> Self {
