@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
-# kafka-python's own integration tests, against a broker that this script starts.
-# usage: run.sh FOLDER [pytest arguments]      FOLDER has ottla-broker and ottla-coordinator
-# Downloads kafka-python from PyPI into $SUITES_DIR (default: target/suites). Needs python3 with venv and pip.
+# kafka-python's own integration tests, against a broker that this script starts. Those of TLS and SASL start their own.
+# usage: run.sh FOLDER [pytest arguments]      FOLDER has ottla, ottla-broker and ottla-coordinator
+# Downloads kafka-python from PyPI into $SUITES_DIR (default: target/suites). Needs python3 with venv and pip,
+# openssl and Java's keytool.
 set -euo pipefail
 binaries=$(realpath "${1:?usage: run.sh FOLDER [pytest arguments]}")
 shift
@@ -22,9 +23,6 @@ fi
 : >"$work/kafka_python-$version/test/__init__.py"
 cp "$here/service.py" "$work/kafka_python-$version/test/service.py"
 
-# Tests of features that Ottla does not offer yet. A test of this list that passes fails the run: remove it then.
-not_offered="test_create_describe_delete_acls"
-
 folder=$(mktemp -d -p "$work")
 pids=
 trap 'kill $pids 2>/dev/null; wait $pids 2>/dev/null; rm -rf "$folder"' EXIT
@@ -42,6 +40,8 @@ default.replication.factor=1
 group.initial.rebalance.delay.ms=0
 group.min.session.timeout.ms=1000
 auto.create.topics.enable=true
+authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+allow.everyone.if.no.acl.found=true
 coordinator.connect=127.0.0.1:$coordinator
 PROPERTIES
 "$binaries/ottla-coordinator" serve --dir "$folder/coordinator" --listen "127.0.0.1:$coordinator" \
@@ -55,26 +55,49 @@ for _ in $(seq 100); do
 done
 (: <"/dev/tcp/127.0.0.1/$port") 2>/dev/null || { echo "the broker is not ready after 10 s"; cat "$folder"/*.log; exit 1; }
 
+# The tests that start brokers expect Kafka's scripts, and templates that the source package lacks.
+export KAFKA_VERSION=4.3 KAFKA_ROOT=$folder/kafka PROJECT_ROOT=$folder OTTLA_BINARIES=$binaries SERVERS_LOG=$folder/spawned.log
+"$binaries/ottla" kafka-links "$KAFKA_ROOT/bin" >/dev/null
+rm -f "$KAFKA_ROOT/bin/kafka-storage.sh"
+cat >"$KAFKA_ROOT/bin/kafka-storage.sh" <<'SCRIPT'
+#!/bin/sh
+# format --standalone -t ID -c FILE [--add-scram USER]
+[ -z "$8" ] || echo "$8" >"$(dirname "$6")/initial-users"
+SCRIPT
+chmod +x "$KAFKA_ROOT/bin/kafka-storage.sh"
+templates=$folder/servers/resources/default
+mkdir -p "$templates"
+cat >"$templates/kafka.properties" <<'TEMPLATE'
+broker.id={broker_id}
+listeners={transport}://{host}:{port}
+security.inter.broker.protocol={transport}
+log.dirs={tmp_dir}/data
+num.partitions={partitions}
+group.initial.rebalance.delay.ms=0
+coordinator.connect=127.0.0.1:{controller_port}
+listener.name.sasl_plaintext.plain.sasl.jaas.config={jaas_config}
+{sasl_config}
+{ssl_config}
+{acl_config}
+TEMPLATE
+echo "Ottla reads no JAAS file." >"$templates/kafka_server_jaas.conf"
+printf '%s\n' 'security.protocol={transport}' 'sasl.mechanism={sasl_mechanism}' 'sasl.jaas.config={jaas_config}' \
+    >"$templates/sasl_command.conf"
+: >"$SERVERS_LOG"
+
 cd "$work/kafka_python-$version"
 # Tests get three attempts: if a consumer of kafka-python 3.0.12 subscribes while its first Metadata response is being
 # read, it sleeps for five minutes before it asks for its topics.
 pytest() {
-    KAFKA_URI="kafka://$address" KAFKA_VERSION=4.3 KAFKA_ROOT=. timeout 240 ../venv/bin/pytest \
-        test/integration -o addopts= -p no:cacheprovider -p no:logging -p no:warnings --timeout 60 -q --reruns 2 "$@"
+    timeout 240 ../venv/bin/pytest -o addopts= -p no:cacheprovider -p no:logging -p no:warnings --timeout 60 -q --reruns 2 \
+        --basetemp "$folder/tests" "$@" | sed -uE "/^(Instance already stopped|Done!)$/d" | tee -a "$folder/output"
 }
-if [ $# -gt 0 ]; then
-    pytest "$@"
-    exit
-fi
-status=0 waiting="${not_offered//[$'\n' ]/ or }"
-# The tests of TLS and SASL start brokers themselves.
-pytest --ignore test/integration/test_ssl_integration.py --ignore test/integration/test_sasl_integration.py \
-    -k "not ($waiting)" || status=1
-pytest -k "$waiting" --reruns 0 --tb no >"$folder/waiting" || true
-echo "features that are not offered yet: $(grep ' in [0-9.]*s' "$folder/waiting")"
-if grep -w passed "$folder/waiting"; then
-    echo "PASSES BUT IS LISTED AS NOT OFFERED: one of" $not_offered
-    status=1
-fi
-if grep -E 'ERROR|panicked' "$folder/broker.log"; then status=1; fi
-exit $status
+tests=test/integration status=0
+KAFKA_URI="kafka://$address" pytest $tests --ignore-glob '*/test_s[as]*l_integration.py' "$@" || status=$?
+# 5 means that the arguments select no test of this half.
+[ $status != 5 ] || status=0
+pytest $tests/test_ssl_integration.py $tests/test_sasl_integration.py "$@" || [ $? = 5 ] || status=1
+if grep -E 'ERROR|panicked' "$folder/broker.log" "$SERVERS_LOG"; then status=1; fi
+count() { grep -E ' in [0-9.]+s' "$folder/output" | { grep -oE "[0-9]+ ($1)" || true; } | awk '{ sum += $1 } END { print sum + 0 }'; }
+echo "kafka-python: $(count passed) passed, $(count 'failed|error') failed, $(count skipped) skipped"
+[ $status = 0 ] && [ "$(count passed)" != 0 ]

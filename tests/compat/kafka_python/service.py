@@ -1,4 +1,10 @@
-"""Replaces a module that is missing in kafka-python's source package. The original starts brokers."""
+"""Replaces a module that is missing in kafka-python's source package. The original starts Kafka; this one starts Ottla."""
+
+import os
+import socket
+import subprocess
+import time
+from pathlib import Path
 
 
 class ExternalService:
@@ -21,7 +27,47 @@ class ExternalService:
 
 
 class SpawnedService:
-    """Tests that start brokers themselves (TLS, SASL) cannot run."""
+    """A broker and its coordinator, from $OTTLA_BINARIES. The last argument is the broker's file. Both log to $SERVERS_LOG."""
 
-    def __init__(self, *args, **kwargs):
-        raise RuntimeError("this replacement of kafka-python's test service cannot start brokers")
+    def __init__(self, args, env):
+        self.config, self.env, self.processes = Path(args[-1]), env, []
+
+    def start(self):
+        text = self.config.read_text()
+        self.settings = dict(line.split("=", 1) for line in text.splitlines() if "=" in line)
+        # Written by the replacement of kafka-storage.sh.
+        users = self.config.with_name("initial-users")
+        if users.exists():
+            self.config.write_text(f"{text}\nsasl.scram.initial.users={users.read_text()}")
+        address = self.settings["coordinator.connect"]
+        self.spawn("ottla-coordinator", "--dir", self.config.with_name("coordinator"), "--listen", address)
+        self.spawn("ottla-broker", "--config", self.config)
+
+    def spawn(self, program, *arguments):
+        command = [os.path.join(self.env["OTTLA_BINARIES"], program), "serve", *arguments]
+        with open(self.env["SERVERS_LOG"], "ab") as log:
+            self.processes.append(subprocess.Popen(command, stdout=log, stderr=log))
+
+    def wait_for(self, pattern, timeout=30):
+        """The pattern is a line of Kafka's log, so this waits for the listener instead."""
+        host, port = self.settings["listeners"].split("//")[1].split(":")
+        deadline = time.monotonic() + timeout
+        while time.monotonic() < deadline:
+            if any(process.poll() is not None for process in self.processes):
+                self.stop()
+                raise RuntimeError("a server has ended:\n" + Path(self.env["SERVERS_LOG"]).read_text()[-2000:])
+            try:
+                socket.create_connection((host, int(port)), timeout=1).close()
+                return True
+            except OSError:
+                time.sleep(0.05)
+        return False
+
+    def dump_logs(self):
+        pass
+
+    def stop(self):
+        while self.processes:
+            process = self.processes.pop()
+            process.terminate()
+            process.wait()
