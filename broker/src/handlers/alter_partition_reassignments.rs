@@ -35,7 +35,24 @@ pub async fn handle(
         ..AlterPartitionReassignmentsResponse::default()
     };
     if !context.is_authorized(Operation::Alter, Resource::Cluster) {
-        return answer(ErrorCode::ClusterAuthorizationFailed);
+        // Java's client reports an unknown error unless each partition has a response.
+        let denial = ErrorCode::ClusterAuthorizationFailed;
+        let responses = request.topics.into_iter().map(|topic| {
+            let partitions = topic.partitions.iter().map(|asked| ReassignablePartitionResponse {
+                partition_index: asked.partition_index,
+                error_code: denial.code(),
+                ..ReassignablePartitionResponse::default()
+            });
+            ReassignableTopicResponse {
+                partitions: partitions.collect(),
+                name: topic.name,
+                ..ReassignableTopicResponse::default()
+            }
+        });
+        return AlterPartitionReassignmentsResponse {
+            responses: responses.collect(),
+            ..answer(denial)
+        };
     }
     let mut moves: PerPartition<Move> = PerPartition::new();
     for topic in request.topics {

@@ -391,3 +391,15 @@ fn no_api_is_served_without_a_row() {
     let missing = APIS.iter().map(|api| api.key).filter(|key| !known.contains(&key.code()));
     assert_eq!(missing.collect::<Vec<_>>(), []);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_denied_reassignment_answers_for_each_partition() {
+    let mut guarded = Guarded::start(1, &[]).await;
+    let mut request = alter_partition_reassignments::AlterPartitionReassignmentsRequest::default();
+    let topic = add(&mut request.topics);
+    topic.name = "t".into();
+    add(&mut topic.partitions).partition_index = 7;
+    let response = guarded.call(1, &request).await;
+    let partition = &response.responses[0].partitions[0];
+    assert_eq!((response.error_code, partition.partition_index, partition.error_code), (31, 7, 31));
+}
