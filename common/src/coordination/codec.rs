@@ -36,6 +36,8 @@ pub enum CodecError {
         size: usize,
         size_max: usize,
     },
+    #[error("it expects TLS; set coordinator.ssl.enable=true")]
+    TlsAlert,
     #[error("invalid message: {0}")]
     Malformed(#[from] rmp_serde::decode::Error),
     #[error("unexpected bytes after the message")]
@@ -86,7 +88,11 @@ pub fn take_frame(
     let Some(length) = source.first_chunk::<LENGTH_SIZE>() else { return Ok(None) };
     let size = usize::try_from(u32::from_be_bytes(*length)).unwrap_or(usize::MAX);
     if size > frame_size_max {
-        return Err(CodecError::TooLong { size, size_max: frame_size_max });
+        return Err(match length {
+            // How a TLS port answers plaintext.
+            [0x15, 0x03, _, _] => CodecError::TlsAlert,
+            _ => CodecError::TooLong { size, size_max: frame_size_max },
+        });
     }
     let missing = (LENGTH_SIZE + size).saturating_sub(source.len());
     if missing > 0 {
@@ -195,6 +201,12 @@ mod tests {
         let mut bytes = BytesMut::from(&announced[..]);
         assert!(codec.decode(&mut bytes).unwrap().is_none());
         assert!(bytes.capacity() <= 2 * RESERVE_SIZE_MAX, "{}", bytes.capacity());
+    }
+
+    #[test]
+    fn the_alert_of_a_tls_port_is_not_taken_for_a_length() {
+        let mut alert = BytesMut::from(&[0x15, 0x03, 0x03, 0, 2, 2, 50][..]);
+        assert!(matches!(take_frame(&mut alert, FRAME_SIZE_MAX), Err(CodecError::TlsAlert)));
     }
 
     #[test]
