@@ -14,6 +14,7 @@ import org.apache.kafka.clients.producer.*;
 import org.apache.kafka.common.*;
 import org.apache.kafka.common.acl.*;
 import org.apache.kafka.common.config.ConfigResource;
+import org.apache.kafka.common.errors.AuthorizationException;
 import org.apache.kafka.common.quota.*;
 import org.apache.kafka.common.resource.*;
 import org.apache.kafka.common.serialization.*;
@@ -212,6 +213,9 @@ public class Rights extends Logins {
             AdminCalls.waitFor("a record", () -> !consumer.poll(Duration.ofMillis(200)).isEmpty());
             consumer.commitSync();
             return consumer.committed(Set.of(first(topic))).get(first(topic)).offset();
+        } catch (AuthorizationException denied) {
+            // With neither right, the requests for the topic and for the group race.
+            return user.equals("none") ? "denied" : denied.getClass().getSimpleName();
         } finally {
             outcome(() -> {
                 consumer.close(CloseOptions.timeout(Duration.ofSeconds(2)));

@@ -13,7 +13,7 @@ import sys
 import tempfile
 import threading
 
-from confluent_kafka import Consumer, KafkaError, Producer
+from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 
 import anonymous
 
@@ -112,7 +112,7 @@ class Load:
     def __init__(self, login):
         self.errors, self.sent, self.acknowledged = [], 0, 0
         self.read = collections.defaultdict(list)
-        login = {**login, "error_cb": self.errors.append}
+        login = {**login, "error_cb": self.errors.append, "log_level": 0}
         self.producer = Producer({**login, "enable.idempotence": True})
         self.consumer = Consumer({**login, "group.id": TOPIC, "auto.offset.reset": "earliest", "auto.commit.interval.ms": 200,
                                   "on_commit": self.committed})
@@ -162,6 +162,13 @@ class Load:
         if self.errors or any(self.read[at] != list(range(at, self.sent, PARTITIONS)) for at in range(PARTITIONS)):
             raise Failed(f"of {self.sent} records, {self.count()} were read, or in another order; errors: {self.errors[:5]}")
         return f"{self.sent} records written and read once, in order, without an error"
+
+
+def create_offsets_topic(login):
+    """While this topic is being created, librdkafka may drop a connection during its login, and reports that."""
+    consumer = Consumer({**login, "group.id": TOPIC, "log_level": 0})
+    consumer.committed([TopicPartition(TOPIC, 0)], 60)
+    consumer.close()
 
 
 def summary(answers):
@@ -220,7 +227,7 @@ def change_rights(cluster, load):
     """One producer, which keeps its connections, writes to each broker after each change."""
     rule = ("bob", "--topic", "other", "--operation", "Write")
     cluster.ottla("acls", "add", "bob", "--topic", "other", "--operation", "Describe")
-    producer = Producer({**cluster.new_user("bob"), "message.timeout.ms": 30000})
+    producer = Producer({**cluster.new_user("bob"), "message.timeout.ms": 30000, "log_level": 0})
     denied = KafkaError.TOPIC_AUTHORIZATION_FAILED
     for change, expected in ((("list",), denied), (("add", *rule), None), (("add", *rule, "--deny"), denied),
                              (("remove", *rule, "--deny", "--yes"), None), (("remove", *rule, "--yes"), denied)):
@@ -258,7 +265,9 @@ def checks(cluster):
         yield f"the inter-broker secret from {host}", lambda: read_secret(cluster, host)
 
     cluster.ottla("acls", "add", "alice", "--producer", "--consumer", "--topic", TOPIC, "--group", TOPIC)
-    load = Load(cluster.new_user("alice"))
+    alice = cluster.new_user("alice")
+    create_offsets_topic(alice)
+    load = Load(alice)
     load.goes_on()
     yield "certificates", lambda: renew(cluster)
     yield "rights", lambda: change_rights(cluster, load)
@@ -281,7 +290,7 @@ def main():
                     print(f"FAILED {name}: {error}", flush=True)
                     failed += 1
         except Failed as error:
-            print(f"FAILED cluster: {error}", *list(cluster.logs())[-60:], sep="\n")
+            print(f"FAILED cluster: {error}", *[line for line in cluster.logs() if " INFO " not in line][-60:], sep="\n")
             failed += 1
         finally:
             cluster.stop()
