@@ -10,6 +10,9 @@ use tracing::info;
 use super::admin::{AdminError, ClusterAdmin, create_node};
 use super::configs::is_lost_race;
 
+/// Receives a node's value, and whether an earlier attempt may have succeeded.
+type Editor<'a> = dyn Fn(Option<&[u8]>, bool) -> Result<Edit, AdminError> + Sync + 'a;
+
 /// What becomes of a node.
 enum Edit {
     Keep,
@@ -83,13 +86,8 @@ impl ClusterAdmin {
         Ok(())
     }
 
-    /// Changes a node by compare-and-set, and waits until the image shows that. `edit` receives the
-    /// node's value, and whether an earlier attempt may have succeeded.
-    async fn edit(
-        &self,
-        path: &str,
-        edit: &(dyn Fn(Option<&[u8]>, bool) -> Result<Edit, AdminError> + Sync),
-    ) -> Result<(), AdminError> {
+    /// Changes a node by compare-and-set, and waits until the image shows that.
+    async fn edit(&self, path: &str, edit: &Editor<'_>) -> Result<(), AdminError> {
         let mut may_be_done = false;
         loop {
             let found = self.client.get(path).await.map_err(|e| AdminError::from_client(&e))?;

@@ -4,9 +4,9 @@
 //! - Sets or deletes one credential of each user. The request carries the salted password; only
 //!   the keys derived from it are stored. All live brokers know the change when this one replies.
 //! - Deleting a credential closes the connections that logged in with it. Replacing one does not.
-//! - DUPLICATE_RESOURCE for a user named twice, RESOURCE_NOT_FOUND for deleting what does not
-//!   exist, UNSUPPORTED_SASL_MECHANISM, and UNACCEPTABLE_CREDENTIAL for an invalid name, salt,
-//!   salted password or number of iterations.
+//! - DUPLICATE_RESOURCE for a user named twice, RESOURCE_NOT_FOUND for deleting a missing one,
+//!   UNSUPPORTED_SASL_MECHANISM, and UNACCEPTABLE_CREDENTIAL for an invalid name, salt, salted
+//!   password or number of iterations.
 //!
 //! Missing: the name `<default>`, which stands for all users in the tree.
 

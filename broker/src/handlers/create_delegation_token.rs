@@ -23,7 +23,7 @@ use ottla_common::types::Uuid;
 
 use super::authorization::{Operation, Resource};
 use super::context::Context;
-use super::delegation_tokens::{admit, audit, limited};
+use super::delegation_tokens::{admit, audit, limited, shown_requester};
 
 /// Every user may create tokens, and every broker keeps them all in memory.
 const TOKEN_SIZE_MAX: usize = 16 * 1024;
@@ -40,11 +40,12 @@ pub async fn handle(
             Principal { kind: kind.to_owned(), name: name.to_owned() }
         }
     };
+    let shown = shown_requester(&context, requester);
     let response = CreateDelegationTokenResponse {
         principal_type: owner.kind.as_str().into(),
         principal_name: owner.name.as_str().into(),
-        token_requester_principal_type: requester.kind.as_str().into(),
-        token_requester_principal_name: requester.name.as_str().into(),
+        token_requester_principal_type: shown.kind.into(),
+        token_requester_principal_name: shown.name.into(),
         issue_timestamp_ms: -1,
         expiry_timestamp_ms: -1,
         max_timestamp_ms: -1,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use ottla_common::cluster_tree::DelegationToken;
 use ottla_common::kafka::ErrorCode;
+use ottla_common::principal::Principal;
 use serde_json::json;
 
 use super::authorization::{Operation, Resource};
@@ -30,8 +31,7 @@ pub fn managed(context: &Context, hmac: &[u8]) -> Result<Arc<DelegationToken>, E
     Ok(token)
 }
 
-/// Lets a token that is still valid expire after a period, at most at its maximum. Returns the
-/// time.
+/// Lets a valid token expire after a period, at most at its maximum. Returns the time.
 pub async fn expire_after(
     context: &Context,
     token: &DelegationToken,
@@ -61,4 +61,12 @@ pub fn audit(
 /// The period that a client asks for, within the configured limit. 0 or less asks for the limit.
 pub fn limited(asked_ms: i64, limit_ms: i64) -> i64 {
     if asked_ms > 0 { asked_ms.min(limit_ms) } else { limit_ms }
+}
+
+/// The requester of a token for a response. Empty before version 3, which has no field for it.
+pub fn shown_requester(context: &Context, requester: &Principal) -> Principal {
+    match context.version() {
+        3.. => requester.clone(),
+        _ => Principal { kind: String::new(), name: String::new() },
+    }
 }

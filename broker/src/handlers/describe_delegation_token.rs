@@ -23,7 +23,7 @@ use ottla_common::principal::Principal;
 
 use super::authorization::{Operation, Resource};
 use super::context::Context;
-use super::delegation_tokens::admit;
+use super::delegation_tokens::{admit, shown_requester};
 use crate::security::delegation::TokenKey;
 
 pub fn handle(
@@ -53,7 +53,7 @@ pub fn handle(
     };
     let tokens = context.image.delegation_tokens.values().map(|token| &*token.value);
     let tokens = tokens.filter(|token| is_asked(token) && is_visible(context, token));
-    let tokens = tokens.map(|token| described(token, &key)).collect();
+    let tokens = tokens.map(|token| described(context, token, &key)).collect();
     DescribeDelegationTokenResponse { tokens, ..DescribeDelegationTokenResponse::default() }
 }
 
@@ -63,7 +63,12 @@ fn is_visible(context: &Context, token: &DelegationToken) -> bool {
         || context.is_permitted(Operation::DescribeTokens, Resource::User(&token.owner.to_string()))
 }
 
-fn described(token: &DelegationToken, key: &TokenKey) -> DescribedDelegationToken {
+fn described(
+    context: &Context,
+    token: &DelegationToken,
+    key: &TokenKey,
+) -> DescribedDelegationToken {
+    let requester = shown_requester(context, &token.requester);
     let renewer = |renewer: &Principal| DescribedDelegationTokenRenewer {
         principal_type: renewer.kind.as_str().into(),
         principal_name: renewer.name.as_str().into(),
@@ -72,8 +77,8 @@ fn described(token: &DelegationToken, key: &TokenKey) -> DescribedDelegationToke
     DescribedDelegationToken {
         principal_type: token.owner.kind.as_str().into(),
         principal_name: token.owner.name.as_str().into(),
-        token_requester_principal_type: token.requester.kind.as_str().into(),
-        token_requester_principal_name: token.requester.name.as_str().into(),
+        token_requester_principal_type: requester.kind.into(),
+        token_requester_principal_name: requester.name.into(),
         issue_timestamp: token.issued_at_ms,
         expiry_timestamp: token.expires_at_ms,
         max_timestamp: token.max_at_ms,

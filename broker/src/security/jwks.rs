@@ -47,8 +47,7 @@ impl ProviderKeys {
         Self { config, keys: ArcSwap::default(), wanted: Notify::new() }
     }
 
-    /// A token with an unknown key fails, as in Kafka; it may pass after the refresh that it
-    /// causes.
+    /// A token with an unknown key fails, as in Kafka, but causes a refresh.
     pub fn verify(&self, token: &str, wall_ms: i64) -> Result<Login, JwtError> {
         let verified = self.keys.load().verify(token, &self.config, wall_ms);
         if verified == Err(JwtError::UnknownKey) {

@@ -251,7 +251,7 @@ security() { # On a cluster of its own, with TLS and SCRAM. Each change is made 
     ordered "configs, a credential" configs "${at[@]}" --alter --user alice --add-config 'SCRAM-SHA-512=[iterations=8192,password=p]'
     unordered "configs, credentials" configs "${at[@]}" --describe --entity-type users
     real delegation-tokens "${at[@]}" --create --max-life-time-period -1 --renewer-principal User:alice >/dev/null
-    ordered "delegation-tokens describe" delegation-tokens "${at[@]}" --describe
+    ordered "delegation-tokens describe" delegation-tokens "${at[@]}" --describe --owner-principal User:admin
 }
 
 for brokers in ${BROKERS:-1 3}; do

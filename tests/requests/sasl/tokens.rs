@@ -40,6 +40,8 @@ async fn a_token_logs_in_at_every_broker_until_it_is_expired() {
     let all = DescribeDelegationTokenRequest { owners: None, ..Default::default() };
     let listed = alice.send(&all).await.unwrap().tokens;
     assert_eq!(listed[0].expiry_timestamp, renewed.expiry_timestamp_ms);
+    assert_eq!(&*listed[0].token_requester_principal_name, "alice");
+    let listed = alice.dispatch(1, &all).await.unwrap().await.unwrap().tokens;
     assert_eq!(listed[0].hmac, token.hmac);
 
     let expire = Expire { hmac: token.hmac, expiry_time_period_ms: -1, ..Default::default() };

@@ -82,8 +82,8 @@ config_keys! {
         "Issuer claim of OAuth assertions.";
     Boolean "sasl.oauthbearer.assertion.claim.jti.include" = "false", Any, ReadOnly, BROKER_LOGIN:
         "Whether OAuth assertions bear an id of their own.";
-    Int "sasl.oauthbearer.assertion.claim.nbf.seconds" = "60", Between(0, 3600), ReadOnly,
-        BROKER_LOGIN:
+    Int "sasl.oauthbearer.assertion.claim.nbf.seconds" = "60", Between(0, 3600),
+        ReadOnly, BROKER_LOGIN:
         "Seconds before now from which an OAuth assertion is good.";
     String "sasl.oauthbearer.assertion.claim.sub" = null, Any, ReadOnly, BROKER_LOGIN:
         "Subject claim of OAuth assertions.";
@@ -91,15 +91,15 @@ config_keys! {
         "File that holds a ready OAuth assertion.";
     String "sasl.oauthbearer.assertion.private.key.file" = null, Any, ReadOnly, BROKER_LOGIN:
         "File of the key that signs OAuth assertions.";
-    Password "sasl.oauthbearer.assertion.private.key.passphrase" = null, Any, ReadOnly,
-        BROKER_LOGIN:
+    Password "sasl.oauthbearer.assertion.private.key.passphrase" = null, Any,
+        ReadOnly, BROKER_LOGIN:
         "Passphrase of the key that signs OAuth assertions.";
     String "sasl.oauthbearer.assertion.template.file" = null, Any, ReadOnly, BROKER_LOGIN:
         "File with further claims of OAuth assertions.";
     String "sasl.oauthbearer.client.credentials.client.id" = null, Any, ReadOnly, BROKER_LOGIN:
         "Client id for the OAuth client-credentials grant.";
-    Password "sasl.oauthbearer.client.credentials.client.secret" = null, Any, ReadOnly,
-        BROKER_LOGIN:
+    Password "sasl.oauthbearer.client.credentials.client.secret" = null, Any,
+        ReadOnly, BROKER_LOGIN:
         "Client secret for the OAuth client-credentials grant.";
     Int "sasl.oauthbearer.clock.skew.seconds" = "30", Any, ReadOnly, Works:
         "Seconds by which the clocks of broker and OAuth provider may differ.";
@@ -116,8 +116,8 @@ config_keys! {
     String "sasl.oauthbearer.jwks.endpoint.url" = null, Any, ReadOnly, Works:
         "Where the OAuth provider's keys are found.";
     Class "sasl.oauthbearer.jwt.retriever.class" =
-        "org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever", Any, ReadOnly,
-        BROKER_LOGIN:
+        "org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever", Any,
+        ReadOnly, BROKER_LOGIN:
         "Java class that fetches OAuth tokens; Ottla loads no Java classes.";
     Class "sasl.oauthbearer.jwt.validator.class" =
         "org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator", Any, ReadOnly, Works:
