@@ -7,6 +7,7 @@ use ottla_common::kafka::messages::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest as Alter, request::*,
 };
 use ottla_common::kafka::messages::describe_client_quotas::DescribeClientQuotasRequest;
+use ottla_common::kafka::messages::describe_configs::{DescribeConfigsRequest, request::*};
 use ottla_common::kafka::messages::describe_user_scram_credentials as describe;
 use ottla_common::kafka::messages::incremental_alter_configs::{
     IncrementalAlterConfigsRequest, request as configs,
@@ -123,5 +124,23 @@ async fn the_users_of_plain_cannot_be_changed_by_a_request() {
     let response = as_user(&brokers, "alice").await.send(&request).await.unwrap();
     let message = response.responses[0].error_message.as_deref().unwrap();
     assert!(message.contains("cannot be updated dynamically"), "{message}");
+    brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_configs_of_a_broker_show_no_password() {
+    let brokers = start(1, &[]).await;
+    let resource = DescribeConfigsResource {
+        resource_type: 4,
+        resource_name: "1".into(),
+        configuration_keys: None,
+        ..Default::default()
+    };
+    let resources = vec![resource];
+    let request =
+        DescribeConfigsRequest { resources, include_synonyms: true, ..Default::default() };
+    let shown = format!("{:?}", as_user(&brokers, "alice").await.send(&request).await.unwrap());
+    assert!(shown.contains("PLAIN,SCRAM-SHA-256") && shown.contains("sasl.scram.initial.users"));
+    assert!(!shown.contains("user_alice") && !shown.contains("password=admin"));
     brokers.stop().await;
 }
