@@ -4,7 +4,7 @@ use super::Valid::*;
 use super::config_keys;
 
 config_keys! {
-    pub const AUTHORIZER: Ottla;
+    pub const AUTHORIZER: OttlaOptional;
 
     Boolean "allow.everyone.if.no.acl.found" = "false", Any, ReadOnly, Works:
         "Whether the authorizer allows everything on a resource that no ACL covers.";

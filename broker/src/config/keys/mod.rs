@@ -101,6 +101,8 @@ pub enum Origin {
     RunTime,
     /// Does not exist in Kafka.
     Ottla,
+    /// Not among the configs that Kafka describes. DescribeConfigs includes it only if it is set.
+    OttlaOptional,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -127,7 +129,7 @@ impl ConfigKey {
 
     /// Whether DescribeConfigs includes the key even if it is not set.
     pub fn is_always_listed(&self) -> bool {
-        !matches!(self.origin, Origin::KafkaInternal | Origin::RunTime)
+        !matches!(self.origin, Origin::KafkaInternal | Origin::RunTime | Origin::OttlaOptional)
     }
 }
 
@@ -162,12 +164,13 @@ macro_rules! config_keys {
 use config_keys;
 
 /// The tables of broker configs, with their titles in the documentation.
-pub const SECTIONS: [(&str, &[ConfigKey]); 9] = [
+pub const SECTIONS: [(&str, &[ConfigKey]); 10] = [
     ("Server and network", server::SERVER),
     ("Topics, logs and replication", log::LOG),
     ("Groups, offsets and producers", groups::GROUPS),
     ("Security", security::SECURITY),
     ("From files of KRaft", elsewhere::ELSEWHERE),
+    ("Security that only Ottla has", own::OWN_SECURITY),
     ("Authorizer and audit log", authorizer::AUTHORIZER),
     ("Ottla's own", own::OWN),
     ("Throttles, set at run time only", own::RUN_TIME),

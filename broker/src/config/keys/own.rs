@@ -13,10 +13,18 @@ config_keys! {
         "Addresses of the coordinators, host:port each.";
     Int "coordinator.connection.timeout.ms" = "5000", AtLeast(1), ReadOnly, Works:
         "Time that a connection to a coordinator may take.";
-    Password "coordinator.password" = null, Any, ReadOnly, Works:
-        "Password of coordinator.user.";
     Int "coordinator.session.timeout.ms" = "6000", AtLeast(500), ReadOnly, Works:
         "A broker that its coordinators do not hear of for this long is gone.";
+    String "http.listen" = null, Any, ReadOnly, Works:
+        "Address, host:port, where monitoring asks /metrics, /health and /ready. Off if not set.";
+}
+
+config_keys! {
+    /// Security configs that Kafka does not have.
+    pub const OWN_SECURITY: OttlaOptional;
+
+    Password "coordinator.password" = null, Any, ReadOnly, Works:
+        "Password of coordinator.user.";
     Boolean "coordinator.set.acl" = "true", Any, ReadOnly, Works:
         "Whether a broker with a password or certificate protects the znodes with ACLs.";
     Boolean "coordinator.ssl.enable" = "false", Any, ReadOnly, Works:
@@ -39,8 +47,6 @@ config_keys! {
         "Name with which brokers log in to the coordinators, the same for all of them.";
     Password "http.auth.token" = null, Any, ReadOnly, Works:
         "Bearer token or basic password for /metrics and the details of /health and /ready.";
-    String "http.listen" = null, Any, ReadOnly, Works:
-        "Address, host:port, where monitoring asks /metrics, /health and /ready. Off if not set.";
     List "insecure.listeners" = null, Any, ReadOnly, Works:
         "Listeners without a login that serve other machines too, by name; HTTP is http.listen.";
     Password "sasl.scram.initial.users" = null, Any, ReadOnly, Works:
