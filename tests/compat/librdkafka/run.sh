@@ -74,7 +74,9 @@ did_something() { # LOG NUMBER
 }
 
 run_entry() { # NUMBER, in the folder of test.conf
-    local began=$SECONDS status log=$1-$pass.log
+    local began=$SECONDS status log=$1-$pass.log limit=$limit
+    # 0081 runs everything twice, with a producer and with a consumer.
+    [ "$1" != 0081 ] || limit=$((2 * limit))
     for _ in 1 2 3 4 5; do
         TESTS=$1 TEST_KAFKA_VERSION=4.0.0 timeout "$limit" "$runner" -L -E -p1 >"$log" 2>&1
         status=$?
