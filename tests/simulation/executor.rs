@@ -1,5 +1,5 @@
-//! An executor for the asynchronous parts of one member. It runs them in one thread and polls ready
-//! tasks in the order of their numbers, so that the result does not depend on the order of
+//! A deterministic executor for the tasks of one simulated coordinator member. It runs them in one
+//! thread and polls ready tasks in spawn order, so that the result does not depend on the order of
 //! wake-ups.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +11,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use ottla_coordinator::requests::tasks;
 use parking_lot::Mutex;
 
-/// More polls in one run are taken for an endless loop.
+/// A run that needs this many polls counts as a livelock and panics.
 const POLLS_MAX: usize = 100_000;
 
 /// The tasks of one member process.
@@ -20,6 +20,7 @@ pub struct Tasks {
     tasks: BTreeMap<u64, Task>,
     spawned: u64,
     ready: Arc<Mutex<BTreeSet<u64>>>,
+    /// Tasks spawned through [`Tasks::handle`], possibly during a poll. `run` adopts them.
     arriving: Arc<Mutex<Vec<tasks::Task>>>,
 }
 
@@ -62,6 +63,7 @@ impl Tasks {
             arriving.into_iter().for_each(|task| self.spawn(task));
             let next = self.ready.lock().pop_first();
             let Some(number) = next else { return polls > 0 };
+            // A waker can outlive its task, and a finished future must not be polled again.
             let Some(task) = self.tasks.get_mut(&number) else { continue };
             let mut context = Context::from_waker(&task.waker);
             if let Poll::Ready(()) = task.future.as_mut().poll(&mut context) {

@@ -1,4 +1,5 @@
-//! Guarded writes of many partitions: hundreds of changes per multi, several multis in flight.
+//! Writes changes of many partitions to the coordinator's tree: hundreds per multi (an atomic
+//! transaction, as in ZooKeeper), with several multis in flight.
 //!
 //! If one change of a multi loses a race (the ISR changed or the topic was deleted meanwhile), the
 //! multi is retried without it, and the caller decides that change again on the newest state. After
@@ -52,6 +53,7 @@ pub fn topic_check(topic: &TopicImage) -> Op {
 pub struct WriteOutcome {
     /// The zxid of the newest change.
     pub zxid: Zxid,
+    /// The changes that lost a race. The caller must decide them again on newer state.
     pub lost: Vec<TreeChange>,
 }
 
@@ -62,7 +64,8 @@ impl WriteOutcome {
     }
 }
 
-/// Writes the changes, each only if `guard` holds.
+/// Writes the changes, each only if `guard` holds. The guard is a check that fences a stale writer,
+/// such as a deposed controller.
 ///
 /// # Errors
 /// A refusal if `guard` does not hold. Some of the changes may have been applied.
@@ -82,6 +85,7 @@ pub async fn write(
 
 fn batches(changes: Vec<TreeChange>) -> Vec<Vec<TreeChange>> {
     let mut batches: Vec<Vec<TreeChange>> = Vec::new();
+    // The writes in the last batch. Starts as full, so that the first change opens a batch.
     let mut ops = usize::MAX;
     for change in changes {
         let writes = change.ops.iter().filter(|op| !matches!(op, Op::Check { .. })).count();

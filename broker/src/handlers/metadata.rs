@@ -51,11 +51,13 @@ pub fn handle(context: Context, mut request: MetadataRequest) -> Served {
         keep_first(topics, identity);
     }
     let missing = topics_to_create(&context, &request);
+    // The common case must not wait in the queue that `Served::Later` futures of clients share.
     if missing.is_empty() {
         return Served::Now(context.reply(respond(&context, &request, &Created::default())));
     }
     Served::Later(Box::pin(async move {
         let created = create(&context, missing).await;
+        // The request's metadata snapshot predates the new topics.
         let context = Context { image: context.parts.image.load(), ..context };
         context.reply(respond(&context, &request, &created))
     }))
@@ -89,7 +91,7 @@ fn topics_to_create(context: &Context, request: &MetadataRequest) -> Vec<KafkaSt
     let names: BTreeSet<_> = names.filter_map(|topic| topic.name.as_ref()).collect();
     let is_missing = |name: &&&KafkaString| context.image.topic(name).is_none();
     let missing = names.iter().filter(is_missing).filter(|name| {
-        // Denials are reported when the response is made.
+        // `is_permitted` does not log or audit a denial; `asked_topic` does that later.
         let may = |operation, resource| context.is_permitted(operation, resource);
         let topic = Resource::Topic(name);
         let may_create = may(Operation::Describe, topic)
@@ -278,7 +280,7 @@ impl View<'_> {
     }
 }
 
-/// Repeats only what the request has said about the topic.
+/// Echoes only the name or ID from the request, so that a denial does not reveal the other.
 fn denied(name: Option<KafkaString>, topic_id: TopicId) -> MetadataResponseTopic {
     let error_code = ErrorCode::TopicAuthorizationFailed.code();
     MetadataResponseTopic { error_code, name, topic_id, ..MetadataResponseTopic::default() }

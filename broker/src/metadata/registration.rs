@@ -1,5 +1,5 @@
-//! Keeps this broker registered in the tree: the ephemeral node `/brokers/ids/<id>`, whose czxid is
-//! the broker epoch.
+//! Keeps this broker registered in the coordinator's tree: the ephemeral node `/brokers/ids/<id>`,
+//! whose czxid (the zxid that created it) is the broker epoch.
 //!
 //! The node disappears with the session, and with it this broker's leaderships. After its session
 //! has expired or somebody has deleted the node, the broker registers again and gets a new broker
@@ -49,6 +49,7 @@ impl Registrar {
             match registered {
                 Ok(stat) => {
                     info!(%broker_id, broker_epoch = stat.czxid.0, "registered broker");
+                    // Lets `RegistrationLease` tell whether the node's session has expired since.
                     expired_before.store(expired_sessions, Ordering::Release);
                     broker_epoch.send_replace(Some(stat.czxid.0));
                     tokio::select! {
@@ -78,7 +79,8 @@ impl Registrar {
         let data = self.registration.encode();
         let mut log_at = Instant::now();
         loop {
-            // If the tree went back, wait for its repair: a registered broker can be elected.
+            // If the coordinator lost changes (a rewind, such as a restore from a backup), wait for
+            // `controller::repair`: once registered, this broker could be elected from stale state.
             let is_repaired = |image: &MetadataImage| image.rewinds >= client.rewinds();
             if self.image.wait_until(RETRY_PAUSE, is_repaired).await.is_none() {
                 continue;
@@ -88,9 +90,12 @@ impl Registrar {
                 Err(CoordinationClientError::Refused(CoordinationError::NodeExists { .. })) => {}
                 Err(error) => return Err(error),
             }
+            // Check this first: our own node names our lock files, so `end` would delete it as a
+            // previous process's registration.
             if let Some(stat) = self.own_registration(&path).await? {
                 return Ok(stat);
             }
+            // Deletes the node of a dead predecessor; returns the owner if it may still be alive.
             let Some(holder) = self.previous.end().await? else { continue };
             if Instant::now() >= log_at {
                 error!("cannot register: {holder}. Stop one of the two processes");

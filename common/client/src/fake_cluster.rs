@@ -143,8 +143,8 @@ impl FakeCluster {
         Arc::clone(&self.reading).lock_owned().await
     }
 
-    /// Makes the next batches fail. If the error leaves the outcome open, the batch is appended
-    /// nevertheless.
+    /// Makes the next batches fail. If the error is ambiguous, such as a timeout, the batch is
+    /// still appended.
     pub fn fail_next_batches(&self, errors: &[ErrorCode]) {
         self.state.lock().next_errors.extend(errors);
     }
@@ -178,7 +178,7 @@ impl FakeCluster {
             let mut reader = Reader::new(frame.freeze());
             let header = decode_header(&mut reader).unwrap();
             if header.api_key == ApiKey::Fetch {
-                // In place of a wait for new records.
+                // Stands in for a long poll, so that an idle consumer does not spin.
                 tokio::time::sleep(std::time::Duration::from_millis(1)).await;
             }
             match self.answer(&header, &mut reader) {
@@ -414,7 +414,8 @@ impl State {
             } else {
                 let log = &self.partitions[usize::try_from(asked.partition).unwrap()];
                 let batches = log.batches.iter();
-                // Starts with the batch that contains the offset and truncates the last one.
+                // Cuts the third batch short, as Kafka may at the fetch size limit: the client must
+                // discard the partial batch and fetch it again.
                 let rest =
                     batches.skip_while(|batch| batch.header.last_offset() < asked.fetch_offset);
                 let rest: Vec<&[u8]> = rest.take(3).map(|batch| &batch.bytes[..]).collect();

@@ -27,7 +27,7 @@ pub struct RecordLimits {
     /// The maximum size of the decompressed records.
     pub decompressed_bytes_max: usize,
     /// The most bytes that a single record of a compressed batch may have when decompressed, its
-    /// length field not counted. [`validate_records`] alone observes it.
+    /// length field not counted. Only [`validate_records`] enforces it.
     pub decompressed_record_bytes_max: usize,
 }
 
@@ -75,7 +75,7 @@ pub struct RecordView<'a> {
     pub headers: HeadersView<'a>,
 }
 
-/// The headers of a [`RecordView`], already validated and decoded during iteration.
+/// The headers of a [`RecordView`], already validated. Iteration decodes them lazily.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeadersView<'a> {
     encoded: &'a [u8],
@@ -142,6 +142,7 @@ impl RecordBuffer {
     }
 
     /// The records with consecutive offsets from the base offset, whatever offsets they contain.
+    /// The broker uses this when it rebuilds a produced batch.
     pub fn renumbered_views(&self) -> impl Iterator<Item = Result<RecordView<'_>, BatchError>> {
         let mut cursor = Cursor { renumbers: true, ..Cursor::new(self) };
         std::iter::from_fn(move || cursor.next(&self.bytes))
@@ -203,6 +204,7 @@ impl Cursor {
         Self { count: buffer.header.records_count, ..Self::ended(&buffer.header) }
     }
 
+    /// A cursor that expects no records.
     fn ended(header: &BatchHeader) -> Self {
         let append_time = header.timestamp_type() == TimestampType::LogAppendTime;
         Self {

@@ -27,6 +27,7 @@ use crate::storage::commit_mark::CommitMark;
 /// How often a new ensemble logs which voters it is still waiting for.
 const AWAITED_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
+/// The transport to the other members. No method may block. Raft tolerates lost messages.
 pub trait Network: Send {
     /// Queues a message for the next [`Network::flush`], or drops it.
     fn send(&self, to: MemberId, message: PeerMessage);
@@ -47,13 +48,14 @@ pub struct Driver {
     pub log: LogThread,
     pub applier: ApplyThread,
     pub snapshots: SnapshotThread,
+    /// `None` if the member was started without a peer network.
     pub network: Option<Box<dyn Network>>,
     pub status: Arc<SharedStatus>,
     pub clock: Clock,
     pub tick: Duration,
     /// Whether the ensemble has no other member.
     pub is_alone: bool,
-    /// The newest index that was persisted as committed.
+    /// The newest commit index that was handed to the snapshot thread to persist.
     pub noted: u64,
     /// When the missing voters of a new ensemble were last logged.
     pub awaited_logged_at: Instant,
@@ -114,6 +116,7 @@ impl Driver {
                 }
                 drop(permit);
             }
+            // Only wakes the driver: `proceed` collects the requests.
             Event::RequestsQueued => {}
             Event::Failed(reason) => {
                 self.fail(reason);
@@ -235,6 +238,7 @@ impl Driver {
             Some(NodeEffect::Role(role)) => {
                 tracing::info!(member_id = %self.node.member_id(), ?role, "who leads has changed");
             }
+            // Replies to requests, which `answer` has already consumed.
             Some(_) => {}
         }
         Ok(())

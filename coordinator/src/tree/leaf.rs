@@ -2,7 +2,9 @@
 //! the order of their names.
 //!
 //! A leaf holds some thirty nodes. With a separate allocation for each, and a pointer to it, a
-//! small node would need twice the memory.
+//! small node would need twice the memory. So a small node without children is *packed*: its record
+//! holds the whole node. Any other node is *shared*: it lives in an `Arc`, and its record holds
+//! only the name. See [`record`] for the format.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -18,7 +20,7 @@ const LEAF_SIZE_MAX: usize = 3584;
 /// Maximum number of records in a leaf. They are searched linearly.
 const LEAF_RECORDS_MAX: usize = 64;
 
-/// Number of ACLs in a leaf at which unused ones are dropped.
+/// Number of ACLs in a leaf at which unused ones are dropped. Keeps an ACL's index within a `u8`.
 const ACLS_MAX: usize = 128;
 
 /// A node, packed or not.
@@ -74,6 +76,7 @@ pub struct Place {
 }
 
 impl Place {
+    /// The position after `record`, which starts at this position.
     fn behind(self, record: &Record<'_>) -> Self {
         Self {
             at: self.at + record.size,
@@ -98,7 +101,7 @@ impl Leaf {
         self.count > 1 && (self.size() > LEAF_SIZE_MAX || self.count > LEAF_RECORDS_MAX)
     }
 
-    /// Whether both would fit into one leaf that is filled to at most `eighths`.
+    /// Whether both would fit into one leaf that is at most `eighths`/8 full.
     pub fn fits_with(&self, other: &Self, eighths: usize) -> bool {
         self.size() + other.size() <= LEAF_SIZE_MAX / 8 * eighths
             && self.count + other.count <= LEAF_RECORDS_MAX / 8 * eighths
@@ -213,7 +216,7 @@ impl Leaf {
         Some(node)
     }
 
-    /// Replaces `old_size` bytes.
+    /// Like `Vec::splice`, but grows the buffer by size class instead of doubling it.
     fn replace(&mut self, at: usize, old_size: usize, new: &[u8]) {
         let size = self.records.len();
         let size_then = size - old_size + new.len();

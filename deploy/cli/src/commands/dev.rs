@@ -337,6 +337,7 @@ impl Ready {
             None => "security     none, for this machine only (--secure turns it on)".to_owned(),
         })?;
         print(format!("ready in {} ms, stop it with Ctrl-C\n", self.startup_ms))?;
+        // The examples below carry no credentials, so a secure cluster would refuse them.
         if let Some(security) = security {
             return print(security.first_steps());
         }

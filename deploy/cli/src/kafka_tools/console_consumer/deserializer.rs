@@ -6,7 +6,7 @@ use crate::output::misuse;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Deserializer {
-    /// As they are: text stays text.
+    /// Prints the bytes unchanged. Serves both `StringDeserializer` and `ByteArrayDeserializer`.
     #[default]
     Bytes,
     Boolean,
@@ -67,6 +67,7 @@ impl Deserializer {
                 java_number(number.abs(), &number.to_string(), &format!("{number:E}"))
             }),
             Self::Uuid => std::str::from_utf8(bytes).ok().map(str::to_owned),
+            // Accepts only null, which the caller prints without a deserializer.
             Self::Void => None,
         };
         let invalid = || {
@@ -78,7 +79,8 @@ impl Deserializer {
 }
 
 /// Formats a floating-point number like Java: always with a fraction, and with an exponent outside
-/// of 0.001 to ten million.
+/// of 0.001 to ten million. `size` is its absolute value; `plain` and `scientific` are Rust's `{}`
+/// and `{:E}` forms. The caller formats them, since widening an `f32` would add digits.
 fn java_number(size: f64, plain: &str, scientific: &str) -> String {
     if size.is_nan() {
         return "NaN".to_owned();
