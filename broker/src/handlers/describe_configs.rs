@@ -1,7 +1,7 @@
 //! DescribeConfigs (key 32), versions 1 to 4.
 //!
 //! Behaviour:
-//! - Ignores duplicate resources.
+//! - Answers a repeated resource once, so that a small request cannot demand a huge response.
 //! - Returns all configs, or the requested ones, of a topic, a group, a client metrics subscription
 //!   or this broker: value, source, synonyms and, on request, documentation.
 //! - The broker resource with an empty name has the dynamic defaults of all brokers. The configs of

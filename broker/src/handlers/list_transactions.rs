@@ -3,7 +3,7 @@
 //! Behaviour:
 //! - Lists the transactional IDs for which this broker is the coordinator; tools ask all brokers.
 //!   While some IDs are loading: COORDINATOR_LOAD_IN_PROGRESS, since the list would be incomplete.
-//! - Returns the state filters that it does not know; they match nothing.
+//! - Returns the state filters that it does not know, each once; they match nothing.
 //! - A pattern has to match the whole ID. One that cannot be compiled is
 //!   INVALID_REGULAR_EXPRESSION.
 //!
@@ -68,9 +68,11 @@ pub fn handle(context: Context, request: ListTransactionsRequest) -> Result<Repl
     })
 }
 
-/// What a request asks for. An empty set allows everything.
+/// The filters of a request. `None` allows everything.
 struct TransactionFilter {
+    /// Empty if the request names only unknown states; then nothing matches.
     states: Option<BTreeSet<TransactionState>>,
+    /// An empty set allows all producers.
     producer_ids: BTreeSet<i64>,
     /// Transactions that began before this time, in milliseconds since 1970. As in Kafka, IDs whose
     /// producer has not begun one since it started pass, too.

@@ -202,6 +202,7 @@ impl Files {
     /// Removes the temporary files of an earlier process that died.
     pub fn remove_temporary_files(&self, folder: &Path) -> Result<(), StorageError> {
         let mut paths = self.system.list(folder).map_err(StorageError::io("list", folder))?;
+        // Any order is correct; a fixed one makes injected faults reproducible.
         paths.sort_unstable();
         paths.retain(|path| has_extension(path, TEMPORARY_EXTENSION));
         paths.iter().try_for_each(|path| self.remove(path))

@@ -49,6 +49,7 @@ pub struct Wal {
 #[derive(Debug)]
 struct Active {
     file: DataFile,
+    /// The random seed of this segment's record checksums; see [`SegmentHeader`].
     salt: u32,
     /// The offset for the next record.
     position: u64,
@@ -105,6 +106,8 @@ impl Wal {
         }
         // Reset only if everything succeeds, so that nothing is appended after a failure.
         self.failed = true;
+        // Each record stores the first index of its batch. All records before that index were
+        // flushed, which lets recovery distinguish a torn tail from damage in the middle.
         let mut batch_first = self.next_index;
         for entry in entries {
             assert_eq!(entry.index, self.next_index, "the log has no gaps");

@@ -87,7 +87,8 @@ impl ProducerStateManager {
         segments: &[Arc<Segment>],
         high_watermark: i64,
     ) -> Result<(), StorageError> {
-        // Only markers set the coordinator epoch: other logs are not read for this.
+        // The replay is expensive, so skip it if it can find nothing. Only markers set the
+        // coordinator epoch, so a log without transactions is not even scanned.
         let has_markers = self.entries().any(|(_, entry)| entry.coordinator_epoch >= 0);
         if !has_markers || !has_marker_from(segments, high_watermark)? {
             return Ok(());

@@ -1,5 +1,8 @@
 //! The task that fetches. It owns the positions; everything slow is a future in `work` that ends in
 //! an [`Event`]. Each broker has at most one fetch in flight.
+//!
+//! A `generation` numbers an assignment or seek, so that responses for an earlier position can be
+//! discarded. It is not the generation of a consumer group.
 
 mod answers;
 
@@ -74,7 +77,7 @@ enum ReadState {
     At(i64),
     /// The offset of this position must be requested.
     Unresolved(Position),
-    /// It was requested.
+    /// A ListOffsets request for this position is in flight.
     Resolving(Position),
     /// Paused by an error that was reported to the consumer.
     Failed,
@@ -215,7 +218,8 @@ impl Fetcher {
         }));
     }
 
-    /// Sends a fetch to each leader of an assigned partition that has none in flight.
+    /// Sends a fetch to each leader of an assigned partition that has none in flight, unless the
+    /// prefetch buffer is full. Needs no timer, so it always returns `None`.
     fn start_fetches(&mut self, now: Instant) -> Option<Instant> {
         if self.buffered.bytes.load(Ordering::Acquire) >= self.options.prefetch_bytes {
             return None;

@@ -87,7 +87,7 @@ impl Writer {
         if self.cuts.is_empty() { Ok(self.buffer.freeze()) } else { Err(WireError::FileInMemory) }
     }
 
-    /// Overwrites the first four bytes.
+    /// Fills in the length prefix of a frame, which is known only after encoding.
     pub(crate) fn set_first_i32(&mut self, value: i32) {
         if let Some(first) = self.buffer.first_chunk_mut() {
             *first = value.to_be_bytes();
@@ -134,6 +134,8 @@ impl Writer {
         self.put(&value.to_be_bytes());
     }
 
+    /// Also records the code, so that the broker can count errors for its metrics without walking
+    /// each type of response.
     pub fn error_code(&mut self, code: i16) {
         if code != 0 {
             self.errors.push(code);
@@ -329,7 +331,7 @@ impl Writer {
         self.nullable_values(Some(values), flexible)
     }
 
-    /// Starts the tagged fields at the end of a struct.
+    /// Writes the number of tagged fields at the end of a struct, or the size of one such field.
     pub fn tagged_count(&mut self, count: usize) -> Result<(), WireError> {
         let too_long = |_| WireError::TooLong(count, LENGTH_MAX);
         self.varint(u32::try_from(count).map_err(too_long)?);

@@ -125,6 +125,7 @@ fn print_status(
     print(format_args!("CurrentObservers:       {}", replicas(response, &quorum.observers)))
 }
 
+/// Formats replicas as a JSON array, like Kafka's tool. Omits unknown directory IDs and endpoints.
 fn replicas(response: &DescribeQuorumResponse, replicas: &[ReplicaState]) -> String {
     let described = replicas.iter().map(|replica| {
         let mut text = format!("{{\"id\": {}", replica.replica_id);

@@ -109,7 +109,7 @@ impl Formatter {
         }
         for (wanted, text) in [(self.delivery, "Delivery:"), (self.epoch, "Epoch:")] {
             if wanted {
-                // Kafka's consumer hands neither on to its formatter.
+                // Kafka's tool passes neither delivery count nor leader epoch to its formatter.
                 column(to)?;
                 write!(to, "{text}NOT_PRESENT")?;
             }
