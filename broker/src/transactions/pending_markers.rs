@@ -1,5 +1,7 @@
-//! The markers of a shard that are not written yet. The log does not record which ones are written,
-//! so after a load, all markers of all prepared transactions are written again.
+//! The commit and abort markers that a shard (one partition of `__transaction_state`) still needs
+//! written. The marker sender asks the shard for them, writes them, and reports back. The log does
+//! not record which ones are written, so after a load, all markers of all prepared transactions are
+//! written again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,7 +28,7 @@ pub struct PendingMarkers {
 struct PreparedTransaction {
     /// The offset of the record that prepared it.
     prepared_offset: i64,
-    /// Those without a marker.
+    /// The transaction's partitions that have no marker yet.
     partitions: BTreeSet<TopicPartition>,
 }
 

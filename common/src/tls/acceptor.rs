@@ -73,13 +73,14 @@ impl Acceptor {
     /// Performs the handshake. The caller limits its duration.
     pub async fn accept(&self, socket: TcpStream) -> Result<Stream, HandshakeError> {
         let config = Arc::clone(&self.0.current.load().config);
-        // Every read bypasses a buffer of one byte: a server has many idle connections.
+        // `Stream` requires a `BufReader`, but a server has many idle connections and a buffer for
+        // each would waste memory. Every read bypasses a buffer of one byte.
         let socket = BufReader::with_capacity(1, socket);
         let stream = TlsAcceptor::from(config).accept(socket).await?;
         Ok(Stream::Tls(Box::new(stream.into())))
     }
 
-    /// When the first certificate of the served chain expires, in seconds since 1970.
+    /// The earliest expiry of any certificate in the served chain, in seconds since 1970.
     pub fn expiry_s(&self) -> i64 {
         certificate::expiry_s(&self.0.current.load().key.cert)
     }

@@ -39,7 +39,7 @@ pub fn check_name(certificate: &CertificateDer<'_>, name: &ServerName<'_>) -> Re
     verify_server_name(&parsed.map_err(|_| CertificateError::NotValidForName)?, name)
 }
 
-/// When the first certificate of a chain expires, in seconds since 1970.
+/// The earliest expiry of any certificate in a chain, in seconds since 1970.
 pub fn expiry_s(chain: &[CertificateDer<'_>]) -> i64 {
     let chain = chain.iter().filter_map(|certificate| read(certificate).ok());
     chain.map(|certificate| certificate.validity().not_after.timestamp()).min().unwrap_or(i64::MAX)

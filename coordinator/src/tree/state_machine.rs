@@ -95,10 +95,12 @@ impl StateMachine {
                 Ok(self.end_sessions(context, &session_ids))
             }
             Action::SetConfig(config) => {
+                // Publishes the ensemble's new membership to clients in `/zookeeper/config`.
                 self.tree.set_config(context, config);
                 Ok(Effect::Nothing)
             }
             Action::RemoveIdle(paths) => {
+                // Idle nodes are containers that have lost their last child, and expired TTL nodes.
                 let removed = paths.iter().filter(|path| self.tree.remove_if_idle(context, path));
                 Ok(Effect::IdleRemoved(removed.count()))
             }
@@ -119,7 +121,8 @@ impl StateMachine {
         }
     }
 
-    /// Fails unless the session is alive and the command comes from its newest connection.
+    /// Fails unless the session is alive and the command comes from its newest connection. The
+    /// ensemble's own commands have no session and always pass.
     fn check_connection(&self, command: &Command) -> Result<(), CoordinationError> {
         if command.session_id == Command::ENSEMBLE {
             return Ok(());

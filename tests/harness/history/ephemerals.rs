@@ -1,5 +1,6 @@
 //! Checks ephemeral nodes: every member must show those of living sessions and none of ended
-//! sessions.
+//! sessions. `Session` and `Ephemerals` entries describe the end of the run, so their position in
+//! the history does not matter.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,6 +9,7 @@ use super::{Entry, HistoryOp, Outcome};
 /// Describes every violation.
 pub fn problems(history: &[Entry]) -> Vec<String> {
     let mut owners = BTreeMap::new();
+    // Only an acknowledged create must have left a node; any other may or may not have.
     let mut certain = BTreeSet::new();
     let mut lives = BTreeMap::new();
     for entry in history {

@@ -51,7 +51,8 @@ pub type OffsetAnswer = (TopicPartition, Result<ListedOffset, ClientError>);
 impl Cluster {
     /// For each partition, requests the first offset with a timestamp (milliseconds since 1970) at
     /// or after the given one, or a special offset: -1 latest, -2 earliest, -3 largest timestamp,
-    /// and so on. Sends one request to each leader and does not retry.
+    /// and so on. Sends one request to each leader and does not retry. The results are not in the
+    /// order of `wanted`.
     pub async fn list_offsets(
         &self,
         wanted: &[(TopicPartition, i64)],

@@ -30,7 +30,7 @@ pub struct Directory {
     names: BTreeMap<TopicId, String>,
 }
 
-/// The nodes that a directory was decoded from.
+/// The nodes that a directory was decoded from: `/brokers`, the cluster ID and the controller.
 #[derive(Debug, Default)]
 struct Source([Option<Arc<Node>>; 3]);
 

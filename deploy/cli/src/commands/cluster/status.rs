@@ -125,6 +125,8 @@ fn state(is_cordoned: bool, load: BrokerLoad) -> &'static str {
     }
 }
 
+/// Whether the broker takes no new replicas because `cordoned.log.dirs` is `*` (KIP-1066). False if
+/// its config cannot be read.
 pub async fn is_cordoned(admin: &Admin, broker: BrokerId) -> bool {
     let entries = configs::describe(admin, ConfigResource::broker(broker)).await;
     entries.unwrap_or_default().iter().any(|entry| {

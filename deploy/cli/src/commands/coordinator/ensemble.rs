@@ -17,7 +17,7 @@ use super::ensemble_client::EnsembleClient;
 use crate::context::Context;
 use crate::output::{Output, count_text, size_text};
 
-/// How often to look for a state that all members have passed.
+/// How many times `verify` looks for a zxid for which all answering members have a digest.
 const VERIFY_ROUNDS: usize = 10;
 const VERIFY_PAUSE: Duration = Duration::from_millis(500);
 
