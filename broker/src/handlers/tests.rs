@@ -26,21 +26,9 @@ fn only_versions_of_the_table_are_found() {
 
 #[test]
 fn every_handler_of_the_folder_is_in_the_table() {
-    let shared = [
-        "mod",
-        "context",
-        "charging",
-        "authorization",
-        "dedup",
-        "groups",
-        "topics",
-        "transactions",
-        "config_resources",
-        "tests",
-    ];
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/src/handlers");
-    let names = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().file_name());
-    let names = names.filter_map(|name| Some(name.to_str()?.strip_suffix(".rs")?.to_owned()));
-    let handlers = names.filter(|name| !shared.contains(&name.as_str())).count();
-    assert_eq!(handlers, APIS.len());
+    let paths = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    let texts = paths.filter_map(|path| std::fs::read_to_string(path).ok());
+    let is_handler = |line: &str| line.starts_with("pub") && line.contains(" fn handle(");
+    assert_eq!(texts.filter(|text| text.lines().any(is_handler)).count(), APIS.len());
 }
