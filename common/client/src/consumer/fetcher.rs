@@ -170,11 +170,9 @@ impl Fetcher {
     /// Starts all requests that are due. Returns the time of the next check, if any is scheduled.
     fn start(&mut self, now: Instant) -> Option<Instant> {
         self.start_listing(now);
-        let mut next = self.start_fetches(now);
-        for reading in self.reading.values() {
-            let pause = reading.not_before.filter(|&time| time > now);
-            next = next.into_iter().chain(pause).min();
-        }
+        self.start_fetches(now);
+        let pauses = self.reading.values().filter_map(|reading| reading.not_before);
+        let mut next = pauses.filter(|&time| time > now).min();
         if self.refresh_wanted && !self.refreshing {
             if self.refresh_not_before <= now {
                 self.start_refresh();
@@ -220,9 +218,9 @@ impl Fetcher {
 
     /// Sends a fetch to each leader of an assigned partition that has none in flight, unless the
     /// prefetch buffer is full. Needs no timer, so it always returns `None`.
-    fn start_fetches(&mut self, now: Instant) -> Option<Instant> {
+    fn start_fetches(&mut self, now: Instant) {
         if self.buffered.bytes.load(Ordering::Acquire) >= self.options.prefetch_bytes {
-            return None;
+            return;
         }
         let metadata = self.cluster.metadata();
         let mut fetches: BTreeMap<BrokerId, Vec<RequestedPartition>> = BTreeMap::new();
@@ -250,7 +248,6 @@ impl Fetcher {
             requested.rotate_left(begin);
             self.start_fetch(broker, requested, &metadata);
         }
-        None
     }
 
     fn start_fetch(
