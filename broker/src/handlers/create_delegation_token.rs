@@ -6,7 +6,7 @@
 //! - DELEGATION_TOKEN_REQUEST_NOT_ALLOWED for anonymous clients and those that logged in with a
 //!   token, DELEGATION_TOKEN_AUTH_DISABLED without `delegation.token.secret.key`,
 //!   INVALID_PRINCIPAL_TYPE for an owner or renewer that is no `User`, INVALID_REQUEST for a token
-//!   whose principals take more than 16 KiB.
+//!   whose principals take more than 16 KiB, POLICY_VIOLATION for a requester with 1,000 tokens.
 //!
 //! Version notes: 2 flexible; 3 another owner (KIP-373), which needs CreateTokens on that user.
 //!
@@ -27,6 +27,7 @@ use super::delegation_tokens::{admit, audit, limited, shown_requester};
 
 /// Every user may create tokens, and every broker keeps them all in memory.
 const TOKEN_SIZE_MAX: usize = 16 * 1024;
+const TOKENS_PER_REQUESTER_MAX: usize = 1_000;
 
 pub async fn handle(
     context: Context,
@@ -94,6 +95,12 @@ async fn create(
     };
     if token.encode().len() > TOKEN_SIZE_MAX {
         return Err(ErrorCode::InvalidRequest);
+    }
+    let tokens = context.image.delegation_tokens.values().map(|token| &token.value);
+    let held =
+        tokens.filter(|other| other.requester == token.requester && !other.has_expired(now_ms));
+    if held.count() >= TOKENS_PER_REQUESTER_MAX {
+        return Err(ErrorCode::PolicyViolation);
     }
     context.parts.admin.create_token(&token).await.map_err(|error| error.code)?;
     audit(context, Operation::Create, &token, Some(token.expires_at_ms));

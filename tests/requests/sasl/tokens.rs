@@ -67,3 +67,17 @@ async fn a_token_that_runs_out_closes_its_connections_and_is_deleted() {
     assert!(deleted.await.is_some());
     brokers.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_user_can_hold_only_so_many_tokens() {
+    let brokers = start(1, &[]).await;
+    let alice = as_user(&brokers, "alice").await;
+    for _ in 0..1_000 {
+        assert_eq!(alice.send(&Create::default()).await.unwrap().error_code, 0);
+    }
+    let refused = alice.send(&Create::default()).await.unwrap().error_code;
+    assert_eq!(refused, ErrorCode::PolicyViolation.code());
+    let bob = as_user(&brokers, "bob").await;
+    assert_eq!(bob.send(&Create::default()).await.unwrap().error_code, 0);
+    brokers.stop().await;
+}
