@@ -6,7 +6,8 @@
 //!   one.
 //! - If nothing is stored about the broker: BROKER_ID_NOT_REGISTERED.
 //! - If the broker is alive, or in the ISR or ELR of a partition: INVALID_REQUEST. Kafka removes
-//!   such brokers too. A live one then stops working, and the other's records may be lost.
+//!   such brokers too. A live one then stops working, and one in an ISR or ELR may have the only
+//!   copy of some records.
 //!
 //! Missing: nothing.
 

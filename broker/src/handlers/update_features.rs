@@ -3,6 +3,7 @@
 //! Behaviour:
 //! - Sets the levels of all requested features or of none; the response's error names the first one
 //!   that cannot be set. Lowering a level requires the upgrade type for a downgrade.
+//! - A feature that is named twice: INVALID_REQUEST, and no level changes.
 //!
 //! Version notes: 0 `allow_downgrade`, which means an unsafe downgrade; 1 upgrade types and
 //! `validate_only` (KIP-778); 2 no results of single features.

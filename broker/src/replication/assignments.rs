@@ -36,7 +36,7 @@ struct Followed {
     /// Last sent in this session.
     sent: Option<FetchState>,
     /// The number of the first request with the current leader epoch. Answers to earlier requests
-    /// may contain records that were truncated since.
+    /// may contain records that were truncated since. `u64::MAX` until that request is built.
     first_request: u64,
     /// The number of consecutive errors.
     failures: u32,
@@ -109,6 +109,7 @@ impl Assignments {
         if elected.leader_epoch > left.leader_epoch {
             self.forgotten.insert(key, Some(elected));
         }
+        // Removes the flush callback that the fetcher has set.
         left.partition.on_flushed(None);
         true
     }
@@ -191,7 +192,7 @@ impl Assignments {
         }
     }
 
-    /// Called when it was not: pauses the partition before the next attempt.
+    /// Pauses a partition whose answer could not be applied, with exponential backoff.
     pub fn failed(&mut self, key: Key, pause_max: Duration, now: Instant) {
         let Some(followed) = self.followed.get_mut(&key) else { return };
         let factor = 1_u32 << followed.failures.min(16);

@@ -11,9 +11,10 @@
 //! - A write without a response is *unknown*, not failed ([`CoordinationClientError::Unknown`]): it
 //!   may have been executed, so read back before you continue. Its outcome is final by the time
 //!   that any later request is answered.
-//! - When a session expires, its ephemeral nodes are deleted. Requests in flight fail with
-//!   [`CoordinationError::SessionExpired`], [`Client::session_lost`] completes, and the client
-//!   opens a new session. The owners of ephemeral nodes must create them again.
+//! - When a session expires, its ephemeral nodes are deleted. Reads in flight fail with
+//!   [`CoordinationError::SessionExpired`], and writes in flight are unknown.
+//!   [`Client::session_lost`] completes, and the client opens a new session. The owners of
+//!   ephemeral nodes must create them again.
 //! - A tree that was restored from an older copy lacks changes that the client has seen. The
 //!   session then expires, and [`Client::rewinds`] counts it. Zxids continue from the point of the
 //!   copy.
@@ -84,7 +85,7 @@ pub enum CoordinationClientError {
     /// The request was sent, but no response arrived: it may have been executed.
     #[error("no response from the coordinator; the change may or may not have been made")]
     Unknown,
-    /// The request was never sent.
+    /// Nothing was changed: the request was never sent, or it was a read that timed out.
     #[error("cannot reach any coordinator at {addresses}")]
     Unreachable { addresses: String },
     #[error("the coordinator's response does not match the request")]
@@ -358,6 +359,8 @@ impl Client {
             Ok(Ok(result)) => result,
             Ok(Err(_)) => Err(CoordinationClientError::Closed),
             Err(_) => {
+                // Close before reading `sent`: either the driver sees the closed channel and drops
+                // the request, or we see `sent`. So a write reported as unreachable is never sent.
                 answer.close();
                 let may_be_done = changes_something && sent.load(Ordering::SeqCst);
                 if may_be_done {

@@ -1,5 +1,6 @@
-//! Mistakes with the connections of clients: a front end misreads requests, answers too early, or
-//! sends things in the wrong order.
+//! Deliberate bugs in the handling of client connections: a coordinator's front end misreads
+//! requests, answers too early, or sends things in the wrong order. The simulator injects one at a
+//! time and must detect it, which shows that its checks work.
 
 use std::cell::{Cell, RefCell};
 
@@ -42,6 +43,7 @@ impl<'a> FaultyFrontend<'a> {
 
     /// Returns the request that the member is to answer instead of the client's.
     pub fn request(&self, xid: u64, request: ClientRequest) -> ClientRequest {
+        // Whether all earlier requests are answered, so that an early reply overtakes none.
         let is_first = self.answered.get() >= self.asked.replace(xid);
         match (self.bug, request) {
             (Some(Bug::SetWatchesForgets), ClientRequest::SetWatches(mut watches)) => {

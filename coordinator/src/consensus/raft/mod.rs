@@ -2,6 +2,12 @@
 //! and proposals advance, and whose output says what to do next. The same calls with the same seed
 //! always produce the same output.
 //!
+//! **Beyond the paper.** A member that knows no leader sends *greetings* to ask the others for
+//! their state and the membership. A member is *blank* if it has no term and no log. Its
+//! [`Standing`] says whether it may vote: one that has lost its disk must not. From the responses,
+//! a member with an empty folder learns whether the ensemble is new or it has lost its data, and a
+//! member that was away learns who the members are now.
+//!
 //! **Duties of the caller.** It calls [`Raft::tick`] about every 20 ms and [`Raft::step`] for each
 //! message. After one or several of these calls, it calls [`Raft::ready`] until that returns
 //! `None`. For each [`Ready`]:

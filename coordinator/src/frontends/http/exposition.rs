@@ -46,6 +46,7 @@ impl Exposition {
             leader_changes: metrics.leader_changes.get(),
             disk_free_bytes: disk.free_bytes(),
             requests: requests.into(),
+            // The metrics that ZooKeeper's four-letter word `mntr` reports.
             zookeeper: ZooKeeperNames(front_ends.words().figures()),
         }
     }

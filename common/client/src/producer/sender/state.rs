@@ -35,7 +35,8 @@ pub(super) struct Partition {
     pub sent_to: Option<BrokerId>,
     /// Whether it is in the sender's list of active partitions.
     pub active: bool,
-    /// The generation of the metadata, and the leader according to it.
+    /// The generation of the metadata, and the leader according to it. The generation starts at
+    /// `u64::MAX` to force the first lookup.
     leader: (u64, Option<BrokerId>),
 }
 
@@ -86,8 +87,9 @@ impl Partition {
         !self.needs_identity()
     }
 
-    /// Whether the next batch needs another producer id than the last one had. While the sequences
-    /// are unresolved, only batches that already have a sequence under that id can be sent.
+    /// Whether the next batch needs another producer id than the last one had. After a batch that
+    /// may be in the log was given up (the sequences are "unresolved"), only batches that already
+    /// have a sequence under that id can be sent.
     fn needs_identity(&self) -> bool {
         let has_sequence = self.retries.front().is_some_and(|batch| self.has_stamped(batch));
         self.identity_lost || (self.sequences.is_unresolved() && !has_sequence)
