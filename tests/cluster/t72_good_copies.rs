@@ -170,6 +170,7 @@ async fn a_follower_keeps_records_that_its_leader_lacks_until_the_operator_decid
         brokers.stop_broker(id).await.unwrap();
     }
     // Nothing but the missing records distinguishes the old copy from the directory used last.
+    // The generation file would reveal the restore, so the copy gets the current one.
     let generation = Path::new("0").join("directory-generation");
     std::fs::copy(brokers.folder(2).join(&generation), backup.path().join(&generation)).unwrap();
     std::fs::remove_dir_all(brokers.folder(2)).unwrap();
@@ -234,11 +235,13 @@ async fn a_damaged_segment_is_fetched_again() {
     cluster.kill().unwrap();
     let folder = |id: i32| dir.path().join(format!("broker-{id}/{TOPIC}-0"));
     let (path, mut old) = segments(&folder(1)).swap_remove(0);
+    // Corrupt broker 1's oldest segment; brokers 2 and 3 keep intact copies.
     old[5000] ^= 1;
     std::fs::write(path, old).unwrap();
     cluster.restart().unwrap();
     let read = ottla(&cluster, &["consume", TOPIC, "-f", "-e"], "");
     assert_eq!(read.lines().count(), 3000);
     until(|| bytes(&folder(1)) == bytes(&folder(2)), "the damaged segment is replaced").await;
+    // This file lists the offsets that a log has lost.
     assert!(!folder(1).join("missing-offsets").exists());
 }

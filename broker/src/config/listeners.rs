@@ -68,7 +68,7 @@ impl<'a> ListenerKeys<'a> {
 
 /// The protocol of an endpoint that [`parse_listeners`] returned.
 pub fn protocol_of(endpoint: &Endpoint) -> SecurityProtocol {
-    // Of all four, the strictest is the safe guess.
+    // Parsing cannot fail for such an endpoint. For any other, require both TLS and a login.
     endpoint.security_protocol.parse().unwrap_or(SecurityProtocol::SaslSsl)
 }
 

@@ -61,6 +61,8 @@ fn find(
     topic: &str,
     asked: &OffsetForLeaderPartition,
 ) -> Result<(i32, i64), ErrorCode> {
+    // Either right suffices. Only `is_authorized` logs a denial, so a consumer without
+    // ClusterAction is not reported.
     if !context.is_permitted(Operation::ClusterAction, Resource::Cluster)
         && !context.is_authorized(Operation::Describe, Resource::Topic(topic))
     {

@@ -128,7 +128,7 @@ struct TreeStream {
     snapshot: Option<SubscriptionEvent>,
     /// The client's count of times that the tree went back, as of the current image.
     rewinds: u64,
-    /// Whether the next snapshot is that of a repaired tree, which is taken as it is.
+    /// Whether the next snapshot is that of a repaired tree, which may contradict the last image.
     is_repaired: bool,
 }
 
@@ -264,6 +264,7 @@ fn next_image(present: &MetadataImage, event: SubscriptionEvent) -> (MetadataIma
     let (image, delta, invalid) = match event {
         SubscriptionEvent::Snapshot { zxid, nodes } => {
             let (image, mut delta, invalid) = MetadataImage::from_snapshot(zxid, &nodes);
+            // Topics that were deleted since the last image count as changed too.
             delta.topics.extend(present.topics.keys().cloned());
             (image, everything_changed(delta), invalid)
         }

@@ -70,8 +70,10 @@ struct Inner {
     bootstrap: Vec<String>,
     options: ClusterOptions,
     metadata: ArcSwap<ClusterMetadata>,
+    /// One connection per broker. A slot is locked while it connects, so callers share the result.
     slots: Mutex<HashMap<BrokerId, Arc<tokio::sync::Mutex<Option<Connection>>>>>,
-    /// Held during a metadata request, so that concurrent callers share one.
+    /// Serializes metadata requests, so that concurrent updates of `metadata` do not overwrite each
+    /// other. Each caller still sends its own request.
     refreshing: tokio::sync::Mutex<()>,
 }
 
@@ -213,7 +215,8 @@ impl Cluster {
     /// Returns a connection to any broker: an open one if possible, else the first that succeeds
     /// among the known brokers, then the bootstrap servers. Starts the next attempt when the
     /// previous one fails or is slow. Fails with `NoBootstrapServer` if none succeeds, unless
-    /// retrying cannot help: after a refused login, or a TLS failure on first contact.
+    /// retrying cannot help: an invalid address, a refused login, or a TLS failure on first
+    /// contact.
     pub async fn any_connection(&self) -> Result<Connection, ClientError> {
         let metadata = self.metadata();
         for broker in metadata.brokers.keys() {

@@ -62,6 +62,7 @@ impl AdminClient {
             let (read, member_id) = (BytesMut::new(), MemberId(0));
             let mut client = Self { member_id, stream, read, next_xid: 0, timeout };
             client.hello(login).await?;
+            // Older members ignore the credentials in the hello.
             if let Some(digest) = &login.digest {
                 let (scheme, credential) = ("digest".to_owned(), digest.0.clone().into_bytes());
                 client.execute(AdminRequest::Auth { scheme, credential }).await?;
@@ -136,7 +137,7 @@ impl AdminClient {
         }
     }
 
-    /// The digests of recent states of the member.
+    /// Hashes of the member's tree and sessions at recent zxids, to compare members.
     pub async fn digests(&mut self) -> Result<Vec<StateDigest>, AdminError> {
         match self.ask(AdminRequest::Digests).await? {
             AdminResponse::Digests(digests) => Ok(digests),

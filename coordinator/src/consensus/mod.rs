@@ -284,6 +284,7 @@ impl Ensemble {
         self.order(Order::Transfer { to }).await.map(|_| ())
     }
 
+    /// Sends a request that only the leader can carry out, and waits for its answer.
     async fn order(&self, order: Order) -> Result<u64, OrderRefused> {
         let answer = self.proposal_queue.order(order).map_err(|_| OrderRefused::Unavailable)?;
         answer.await.unwrap_or(Err(OrderRefused::Unavailable))
@@ -291,6 +292,7 @@ impl Ensemble {
 
     /// Requests a snapshot. Returns without waiting for it.
     pub fn take_snapshot(&self) {
+        // The apply thread's queue, which `start.rs` sets before it returns this handle.
         if let Some(applier) = self.status.applier.get() {
             applier.send(ApplyJob::TakeSnapshot);
         }

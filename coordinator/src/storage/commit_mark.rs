@@ -1,10 +1,11 @@
 //! The persisted commit index. A member never truncates its log below it, under any leader. It also
 //! lets a start apply committed entries while it reads them, instead of keeping them in memory.
 //!
-//! The file is replaced and flushed when a member starts and stops. In between, two slots are
-//! overwritten in turn, so that one of them is valid even if the process dies while it writes. They
-//! are flushed only every few seconds: a power failure can lose that much, `kill -9` nothing. The
-//! mark counts only if the log has a record with that index *and* term.
+//! The file is replaced and flushed for the first mark after a start, and when the member stops. In
+//! between, two slots are overwritten in turn, so that one of them is valid even if the process
+//! dies while it writes. They are flushed only every `MARKS_PER_FLUSH` marks: a power failure can
+//! lose that many, `kill -9` none that was written. The mark counts only if the log has a record
+//! with that index *and* term.
 
 use std::path::{Path, PathBuf};
 
@@ -58,6 +59,7 @@ impl CommitMark {
         let magic: [u8; 8] = fields.take();
         let index = u64::from_le_bytes(fields.take());
         let mark = Self { index, term: u64::from_le_bytes(fields.take()) };
+        // Comparing with a new encoding checks both the length and the checksum.
         (magic == MAGIC && slot == mark.encode()).then_some(mark)
     }
 }

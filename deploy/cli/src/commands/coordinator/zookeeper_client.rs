@@ -1,4 +1,5 @@
 //! A read-only client for ZooKeeper's protocol that pipelines its requests.
+//! `ottla coordinator import` uses it to read both the source tree and the copy.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use tokio::net::TcpStream;
 /// The time allowed for a response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Requests keep the session alive. They never pause for this long.
+/// The client sends no pings: only its requests keep the session alive.
 const SESSION_TIMEOUT_MS: i32 = 40_000;
 
 const REPLY_HEADER_SIZE: usize = 16;
