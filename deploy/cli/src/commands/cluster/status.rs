@@ -130,7 +130,8 @@ fn state(is_cordoned: bool, load: BrokerLoad) -> &'static str {
 pub async fn is_cordoned(admin: &Admin, broker: BrokerId) -> bool {
     let entries = configs::describe(admin, ConfigResource::broker(broker)).await;
     entries.unwrap_or_default().iter().any(|entry| {
-        entry.name == super::CORDON && entry.value.as_deref().is_some_and(|dirs| dirs == "*")
+        let dirs = entry.value.as_deref().unwrap_or_default();
+        entry.name == super::CORDON && dirs.split(',').any(|dir| dir.trim() == "*")
     })
 }
 
