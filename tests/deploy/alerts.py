@@ -175,10 +175,14 @@ FAULTS = [stalled_group, dead_broker, unclean_election, no_majority, filling_dis
 
 
 def start_cluster(binaries, base, stack):
-    os.mkdir(os.path.join(base, "disk"))
-    disk = power_cut.Disk(os.path.join(base, "disk"), DISK_SIZE)
-    stack.callback(disk.close)
-    cluster = WatchedCluster(binaries, base, network.Loopback(), {("broker", 1): disk}, is_secure=True)
+    # Disks of their own, so that it does not matter how full this machine's is.
+    disks = {}
+    for node in NODES:
+        folder = os.path.join(base, f"disk-{node}")
+        os.mkdir(folder)
+        disks["broker", node] = power_cut.Disk(folder, DISK_SIZE)
+        stack.callback(disks["broker", node].close)
+    cluster = WatchedCluster(binaries, base, network.Loopback(), disks, is_secure=True)
     stack.callback(cluster.stop)
     cluster.start()
     until(lambda: cluster.are_registered(3), "all brokers are registered")
@@ -229,8 +233,8 @@ def main():
         if "--hold" in sys.argv:
             input(f"Prometheus listens on {prometheus.address}; Enter continues\n")
         load.end()
-        until(lambda: not prometheus.firing(), "no alert fires in a healthy cluster")
         try:
+            until(lambda: not prometheus.firing(), "no alert fires in a healthy cluster")
             fired = fire_all(cluster, prometheus)
         except Failed as failed:
             raise Failed(f"{failed}; firing: {sorted(prometheus.firing())}; {cluster.ended()}") from None
