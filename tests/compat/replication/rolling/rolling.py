@@ -82,9 +82,11 @@ def main():
                                   "--replication-factor", "3", "--config", "min.insync.replicas=2")
             for argument in commands:
                 name, command = argument.split("=", 1)
-                clients[name] = subprocess.Popen(
-                    [*shlex.split(command), cluster.bootstrap(), name],
-                    stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+                # The libraries log every lost connection, which matters only if a client fails.
+                with open(os.path.join(base, f"{name}.log"), "w") as log:
+                    clients[name] = subprocess.Popen(
+                        [*shlex.split(command), cluster.bootstrap(), name],
+                        stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True)
             for name, client in clients.items():
                 if client.stdout.readline().strip() != "ready":
                     raise Failed(f"the client {name} did not start")
@@ -101,6 +103,9 @@ def main():
             for client in clients.values():
                 client.kill()
             cluster.stop()
+        for name in clients if passed != len(commands) else []:
+            with open(os.path.join(base, f"{name}.log"), errors="replace") as log:
+                print(f"the end of the log of {name}:", *log.readlines()[-8:], sep="\n", end="")
     print(f"rolling: {passed} passed, {len(commands) - passed} failed")
     sys.exit(passed != len(commands))
 
