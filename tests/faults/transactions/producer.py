@@ -20,10 +20,9 @@ FENCED = (KafkaError._FENCED, KafkaError.PRODUCER_FENCED, KafkaError.INVALID_PRO
 # Refused connections and fenced producers are expected here.
 QUIET = logging.getLogger("librdkafka")
 QUIET.disabled = True
-# Clients find restarted brokers quickly. They do not bootstrap again when all brokers are down: after that,
-# librdkafka 2.16 waits for its discarded handle of the group's coordinator, and never sends TxnOffsetCommit.
+# Clients find restarted brokers quickly. They create no topics.
 CLIENT = {"reconnect.backoff.ms": 20, "reconnect.backoff.max.ms": 200, "retry.backoff.ms": 20, "log_level": 0,
-          "metadata.recovery.strategy": "none", "allow.auto.create.topics": False, "logger": QUIET}
+          "allow.auto.create.topics": False, "logger": QUIET}
 
 
 def repeat(call, *arguments):
@@ -43,7 +42,10 @@ def repeat(call, *arguments):
 
 def start(bootstrap, transactional_id):
     """A producer that has taken over its transactional id."""
+    # After a group's coordinator was down, librdkafka 2.16 may wait for its discarded handle of that broker, and
+    # looks again only when a connection changes its state. Closing idle connections makes sure that one does.
     producer = Producer({
+        "connections.max.idle.ms": 5000,
         **CLIENT, "bootstrap.servers": bootstrap, "transactional.id": transactional_id, "linger.ms": 0,
         "transaction.timeout.ms": TRANSACTION_TIMEOUT_MS, "message.timeout.ms": TRANSACTION_TIMEOUT_MS})
     repeat(producer.init_transactions)
