@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::Path;
 
+use anyhow::Context;
 use ottla_broker::handlers::topics::is_valid_name;
 use ottla_common::types::{BrokerId, TopicPartition};
 use serde::{Deserialize, Serialize};
@@ -65,6 +66,32 @@ impl Placed {
     pub fn brokers(&self) -> Vec<BrokerId> {
         self.replicas.iter().copied().map(BrokerId).collect()
     }
+
+    /// Adds the partition to `seen`, which holds those that came before it in the file.
+    fn check(&self, seen: &mut BTreeSet<TopicPartition>) -> Result<(), String> {
+        if !is_valid_name(&self.topic) {
+            return Err(format!("{:?} is not a valid topic name", self.topic));
+        }
+        let name = self.name();
+        let brokers: BTreeSet<&i32> = self.replicas.iter().collect();
+        if brokers.is_empty() {
+            return Err(format!("partition {name} has no replicas"));
+        }
+        if brokers.len() != self.replicas.len() {
+            return Err(format!("partition {name} lists a broker twice"));
+        }
+        if !seen.insert(name.clone()) {
+            return Err(format!("partition {name} is listed twice"));
+        }
+        Ok(())
+    }
+}
+
+/// The line of a partition's key `topic`, which each has exactly once.
+fn line_of_partition(text: &str, index: usize) -> Option<usize> {
+    let is_key = |(at, key): &(usize, &str)| text[at + key.len()..].trim_start().starts_with(':');
+    let (at, _) = text.match_indices("\"topic\"").filter(is_key).nth(index)?;
+    Some(text[..at].matches('\n').count() + 1)
 }
 
 impl Plan {
@@ -74,8 +101,16 @@ impl Plan {
 
     /// Reads and checks a file.
     pub fn read(file: &Path) -> anyhow::Result<Self> {
-        let plan: Self = files::json(file)?;
-        plan.check().map_err(|reason| misuse(format!("{}: {reason}", file.display())))?;
+        let (text, name) = (files::text(file)?, file.display());
+        let plan: Self = serde_json::from_str(&text).with_context(|| name.to_string())?;
+        plan.check().map_err(|reason| misuse(format!("{name}: {reason}")))?;
+        let mut seen = BTreeSet::new();
+        for (index, placed) in plan.partitions.iter().enumerate() {
+            placed.check(&mut seen).map_err(|reason| {
+                let line = line_of_partition(&text, index).map(|line| format!(" at line {line}"));
+                misuse(format!("{name}: {reason}{}", line.unwrap_or_default()))
+            })?;
+        }
         Ok(plan)
     }
 
@@ -85,23 +120,6 @@ impl Plan {
         }
         if self.partitions.is_empty() {
             return Err("the list of partitions is empty".to_owned());
-        }
-        let mut seen = BTreeSet::new();
-        for placed in &self.partitions {
-            if !is_valid_name(&placed.topic) {
-                return Err(format!("{:?} is not a valid topic name", placed.topic));
-            }
-            let name = placed.name();
-            let brokers: BTreeSet<&i32> = placed.replicas.iter().collect();
-            if brokers.is_empty() {
-                return Err(format!("partition {name} has no replicas"));
-            }
-            if brokers.len() != placed.replicas.len() {
-                return Err(format!("partition {name} lists a broker twice"));
-            }
-            if !seen.insert(name.clone()) {
-                return Err(format!("partition {name} is listed twice"));
-            }
         }
         self.wanted_dirs().map(drop).map_err(|error| error.to_string())
     }

@@ -390,7 +390,7 @@ mod tests {
             (file(1, &one.replace("\"t\"", "\" t\"")), "\" t\" is not a valid topic name"),
             (file(1, &one.replace("[1,2]", "[]")), "partition t-0 has no replicas"),
             (file(1, &one.replace("[1,2]", "[1,1]")), "partition t-0 lists a broker twice"),
-            (file(1, &format!("{one},{one}")), "partition t-0 is listed twice"),
+            (file(1, &format!("{one},\n{one}")), "partition t-0 is listed twice at line 2"),
             (file(1, &one.replace("}", r#","log_dirs":["any"]}"#)), "log dirs list differ"),
             (file(1, &one.replace("}", r#","log_dir":["any"]}"#)), "unknown field `log_dir`"),
             (file(1, &one.replace("0,", "\n\"0\",")), "line 2"),
