@@ -21,6 +21,7 @@ earlier=$binaries
 if [ $# -gt 1 ]; then
     earlier=$work/$2/target/debug
     if [ ! -x "$earlier/ottla-broker" ] || [ ! -x "$earlier/ottla-coordinator" ]; then
+        git -C "$here" cat-file -e "$2^{commit}" || { echo "skipped: this clone lacks the commit $2"; exit 77; }
         mkdir -p "$work/$2"
         git -C "$here/../../../.." archive "$2" | tar -x -C "$work/$2"
         (cd "$work/$2" && CARGO_TARGET_DIR=target CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0 \
