@@ -13,7 +13,7 @@ import sys
 import tempfile
 import threading
 
-from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
 import anonymous
 
@@ -223,6 +223,24 @@ def renew(cluster):
     return f"all {len(ports)} TLS ports show the new ones after {took:.1f} s"
 
 
+def verdict(producer, partition):
+    """The error code with which a broker answers a write, if any. Negative codes are the client's own."""
+    results = []
+
+    def has_answered():
+        try:
+            # After a denial, librdkafka refuses the topic by itself until it has new metadata.
+            producer.list_topics("other", 30)
+            producer.produce("other", "x", partition=partition, on_delivery=lambda error, _: results.append(error and error.code()))
+        except KafkaException:
+            return False
+        producer.flush(60)
+        return results[-1] is None or results[-1] > 0
+
+    until(has_answered, f"a broker answers a write to partition {partition}")
+    return results[-1]
+
+
 def change_rights(cluster, load):
     """One producer, which keeps its connections, writes to each broker after each change."""
     rule = ("bob", "--topic", "other", "--operation", "Write")
@@ -232,10 +250,7 @@ def change_rights(cluster, load):
     for change, expected in ((("list",), denied), (("add", *rule), None), (("add", *rule, "--deny"), denied),
                              (("remove", *rule, "--deny", "--yes"), None), (("remove", *rule, "--yes"), denied)):
         cluster.ottla("acls", *change)
-        results = []
-        for partition in range(PARTITIONS):
-            producer.produce("other", "x", partition=partition, on_delivery=lambda error, _: results.append(error and error.code()))
-        producer.flush(60)
+        results = [verdict(producer, partition) for partition in range(PARTITIONS)]
         if results != [expected] * PARTITIONS:
             raise Failed(f"after acls {change}, writes ended with {results}, not {expected}")
         load.goes_on()

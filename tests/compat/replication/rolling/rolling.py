@@ -8,6 +8,7 @@ arguments (see client.py).
 """
 
 import os
+import select
 import shlex
 import subprocess
 import sys
@@ -80,6 +81,9 @@ def main():
             for topic in [TOPIC, *(argument.split("=")[0] for argument in commands)]:
                 cluster.retry("topics", "create", topic, "--partitions", "12", "--if-not-exists",
                                   "--replication-factor", "3", "--config", "min.insync.replicas=2")
+            # The first group creates the topic of offsets. The test is not about clients that start meanwhile.
+            cluster.retry("consume", TOPIC, "--group", "first", "--exit-at-end")
+            until(lambda: are_whole(cluster, ["__consumer_offsets"]), "the topic of offsets is in sync")
             for argument in commands:
                 name, command = argument.split("=", 1)
                 # The libraries log every lost connection, which matters only if a client fails.
@@ -88,7 +92,8 @@ def main():
                         [*shlex.split(command), cluster.bootstrap(), name],
                         stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True)
             for name, client in clients.items():
-                if client.stdout.readline().strip() != "ready":
+                has_printed = select.select([client.stdout], [], [], CLIENT_TIMEOUT_S)[0]
+                if not has_printed or client.stdout.readline().strip() != "ready":
                     raise Failed(f"the client {name} did not start")
             for programs in binaries, earlier, binaries:
                 restart_all(cluster, list(clients), programs)
