@@ -199,6 +199,16 @@ fn a_secure_dev_cluster_keeps_its_users_and_tokens_and_stays_secure() {
 }
 
 #[test]
+fn every_benchmark_logs_in() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_server, admin) = dev(dir.path(), "--secure ");
+    admin.does("bench produce t -n 10");
+    admin.does("bench consume t -n 10");
+    admin.does("bench latency t -n 10");
+    admin.does("bench groups -g 1 -m 2 -r 1 -s 1 --protocol consumer --rebalances 0");
+}
+
+#[test]
 fn kafkas_tools_manage_credentials_acls_and_tokens() {
     let dir = tempfile::tempdir().unwrap();
     let (_server, admin) = dev(&dir.path().join("data"), "--secure ");

@@ -144,7 +144,8 @@ pub async fn run(context: &Context, arguments: &GroupsArguments) -> anyhow::Resu
     let partitions = topics::ensure(&cluster, &topic).await?.partitions_count();
     // JoinGroup is answered when all members have joined.
     let request_timeout_ms = SETTLE_TIMEOUT.as_millis().try_into()?;
-    let client = ClientOptions { request_timeout_ms, ..ClientOptions::named("ottla-bench") };
+    let client =
+        ClientOptions { request_timeout_ms, ..super::leader_connections::options(&cluster) };
     let counted = Arc::new(Counted::default());
     let mut bench = Bench { cluster, client, counted, tasks: JoinSet::new() };
 

@@ -8,7 +8,7 @@ use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use ottla_client::cluster::TopicMetadata;
 use ottla_common::clock;
-use ottla_common::kafka::client::{ClientOptions, Connection};
+use ottla_common::kafka::client::Connection;
 use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::kafka::messages::fetch::FetchRequest;
 use ottla_common::kafka::messages::fetch::request::{FetchPartition, FetchTopic};
@@ -48,7 +48,7 @@ pub async fn run(context: &Context, arguments: &LatencyArguments) -> anyhow::Res
     let partition = 0;
     let leader = cluster.leader(&topic.name, partition).await?;
     let address = cluster.connection(leader).await?.address().to_owned();
-    let mut options = ClientOptions::named("ottla-bench");
+    let mut options = super::leader_connections::options(&cluster);
     options.in_flight_max = IN_FLIGHT_MAX;
     let run = Run {
         topic,

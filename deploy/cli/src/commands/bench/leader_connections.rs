@@ -17,6 +17,12 @@ pub struct LeaderConnection {
     pub partitions: Vec<i32>,
 }
 
+/// For the connections that a benchmark opens itself, with the cluster's TLS and login.
+pub fn options(cluster: &Cluster) -> ClientOptions {
+    let security = cluster.options().client.security.clone();
+    ClientOptions { security, ..ClientOptions::named("ottla-bench") }
+}
+
 /// Opens `connections` to each leader and distributes its partitions over them. With fewer
 /// partitions than connections, producers share them, and consumers open fewer.
 pub async fn open(
@@ -40,8 +46,7 @@ pub async fn open(
                 mine.extend(partitions.get(number % partitions.len()));
             }
             if !mine.is_empty() {
-                let options = ClientOptions::named("ottla-bench");
-                let connection = Connection::connect(&address, &options).await?;
+                let connection = Connection::connect(&address, &options(cluster)).await?;
                 opened.push(LeaderConnection { connection, partitions: mine });
             }
         }
