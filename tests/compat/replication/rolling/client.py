@@ -58,8 +58,10 @@ def main():
         if end is None and stopped.is_set():
             producing.join()
             end = time.monotonic() + TIMEOUT_S
+    outcome = f"acknowledged {len(acknowledged)} read {len(acknowledged & read)} errors {len(errors)}"
+    print(f"closes the consumer: {outcome}", file=sys.stderr, flush=True)
     consumer.close()
-    print(f"acknowledged {len(acknowledged)} read {len(acknowledged & read)} errors {len(errors)}")
+    print(outcome)
 
 
 main()
