@@ -25,7 +25,7 @@ fn set(lines: &[&str]) -> AclSet {
     lines.iter().map(|line| acl(line)).collect()
 }
 
-/// What Alice, at 10.1.2.3, is told. Without a topic, she asks for any.
+/// The verdict for Alice at 10.1.2.3. Without a topic, she asks for any.
 fn verdict<'a>(policy: &AclPolicy, acls: &'a AclSet, asked: &str) -> Verdict<'a> {
     let alice = Principal::user("alice");
     let requester = Requester { principal: &alice, host: [10, 1, 2, 3].into() };
