@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use futures_util::future::{BoxFuture, LocalBoxFuture};
 use ottla_common::clock::{Clock, wall_time_ms};
 use ottla_common::cluster_tree::{
     BrokerRegistration, ClusterId, InterBrokerSecret, PARENT_PATHS, access,
@@ -113,7 +114,17 @@ pub struct RunningBroker {
 impl Broker {
     /// Starts a broker. Returns once it serves clients. It stops when `shutdown` fires or
     /// [`RunningBroker::stop`] is called.
-    pub async fn start(config: BrokerConfig, shutdown: Shutdown) -> Result<RunningBroker, Error> {
+    // The body of an `async fn` is compiled in each crate that awaits it, with that crate's
+    // optimization level. Boxed and not inlined, the broker is compiled only here.
+    #[inline(never)]
+    pub fn start(
+        config: BrokerConfig,
+        shutdown: Shutdown,
+    ) -> LocalBoxFuture<'static, Result<RunningBroker, Error>> {
+        Box::pin(Self::try_start(config, shutdown))
+    }
+
+    async fn try_start(config: BrokerConfig, shutdown: Shutdown) -> Result<RunningBroker, Error> {
         for warning in &config.warnings {
             warn!("{warning}");
         }
@@ -239,7 +250,13 @@ impl RunningBroker {
 
     /// Moves leaders to other brokers, stops serving, leaves the cluster, flushes the logs and
     /// marks them as cleanly closed.
-    pub async fn stop(self) {
+    // Boxed for the same reason as `Broker::start`.
+    #[inline(never)]
+    pub fn stop(self) -> BoxFuture<'static, ()> {
+        Box::pin(self.stop_parts())
+    }
+
+    async fn stop_parts(self) {
         if self.parts.config.replication.controlled_shutdown_enable {
             self.parts.admin.controlled_shutdown(CONTROLLED_SHUTDOWN_TIMEOUT).await;
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use ottla_common::http::HttpAccess;
 use ottla_common::net::{self, ConnectionLimits, LimitKeys, Listener};
 use ottla_common::protected_mode::{GuardedListener, ProtectedMode};
@@ -76,7 +77,17 @@ impl Server {
     /// Loads the state and starts serving. The member runs until `shutdown` is triggered. Its tasks
     /// belong to `shutdown`, so waiting for them waits for the member. Several members can run in
     /// one process, each with its own data folder.
-    pub async fn start(config: Config, shutdown: Shutdown) -> Result<RunningServer, Error> {
+    // The body of an `async fn` is compiled in each crate that awaits it, with that crate's
+    // optimization level. Boxed and not inlined, the member is compiled only here.
+    #[inline(never)]
+    pub fn start(
+        config: Config,
+        shutdown: Shutdown,
+    ) -> BoxFuture<'static, Result<RunningServer, Error>> {
+        Box::pin(Self::start_parts(config, shutdown))
+    }
+
+    async fn start_parts(config: Config, shutdown: Shutdown) -> Result<RunningServer, Error> {
         let insecure = config.access.insecure_listeners.clone();
         let folders = std::slice::from_ref(&config.data_dir);
         let mode = Arc::new(ProtectedMode::new(insecure, folders, LOG_FOLDER));
