@@ -15,6 +15,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use futures_util::future::BoxFuture;
 use ottla_common::http::{Pages, encode_durations};
 use ottla_common::kafka::ApiKey;
 use ottla_common::metrics::Durations;
@@ -114,14 +115,16 @@ impl Pages for BrokerPages {
         full.chain(silence).chain(self.protected_mode.warning()).collect()
     }
 
-    async fn readiness(&self) -> Result<(), String> {
-        self.health()?;
-        if self.has_joined.load(Ordering::Acquire) {
-            return self.serves();
-        }
-        self.joined()?;
-        self.has_joined.store(true, Ordering::Release);
-        Ok(())
+    fn readiness(&self) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async {
+            self.health()?;
+            if self.has_joined.load(Ordering::Acquire) {
+                return self.serves();
+            }
+            self.joined()?;
+            self.has_joined.store(true, Ordering::Release);
+            Ok(())
+        })
     }
 }
 

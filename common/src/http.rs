@@ -22,6 +22,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http_body_util::Full;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE};
 use hyper::server::conn::http1;
@@ -57,7 +58,7 @@ pub trait Pages: Send + Sync + 'static {
     }
 
     /// Whether it serves as part of its cluster.
-    fn readiness(&self) -> impl Future<Output = Result<(), String>> + Send;
+    fn readiness(&self) -> BoxFuture<'_, Result<(), String>>;
 }
 
 /// Who may see more than the status codes.
@@ -117,9 +118,20 @@ fn token_of(authorization: &HeaderValue) -> Option<Vec<u8>> {
 }
 
 /// Answers requests until the server stops.
-pub async fn serve<P: Pages>(
+// Boxed and not inlined, so that the callers' crates do not compile hyper's server again.
+#[inline(never)]
+pub fn serve(
+    listener: Listener,
+    pages: Arc<dyn Pages>,
+    access: HttpAccess,
+    shutdown: Shutdown,
+) -> BoxFuture<'static, ()> {
+    Box::pin(accept(listener, pages, access, shutdown))
+}
+
+async fn accept(
     mut listener: Listener,
-    pages: Arc<P>,
+    pages: Arc<dyn Pages>,
     access: HttpAccess,
     shutdown: Shutdown,
 ) {
@@ -150,8 +162,8 @@ pub async fn serve<P: Pages>(
     }
 }
 
-async fn answer<P: Pages, B>(
-    pages: Arc<P>,
+async fn answer<B>(
+    pages: Arc<dyn Pages>,
     visitor: Visitor,
     request: Request<B>,
 ) -> Result<Response<Full<Bytes>>, Infallible> {
@@ -230,8 +242,8 @@ mod tests {
             vec!["the disk is full".to_owned()]
         }
 
-        async fn readiness(&self) -> Result<(), String> {
-            Err("no controller".to_owned())
+        fn readiness(&self) -> BoxFuture<'_, Result<(), String>> {
+            Box::pin(async { Err("no controller".to_owned()) })
         }
     }
 

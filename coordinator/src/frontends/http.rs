@@ -5,6 +5,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use ottla_common::http::{HttpAccess, Pages};
 use ottla_common::net::Listener;
 use ottla_common::shutdown::Shutdown;
@@ -36,8 +37,8 @@ impl Pages for MemberPages {
         self.disk.warning().into_iter().chain(open).collect()
     }
 
-    async fn readiness(&self) -> Result<(), String> {
-        self.front_ends.service().readiness().await
+    fn readiness(&self) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(self.front_ends.service().readiness())
     }
 }
 

@@ -10,6 +10,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
@@ -60,7 +61,16 @@ impl std::fmt::Debug for Connection {
 impl Connection {
     /// Connects to `address` (`host:port`), negotiates the API versions, and logs in if the options
     /// say so.
-    pub async fn connect(address: &str, options: &ClientOptions) -> Result<Self, ClientError> {
+    // Boxed and not inlined, so that the callers' crates do not compile TLS and SASL again.
+    #[inline(never)]
+    pub fn connect<'a>(
+        address: &'a str,
+        options: &'a ClientOptions,
+    ) -> BoxFuture<'a, Result<Self, ClientError>> {
+        Box::pin(Self::connect_in_time(address, options))
+    }
+
+    async fn connect_in_time(address: &str, options: &ClientOptions) -> Result<Self, ClientError> {
         let timeout_ms = options.connect_timeout_ms;
         let connect = async {
             let first = Self::from_stream(open(address, options).await?, address, options).await;
