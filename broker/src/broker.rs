@@ -29,6 +29,7 @@ use ottla_common::http::HttpAccess;
 use ottla_common::net::{ConnectionLimits, LimitKeys, Listener};
 use ottla_common::protected_mode::ProtectedMode;
 use ottla_common::shutdown::Shutdown;
+use ottla_common::tasks;
 use ottla_common::types::{BrokerId, Uuid};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -281,7 +282,7 @@ impl RunningBroker {
             replicas.stop_moves();
             replicas.logs().close(broker_epoch);
         };
-        if tokio::task::spawn_blocking(close).await.is_err() {
+        if tasks::spawn_blocking(close).await.is_err() {
             warn!("closing the logs failed");
         }
         info!(broker_id = %self.broker_id, "broker stopped");
@@ -426,7 +427,7 @@ async fn open_logs(config: &BrokerConfig, cluster_id: Uuid) -> Result<Arc<LogMan
         clock: Arc::new(TrustedClock::awaiting_comparison(Clock::system())),
         ..LogManagerConfig::new(config.log_dirs.clone(), config.broker_id)
     };
-    let opened = tokio::task::spawn_blocking(move || LogManager::open(manager, wall_time_ms()));
+    let opened = tasks::spawn_blocking(move || LogManager::open(manager, wall_time_ms()));
     let opened =
         opened.await.map_err(|error| Error::Config(format!("cannot open the logs: {error}")))?;
     let logs = opened?;
@@ -707,7 +708,7 @@ async fn keep_house(parts: Arc<Parts>, shutdown: Shutdown) {
         if is_checkpoint_due {
             checkpointed_at = tokio::time::Instant::now();
         }
-        let round = tokio::task::spawn_blocking(move || {
+        let round = tasks::spawn_blocking(move || {
             replicas.all().iter().for_each(|partition| partition.take_retention_role());
             replicas.logs().housekeeping(wall_time_ms());
             replicas.all().iter().for_each(|partition| partition.flush_tail());

@@ -23,6 +23,7 @@ pub mod protected_mode;
 pub mod scram;
 pub mod security_protocol;
 pub mod shutdown;
+pub mod tasks;
 pub mod telemetry;
 pub mod text;
 pub mod tls;

@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -25,7 +26,8 @@ impl Shutdown {
         F: Future + Send + 'static,
         F::Output: Send + 'static,
     {
-        self.tasks.spawn(task)
+        // Boxed, so that all tasks with the same output share Tokio's code: see `crate::tasks`.
+        self.tasks.spawn::<BoxFuture<'static, F::Output>>(Box::pin(task))
     }
 
     /// Gives the signal. Further calls have no effect.

@@ -9,6 +9,7 @@ use ottla_common::http::HttpAccess;
 use ottla_common::net::{self, ConnectionLimits, LimitKeys, Listener};
 use ottla_common::protected_mode::{GuardedListener, ProtectedMode};
 use ottla_common::shutdown::Shutdown;
+use ottla_common::tasks;
 use ottla_common::tls::{Acceptor, ClientAuth, TlsError};
 use ottla_common::types::MemberId;
 
@@ -109,7 +110,7 @@ impl Server {
         };
         let stop = shutdown.clone();
         let starting = move || Ensemble::start_with_others(options, network, &stop);
-        let started = tokio::task::spawn_blocking(starting).await;
+        let started = tasks::spawn_blocking(starting).await;
         let (ensemble, live) = started.map_err(std::io::Error::from)??;
         let (reported, disk) = (ReportedConfig::of(&config), DiskSpace::new(&config.data_dir));
         let configured = membership_of(&config.ensemble.members);

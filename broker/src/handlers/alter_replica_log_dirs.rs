@@ -23,6 +23,7 @@ use ottla_common::kafka::messages::alter_replica_log_dirs::{
     AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse,
 };
 use ottla_common::kafka::wire::KafkaString;
+use ottla_common::tasks;
 use ottla_common::types::TopicPartition;
 use serde_json::json;
 
@@ -63,7 +64,7 @@ pub async fn handle(
         results
     };
     // Creates folders, and may wait for a disk.
-    let results = tokio::task::spawn_blocking(serve).await.unwrap_or_default();
+    let results = tasks::spawn_blocking(serve).await.unwrap_or_default();
     let results =
         results.into_iter().map(|(topic_name, partitions)| AlterReplicaLogDirTopicResult {
             topic_name,

@@ -10,6 +10,7 @@ use ottla_common::kafka::compression::Compression;
 use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::kafka::records::BatchOptions;
 use ottla_common::shutdown::Shutdown;
+use ottla_common::tasks;
 use parking_lot::RwLock;
 use tokio::sync::Semaphore;
 use tracing::{error, info};
@@ -295,7 +296,7 @@ impl<M: StateMachine> Runtime<M> {
         let Ok(_permit) = self.loads.acquire().await else { return true };
         let began_ms = self.clock.monotonic_ms();
         let (runtime, loading) = (self.clone(), shard.clone());
-        let loaded = tokio::task::spawn_blocking(move || {
+        let loaded = tasks::spawn_blocking(move || {
             let mut machine = (runtime.new_machine)(number);
             let is_wanted = || !loading.is_closed();
             let read_size = runtime.settings.load_buffer_size;

@@ -21,6 +21,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use ottla_common::clock::monotonic_ms;
 use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::shutdown::Shutdown;
@@ -246,7 +247,7 @@ impl EventLoop {
         self.requested.insert(state_partition);
         let returns_last = self.lost_replies.contains(&state_partition);
         let request = ShardRequest { delay, returns_last };
-        self.tasks.spawn(self.parts.clone().fetch_work(state_partition, request));
+        self.tasks.spawn(self.parts.clone().fetch_work(state_partition, request).boxed());
     }
 
     /// Sends everything that the queues have ready.
@@ -254,7 +255,7 @@ impl EventLoop {
         let now_ms = monotonic_ms();
         self.queues.retry_due(now_ms, &self.parts.image.load());
         while let Some((broker, batch)) = self.queues.next_batch() {
-            self.tasks.spawn(self.parts.clone().deliver(broker, batch));
+            self.tasks.spawn(self.parts.clone().deliver(broker, batch).boxed());
         }
         while let Some((state_partition, written)) = self.queues.next_report(now_ms) {
             if !self.parts.report(state_partition, &written) {
@@ -315,7 +316,7 @@ impl EventLoop {
         };
         self.lost_replies.remove(&state_partition);
         if needs_producer_id && self.awaiting_producer_id.insert(state_partition) {
-            self.tasks.spawn(self.parts.clone().supply_producer_id(state_partition));
+            self.tasks.spawn(self.parts.clone().supply_producer_id(state_partition).boxed());
         }
         // Always the newest image: an older one may lack a topic that was created during the
         // transaction. The topic would count as deleted, and its partitions would get no marker.

@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use ottla_common::kafka::client::ClientError;
+use ottla_common::tasks;
 use ottla_common::types::TopicPartition;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, timeout_at};
@@ -131,7 +132,7 @@ impl Consumer {
         let stop = CancellationToken::new();
         let fetcher =
             Fetcher::new(cluster.clone(), options, Arc::clone(&buffered), outcomes_sender);
-        tokio::spawn(fetcher.run(commands_receiver, stop.clone()));
+        tasks::spawn(fetcher.run(commands_receiver, stop.clone()));
         Self {
             cluster,
             commands,

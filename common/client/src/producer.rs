@@ -31,6 +31,7 @@ use ottla_common::clock;
 use ottla_common::kafka::client::ClientError;
 use ottla_common::kafka::compression::Compression;
 use ottla_common::kafka::records::RecordHeader;
+use ottla_common::tasks;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::cluster::Cluster;
@@ -183,7 +184,7 @@ impl Producer {
         let (accumulator, listed) = Accumulator::new(options, transactions);
         let accumulator = Arc::new(accumulator);
         let sender = sender::Sender::new(cluster.clone(), Arc::clone(&accumulator), listed);
-        tokio::spawn(sender.run(stop.clone()));
+        tasks::spawn(sender.run(stop.clone()));
         let stop_on_drop = stop.clone().drop_guard();
         let inner = Inner { cluster, accumulator, stop, _stop_on_drop: stop_on_drop };
         Ok(Self { inner: Arc::new(inner) })

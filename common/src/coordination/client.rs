@@ -39,6 +39,7 @@ use tokio_util::sync::CancellationToken;
 use super::login::CoordinatorLogin;
 use super::protocol::{Acl, CoordinationError, Op, Request, Response, ServerFrame};
 use crate::clock::monotonic_ms;
+use crate::tasks;
 use crate::types::{SessionId, Zxid};
 
 /// The ACL of a new node at a path.
@@ -242,7 +243,7 @@ impl Client {
             rewinds,
         };
         let closing = shared.closing.clone();
-        tokio::spawn(driver::Driver::new(config, status).run(receiver, closing));
+        tasks::spawn(driver::Driver::new(config, status).run(receiver, closing));
         Self { shared: Arc::new(shared) }
     }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_common::shutdown::Shutdown;
+use ottla_common::tasks;
 use ottla_common::types::{MemberId, Uuid};
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
@@ -104,7 +105,7 @@ impl PeerNetwork {
         // Set the members now, so that none is refused while the core loads its state.
         peers.set_members(&met.filter(|(_, address)| !address.is_empty()).collect());
         let soon = Arc::new(Notify::new());
-        let flushing = tokio::spawn(flush_soon(peers.clone(), Arc::clone(&soon)));
+        let flushing = tasks::spawn(flush_soon(peers.clone(), Arc::clone(&soon)));
         Self {
             peers,
             receiver,

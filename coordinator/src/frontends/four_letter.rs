@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_common::net::ListenerCounts;
+use ottla_common::tasks;
 use ottla_common::types::MemberId;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -118,7 +119,7 @@ impl FourLetterWords {
         match word.as_str() {
             "dirs" | "conf" => {
                 let folder = self.config.data_dir.clone();
-                let size = tokio::task::spawn_blocking(move || folder_size(&folder)).await?;
+                let size = tasks::spawn_blocking(move || folder_size(&folder)).await?;
                 return Ok(self.report().of_folder(&word, size));
             }
             "stmk" => return self.set_trace_mask(arrival).await,

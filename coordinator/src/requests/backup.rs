@@ -6,6 +6,7 @@ use bytes::BytesMut;
 use ottla_common::coordination::codec::encode_frame;
 use ottla_common::coordination::protocol::CoordinationError;
 use ottla_common::coordination::protocol::admin::BackupPiece;
+use ottla_common::tasks;
 use tokio::sync::mpsc;
 
 use super::Service;
@@ -26,7 +27,7 @@ impl Backup {
     fn begin(machine: StateMachine, term: u64) -> Self {
         // Encodes the next piece while one is being sent.
         let (sender, pieces) = mpsc::channel(1);
-        tokio::task::spawn_blocking(move || send_pieces(&machine, term, &sender));
+        tasks::spawn_blocking(move || send_pieces(&machine, term, &sender));
         Self { pieces }
     }
 }

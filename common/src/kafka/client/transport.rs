@@ -19,6 +19,7 @@ use super::ClientOptions;
 use super::error::ClientError;
 use crate::kafka::frame::{EncodedFrame, FrameCodec};
 use crate::kafka::wire::Segment;
+use crate::tasks;
 
 /// The maximum number of bytes that the writer collects for one write.
 const WRITE_BYTES: usize = 1 << 20;
@@ -89,8 +90,8 @@ impl Shared {
         });
         let (read_half, write_half) = tokio::io::split(stream);
         let frames = FramedRead::new(read_half, FrameCodec::new(options.response_bytes_max));
-        tokio::spawn(read_answers(Arc::clone(&shared), frames));
-        tokio::spawn(write_requests(Arc::clone(&shared), write_half, requests));
+        tasks::spawn(read_answers(Arc::clone(&shared), frames));
+        tasks::spawn(write_requests(Arc::clone(&shared), write_half, requests));
         shared
     }
 

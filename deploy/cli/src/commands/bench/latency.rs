@@ -17,6 +17,7 @@ use ottla_common::kafka::messages::produce::request::{PartitionProduceData, Topi
 use ottla_common::kafka::record_batch::batches;
 use ottla_common::kafka::records::{BatchBuilder, BatchOptions, RecordLimits};
 use ottla_common::kafka::wire::Records;
+use ottla_common::tasks;
 use serde_json::json;
 use tokio::sync::mpsc;
 
@@ -70,7 +71,7 @@ pub async fn run(context: &Context, arguments: &LatencyArguments) -> anyhow::Res
     let mut offset = end_offset(&consumer, &run).await?;
     let producer = Connection::connect(&address, &options).await?;
     let progress = ProgressDisplay::start(Arc::clone(&run.counters), Some(records));
-    let sending = tokio::spawn(send(Arc::clone(&run), Arc::clone(&arguments), producer, records));
+    let sending = tasks::spawn(send(Arc::clone(&run), Arc::clone(&arguments), producer, records));
     let mut arrived = Histogram::default();
     let mut last_arrival = Instant::now();
     let mut left = records;
@@ -147,7 +148,7 @@ async fn send(
 ) -> anyhow::Result<Histogram> {
     let (answers, mut waiting) = mpsc::channel(IN_FLIGHT_MAX);
     let topic = run.topic.name.clone();
-    let acknowledged = tokio::spawn(async move {
+    let acknowledged = tasks::spawn(async move {
         let mut latency = Histogram::default();
         while let Some((pending, due)) = waiting.recv().await {
             let pending: ottla_common::kafka::client::Pending<ProduceRequest> = pending;

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
+use ottla_common::tasks;
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -79,7 +80,7 @@ impl ProgressDisplay {
             None => ProgressBar::new_spinner(),
         };
         let shown = bar.clone();
-        let task = tokio::spawn(async move {
+        let task = tasks::spawn(async move {
             let mut ticks = tokio::time::interval(Duration::from_millis(500));
             let (mut before, mut before_bytes, mut since) = (0, 0, Instant::now());
             loop {

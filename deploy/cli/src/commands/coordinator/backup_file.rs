@@ -10,6 +10,7 @@ use bytes::BytesMut;
 use ottla_common::coordination::admin_client::{AdminClient, AdminError};
 use ottla_common::coordination::codec::take_frame;
 use ottla_common::coordination::protocol::CoordinationError;
+use ottla_common::tasks;
 use ottla_common::types::{Uuid, Zxid};
 use ottla_coordinator::consensus::raft::{Membership, SnapshotMeta};
 use ottla_coordinator::storage::files::Files;
@@ -51,7 +52,7 @@ impl BackupFile {
         let (records, mut waiting) = mpsc::channel::<Vec<u8>>(WAITING_MAX);
         let cancelled = Arc::new(AtomicBool::new(false));
         let (path, is_cancelled) = (self.path.clone(), Arc::clone(&cancelled));
-        let writing = tokio::task::spawn_blocking(move || {
+        let writing = tasks::spawn_blocking(move || {
             let folder = path.parent().map(Path::to_owned).unwrap_or_default();
             let records = std::iter::from_fn(|| waiting.blocking_recv());
             let writer = SnapshotWriter::new(folder, Files::default());

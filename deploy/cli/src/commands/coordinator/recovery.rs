@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::bail;
 use clap::Args;
 use ottla_common::clock::Clock;
+use ottla_common::tasks;
 use ottla_common::types::MemberId;
 use ottla_coordinator::consensus::new_ensemble::{NewEnsemble, RecoverySource};
 use ottla_coordinator::consensus::raft::{Member, MemberRole, Membership};
@@ -67,7 +68,7 @@ pub async fn new_ensemble(
 ) -> anyhow::Result<()> {
     let NewEnsembleArguments { dir, id, yes } = arguments;
     let folder = dir.clone();
-    let origin = tokio::task::spawn_blocking(move || RecoverySource::survivor(&folder)).await??;
+    let origin = tasks::spawn_blocking(move || RecoverySource::survivor(&folder)).await??;
     let members = origin.membership.clone();
     let (id, member) = survivor_of(&members, id.map(MemberId))?;
     eprintln!("{}", what_may_be_lost(&origin, id));
@@ -75,7 +76,7 @@ pub async fn new_ensemble(
         confirm(&format!("Create a new ensemble from member {id}?"))?;
     }
     let founding = move || origin.found(id, member, now_ms());
-    let new = tokio::task::spawn_blocking(founding).await??;
+    let new = tasks::spawn_blocking(founding).await??;
     print_created(context, &new, id, &dir, &members)
 }
 
@@ -189,6 +190,6 @@ pub async fn restore(context: &Context, arguments: RestoreArguments) -> anyhow::
         let origin = RecoverySource::backup(&file, &folder, now_ms())?;
         origin.found(id, member, now_ms())
     };
-    let new = tokio::task::spawn_blocking(restoring).await??;
+    let new = tasks::spawn_blocking(restoring).await??;
     print_created(context, &new, id, &dir, &Membership::default())
 }
