@@ -5,15 +5,15 @@
 //! memory is only reserved as bytes arrive. The nesting depth is bounded, and trailing bytes are an
 //! error. After an error the connection is unusable.
 
-use std::io::{self, ErrorKind::UnexpectedEof};
+use std::io;
 use std::marker::PhantomData;
 
 use bytes::{Buf, BufMut, BytesMut};
-use rmp_serde::decode::Error as DecodeError;
 use serde::Serialize;
-use serde::de::{Deserialize, DeserializeOwned, IgnoredAny};
+use serde::de::DeserializeOwned;
 use tokio_util::codec::{Decoder, Encoder};
 
+use super::message_pack::{MessagePackError, MessagePackReader};
 use super::protocol::FRAME_SIZE_MAX;
 
 /// In bytes.
@@ -39,7 +39,7 @@ pub enum CodecError {
     #[error("it expects TLS; set coordinator.ssl.enable=true")]
     TlsAlert,
     #[error("invalid message: {0}")]
-    Malformed(#[from] rmp_serde::decode::Error),
+    Malformed(#[from] MessagePackError),
     #[error("unexpected bytes after the message")]
     TrailingBytes,
     #[error("cannot encode a message: {0}")]
@@ -113,14 +113,9 @@ impl<In, Out: Serialize> Encoder<Out> for MessageCodec<In> {
 
 /// Decodes a message that takes up all of `bytes`.
 pub fn decode_message<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
-    let mut deserializer = rmp_serde::Deserializer::from_read_ref(bytes);
-    deserializer.set_max_depth(DEPTH_MAX);
-    let message = T::deserialize(&mut deserializer)?;
-    // The decoder does not report how far it has read, but fails when nothing is left.
-    match IgnoredAny::deserialize(&mut deserializer) {
-        Err(DecodeError::InvalidMarkerRead(error)) if error.kind() == UnexpectedEof => Ok(message),
-        _ => Err(CodecError::TrailingBytes),
-    }
+    let mut reader = MessagePackReader::new(bytes, DEPTH_MAX);
+    let message = T::deserialize(&mut reader)?;
+    if reader.is_at_end() { Ok(message) } else { Err(CodecError::TrailingBytes) }
 }
 
 /// Encodes a message without a frame.
