@@ -1,4 +1,7 @@
 //! Decodes primitives from a frame, without trusting any length in it.
+//!
+//! The generated decoders call these methods thousands of times. Copies of them at each call would
+//! slow down the build, so the frequent ones are never inlined.
 
 use std::mem::size_of;
 
@@ -71,14 +74,17 @@ impl Reader {
     }
 
     /// Any byte but 0 means true.
+    #[inline(never)]
     pub fn bool(&mut self) -> Result<bool, WireError> {
         Ok(self.fixed::<1>()? != [0])
     }
 
+    #[inline(never)]
     pub fn i8(&mut self) -> Result<i8, WireError> {
         self.fixed().map(i8::from_be_bytes)
     }
 
+    #[inline(never)]
     pub fn i16(&mut self) -> Result<i16, WireError> {
         self.fixed().map(i16::from_be_bytes)
     }
@@ -87,6 +93,7 @@ impl Reader {
         self.fixed().map(u16::from_be_bytes)
     }
 
+    #[inline(never)]
     pub fn i32(&mut self) -> Result<i32, WireError> {
         self.fixed().map(i32::from_be_bytes)
     }
@@ -95,6 +102,7 @@ impl Reader {
         self.fixed().map(u32::from_be_bytes)
     }
 
+    #[inline(never)]
     pub fn i64(&mut self) -> Result<i64, WireError> {
         self.fixed().map(i64::from_be_bytes)
     }
@@ -104,6 +112,7 @@ impl Reader {
         self.fixed().map(f64::from_be_bytes)
     }
 
+    #[inline(never)]
     pub fn uuid(&mut self) -> Result<Uuid, WireError> {
         self.fixed().map(Uuid)
     }
@@ -148,6 +157,7 @@ impl Reader {
     }
 
     /// At most 32767 bytes.
+    #[inline(never)]
     pub fn nullable_string(&mut self, flexible: bool) -> Result<Option<KafkaString>, WireError> {
         let length = if flexible {
             match self.varint()? {
@@ -167,10 +177,12 @@ impl Reader {
         KafkaString::try_from(self.take(length)?).map(Some)
     }
 
+    #[inline(never)]
     pub fn string(&mut self, flexible: bool) -> Result<KafkaString, WireError> {
         self.nullable_string(flexible)?.ok_or(WireError::UnexpectedNull("string"))
     }
 
+    #[inline(never)]
     pub fn nullable_bytes(&mut self, flexible: bool) -> Result<Option<Bytes>, WireError> {
         match self.length(flexible)? {
             Some(length) => self.take(length).map(Some),
@@ -178,6 +190,7 @@ impl Reader {
         }
     }
 
+    #[inline(never)]
     pub fn bytes(&mut self, flexible: bool) -> Result<Bytes, WireError> {
         self.nullable_bytes(flexible)?.ok_or(WireError::UnexpectedNull("bytes"))
     }
@@ -221,28 +234,39 @@ impl Reader {
         Ok(Some(count))
     }
 
-    /// Subtracts the memory of `count` values from the budget.
-    fn charge<T>(&mut self, count: usize) -> Result<(), WireError> {
-        let size = size_of::<T>().saturating_mul(count);
+    /// Subtracts `size` bytes of memory from the budget.
+    fn charge(&mut self, size: usize) -> Result<(), WireError> {
         self.budget = self.budget.checked_sub(size).ok_or(WireError::TooLarge)?;
         Ok(())
     }
 
-    /// Allocates a vector for `count` values, but initially at most as much memory as bytes remain.
-    fn room<T>(&self, count: usize) -> Vec<T> {
-        let justified = self.remaining() / size_of::<T>().max(1);
-        Vec::with_capacity(count.min(justified.max(1)))
-    }
-
-    /// Appends a value. The capacity doubles as needed, up to `count`.
-    fn push<T>(&mut self, values: &mut Vec<T>, value: T, count: usize) -> Result<(), WireError> {
-        self.charge::<T>(1)?;
-        if values.len() == values.capacity() {
-            let missing = count.saturating_sub(values.len());
-            values.reserve_exact(missing.min(values.len()).max(1));
+    /// Calls `append` for each element of an array, with the number of elements by which the vector
+    /// has to grow first. Returns false for null. Not generic, since there are hundreds of types of
+    /// elements.
+    ///
+    /// The vector initially takes at most as much memory as bytes remain. Its capacity doubles as
+    /// needed, up to the array's length.
+    #[inline(never)]
+    fn elements(
+        &mut self,
+        flexible: bool,
+        encoded_size_min: usize,
+        decoded_size: usize,
+        append: &mut dyn FnMut(&mut Self, usize) -> Result<(), WireError>,
+    ) -> Result<bool, WireError> {
+        let Some(count) = self.count(flexible, encoded_size_min)? else { return Ok(false) };
+        let mut capacity = 0;
+        for index in 0..count {
+            let growth = match index {
+                0 => (self.remaining() / decoded_size.max(1)).clamp(1, count),
+                _ if index == capacity => index.min(count - index),
+                _ => 0,
+            };
+            capacity += growth;
+            append(self, growth)?;
+            self.charge(decoded_size)?;
         }
-        values.push(value);
-        Ok(())
+        Ok(true)
     }
 
     /// An array of structs. `element_size_min` is the smallest encoding of one.
@@ -252,13 +276,14 @@ impl Reader {
         element_size_min: usize,
         version: i16,
     ) -> Result<Option<Vec<T>>, WireError> {
-        let Some(count) = self.count(flexible, element_size_min)? else { return Ok(None) };
-        let mut values = self.room(count);
-        for _ in 0..count {
-            let value = T::decode(self, version)?;
-            self.push(&mut values, value, count)?;
-        }
-        Ok(Some(values))
+        let mut values = Vec::new();
+        let is_present =
+            self.elements(flexible, element_size_min, size_of::<T>(), &mut |reader, growth| {
+                values.reserve_exact(growth);
+                values.push(T::decode(reader, version)?);
+                Ok(())
+            })?;
+        Ok(is_present.then_some(values))
     }
 
     pub fn array<T: Decode>(
@@ -277,13 +302,14 @@ impl Reader {
         flexible: bool,
     ) -> Result<Option<Vec<T>>, WireError> {
         let size_min = if flexible { T::SIZE_MIN_COMPACT } else { T::SIZE_MIN };
-        let Some(count) = self.count(flexible, size_min)? else { return Ok(None) };
-        let mut values = self.room(count);
-        for _ in 0..count {
-            let value = T::read(self, flexible)?;
-            self.push(&mut values, value, count)?;
-        }
-        Ok(Some(values))
+        let mut values = Vec::new();
+        let is_present =
+            self.elements(flexible, size_min, size_of::<T>(), &mut |reader, growth| {
+                values.reserve_exact(growth);
+                values.push(T::read(reader, flexible)?);
+                Ok(())
+            })?;
+        Ok(is_present.then_some(values))
     }
 
     pub fn values<T: Value>(&mut self, flexible: bool) -> Result<Vec<T>, WireError> {
@@ -337,12 +363,13 @@ impl Reader {
         kept: &mut Vec<UnknownTaggedField>,
     ) -> Result<(), WireError> {
         let data = self.take(size)?;
-        self.charge::<UnknownTaggedField>(1)?;
+        self.charge(size_of::<UnknownTaggedField>())?;
         kept.push(UnknownTaggedField { tag, data });
         Ok(())
     }
 
     /// The tagged fields of a struct for which the schema has none.
+    #[inline(never)]
     pub fn unknown_tagged_fields(&mut self) -> Result<Vec<UnknownTaggedField>, WireError> {
         let mut kept = Vec::new();
         let mut section = self.tagged_section()?;

@@ -1,4 +1,7 @@
 //! Encodes a message as a list of segments, without copying large values.
+//!
+//! The generated encoders call these methods thousands of times. Copies of them at each call would
+//! slow down the build, so the frequent ones are never inlined.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -122,20 +125,24 @@ impl Writer {
         Ok(())
     }
 
+    #[inline(never)]
     pub fn bool(&mut self, value: bool) {
         self.put(&[u8::from(value)]);
     }
 
+    #[inline(never)]
     pub fn i8(&mut self, value: i8) {
         self.put(&value.to_be_bytes());
     }
 
+    #[inline(never)]
     pub fn i16(&mut self, value: i16) {
         self.put(&value.to_be_bytes());
     }
 
     /// Also records the code, so that the broker can count errors for its metrics without walking
     /// each type of response.
+    #[inline(never)]
     pub fn error_code(&mut self, code: i16) {
         if code != 0 {
             self.errors.push(code);
@@ -152,6 +159,7 @@ impl Writer {
         self.put(&value.to_be_bytes());
     }
 
+    #[inline(never)]
     pub fn i32(&mut self, value: i32) {
         self.put(&value.to_be_bytes());
     }
@@ -160,6 +168,7 @@ impl Writer {
         self.put(&value.to_be_bytes());
     }
 
+    #[inline(never)]
     pub fn i64(&mut self, value: i64) {
         self.put(&value.to_be_bytes());
     }
@@ -169,11 +178,13 @@ impl Writer {
         self.put(&value.to_be_bytes());
     }
 
+    #[inline(never)]
     pub fn uuid(&mut self, value: Uuid) {
         self.put(&value.0);
     }
 
     /// An unsigned varint: seven bits per byte, lowest first.
+    #[inline(never)]
     pub fn varint(&mut self, value: u32) {
         let mut rest = value;
         loop {
@@ -187,6 +198,7 @@ impl Writer {
     }
 
     /// A length in the compact form or in four bytes; `None` is null.
+    #[inline(never)]
     fn length(&mut self, length: Option<usize>, flexible: bool) -> Result<(), WireError> {
         let too_long = |length| WireError::TooLong(length, LENGTH_MAX);
         match (length, flexible) {
@@ -203,6 +215,7 @@ impl Writer {
         Ok(())
     }
 
+    #[inline(never)]
     pub fn nullable_string(
         &mut self,
         value: Option<&KafkaString>,
@@ -217,6 +230,7 @@ impl Writer {
     }
 
     /// At most 32767 bytes.
+    #[inline(never)]
     pub fn string(&mut self, value: &KafkaString, flexible: bool) -> Result<(), WireError> {
         let too_long = |_| WireError::TooLong(value.len(), STRING_SIZE_MAX);
         let length = i16::try_from(value.len()).map_err(too_long)?;
@@ -231,6 +245,7 @@ impl Writer {
         Ok(())
     }
 
+    #[inline(never)]
     pub fn nullable_bytes(
         &mut self,
         value: Option<&Bytes>,
@@ -367,6 +382,7 @@ impl Writer {
     }
 
     /// Writes unknown tagged fields, which must be sorted by tag.
+    #[inline(never)]
     pub fn unknown_rest(&mut self, fields: &[UnknownTaggedField]) -> Result<(), WireError> {
         let mut last = None;
         for field in fields {
@@ -382,6 +398,7 @@ impl Writer {
     }
 
     /// The tagged fields of a struct for which the schema has none.
+    #[inline(never)]
     pub fn unknown_tagged_fields(
         &mut self,
         fields: &[UnknownTaggedField],
