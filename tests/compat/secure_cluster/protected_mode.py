@@ -1,0 +1,229 @@
+#!/usr/bin/env python3
+"""Checks protected mode against a peer at another address. usage: protected_mode.py FOLDER
+
+FOLDER has `ottla`, `ottla-broker` and `ottla-coordinator`. The test creates two network namespaces, "near" and "far", that
+are joined by a veth pair and reach nothing else. It needs root and iproute2, and exits with 77 without them.
+"""
+
+import itertools
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+
+sys.dont_write_bytecode = True
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../../faults"))
+from cluster import Failed, Process, until  # noqa: E402
+
+SKIPPED = 77
+NEAR, FAR = "192.0.2.1", "192.0.2.2"
+# The namespaces are new, so all their ports are free.
+KAFKA_PORT, CLIENT_PORT, PEER_PORT, BROKER_HTTP_PORT, COORDINATOR_HTTP_PORT = 9092, 2181, 2888, 8092, 8181
+GET = """
+import http.client, sys
+connection = http.client.HTTPConnection(sys.argv[1], int(sys.argv[2]), timeout=20)
+connection.request("GET", sys.argv[3])
+response = connection.getresponse()
+print(response.status, response.read().decode())
+"""
+
+
+def check(condition, what):
+    if not condition:
+        raise Failed(f"expected that {what}")
+    print(f"ok: {what}", flush=True)
+
+
+def ip(*arguments):
+    subprocess.run(["ip", *arguments], check=True, capture_output=True, text=True)
+
+
+class Machine:
+    """A network namespace with one address."""
+
+    def __init__(self, name, address, binaries):
+        self.name, self.address, self.binaries = f"ottla-{name}-{os.getpid()}", address, binaries
+        self.prefix = ["ip", "netns", "exec", self.name]
+
+    def run(self, *command):
+        environment = {**os.environ, "OTTLA_COMMAND_CONFIG": ""}
+        return subprocess.run([*self.prefix, *map(str, command)], capture_output=True, text=True, timeout=120, env=environment)
+
+    def ottla(self, *arguments):
+        return self.run(os.path.join(self.binaries, "ottla"), *arguments)
+
+    def get(self, port, path, host=NEAR):
+        """The status and the body; empty if nothing listens."""
+        return self.run(sys.executable, "-c", GET, host, port, path).stdout
+
+
+class Servers:
+    """The servers of one case. They are killed at its end."""
+
+    def __init__(self, base):
+        self.dir, self.servers, self.numbers = tempfile.mkdtemp(dir=base), [], itertools.count()
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, kind, _error, _trace):
+        for server in self.servers:
+            if server.runs():
+                server.kill()
+            server.log.close()
+            if kind:
+                print(f"--- {server.name}\n{log_of(server)[-3000:]}", file=sys.stderr)
+
+    def start(self, machine, program, data_key, settings):
+        folder = os.path.join(self.dir, f"{program[0]}-{next(self.numbers)}")
+        with open(f"{folder}.properties", "w") as file:
+            file.writelines(f"{key}={value}\n" for key, value in {data_key: folder, **settings}.items() if value is not None)
+        command = [*machine.prefix, os.path.join(machine.binaries, program[0]), *program[1:], "--config", file.name]
+        server = Process(os.path.basename(folder), command, folder, open(f"{folder}.log", "w"))
+        self.servers.append(server)
+        server.start()
+        return server
+
+    def coordinator(self, machine, insecure, **more):
+        settings = {"listen": f"0.0.0.0:{CLIENT_PORT}", "http.listen": f"0.0.0.0:{COORDINATOR_HTTP_PORT}"}
+        return self.start(machine, ["ottla-coordinator", "serve"], "data.dir", {**settings, "insecure.listeners": insecure, **more})
+
+    def broker(self, machine, insecure):
+        return self.start(machine, ["ottla-broker", "serve"], "log.dirs", {
+            "node.id": 1, "listeners": f"PLAINTEXT://:{KAFKA_PORT}", "advertised.listeners": f"PLAINTEXT://{NEAR}:{KAFKA_PORT}",
+            "coordinator.connect": f"127.0.0.1:{CLIENT_PORT}", "http.listen": f"0.0.0.0:{BROKER_HTTP_PORT}",
+            "insecure.listeners": insecure})
+
+    def until(self, condition, what):
+        def holds():
+            for server in self.servers:
+                if not server.runs():
+                    raise Failed(f"{server.name} has exited")
+            return condition()
+        until(holds, what)
+
+
+def log_of(server):
+    with open(server.log.name) as log:
+        return log.read()
+
+
+def refusals(server, listener, address):
+    return [line for line in log_of(server).splitlines() if f"refused {address}:" in line and f"listener {listener} " in line]
+
+
+def check_refusal_is_logged(server, listener, address=FAR):
+    until(lambda: refusals(server, listener, address), f"{server.name} logs a refusal on {listener}")
+    lines = refusals(server, listener, address)
+    check(len(lines) == 1 and "ottla secure init" in lines[0] and "insecure.listeners" in lines[0],
+          f"{server.name} logs the refusal on {listener} once, with both ways out")
+
+
+def client_ports(base, near, far, named):
+    """Each listener serves its own machine, and the other one only if it is among `named`."""
+    print(f"insecure.listeners: {named or 'not set'}")
+    with Servers(base) as servers:
+        coordinator, broker = servers.coordinator(near, named.get("coordinator")), servers.broker(near, named.get("broker"))
+        servers.until(lambda: near.get(BROKER_HTTP_PORT, "/ready").startswith("200"), "the broker is ready")
+        impatient = os.path.join(servers.dir, "client.properties")
+        with open(impatient, "w") as file:
+            file.write("default.api.timeout.ms=3000\n")
+
+        def lists_topics(machine, flags):
+            return machine.ottla("topics", "list", "-b", f"{NEAR}:{KAFKA_PORT}", *flags).returncode == 0
+
+        def reads_tree(machine, _flags):
+            return machine.ottla("coordinator", "get", "/cluster/id", "--coordinators", f"{NEAR}:{CLIENT_PORT}").returncode == 0
+
+        def reads_metrics(port):
+            return lambda machine, _flags: machine.get(port, "/metrics").startswith("200")
+
+        for kind, server, http_port, listener, is_served in (
+            ("broker", broker, BROKER_HTTP_PORT, "PLAINTEXT", lists_topics),
+            ("broker", broker, BROKER_HTTP_PORT, "HTTP", reads_metrics(BROKER_HTTP_PORT)),
+            ("coordinator", coordinator, COORDINATOR_HTTP_PORT, "CLIENT", reads_tree),
+            ("coordinator", coordinator, COORDINATOR_HTTP_PORT, "HTTP", reads_metrics(COORDINATOR_HTTP_PORT)),
+        ):
+            what, is_open = f"the {kind}'s listener {listener}", listener in named.get(kind, "").split(",")
+            check(is_served(near, []), f"{what} serves its own machine")
+            if is_open:
+                check(is_served(far, []), f"{what} serves the other machine")
+                check(f"listener {listener} (" in log_of(server), f"the log warns that {what} is open")
+            else:
+                check(not any(is_served(far, ["--command-config", impatient]) for _ in range(2)), f"{what} refuses the other machine")
+                check_refusal_is_logged(server, listener)
+            check((listener in near.get(http_port, "/health")) == is_open, f"/health {'names' if is_open else 'omits'} {what}")
+        if not named:
+            for port in (BROKER_HTTP_PORT, COORDINATOR_HTTP_PORT):
+                check(far.get(port, "/health").split() == ["200", "ok"], f"the other machine gets a bare /health on port {port}")
+
+
+def peer_ports(base, near, far, insecure=None, key=None):
+    """Members on two machines always start, and form an ensemble only with a key or an open peer port."""
+    print(f"two members, insecure.listeners: {insecure or 'not set'}, peer.key: {'set' if key else 'not set'}")
+    with Servers(base) as servers:
+        settings = {"members": f"1={NEAR}:{PEER_PORT},2={FAR}:{PEER_PORT}", "peer.key": key}
+        first, second = (servers.coordinator(machine, insecure, id=id, **settings) for id, machine in ((1, near), (2, far)))
+
+        def status(path):
+            return [machine.get(COORDINATOR_HTTP_PORT, path, machine.address)[:3] for machine in (near, far)]
+
+        if insecure or key:
+            servers.until(lambda: status("/ready") == ["200", "200"], "both members are ready")
+            check(not refusals(first, "PEER", FAR), "the members form an ensemble")
+            return
+        servers.until(lambda: all(status("/health")), "both members have started")
+        check(all("peer.key" in log_of(member) for member in (first, second)), "both members start, and ask for a peer.key")
+        check_refusal_is_logged(first, "PEER", FAR)
+        check_refusal_is_logged(second, "PEER", NEAR)
+        check("200" not in status("/ready"), "the members form no ensemble")
+
+
+def join(near, far):
+    ip("link", "add", "link0", "netns", near.name, "type", "veth", "peer", "name", "link0", "netns", far.name)
+    for machine in (near, far):
+        ip("-n", machine.name, "address", "add", f"{machine.address}/24", "dev", "link0")
+        for device in ("lo", "link0"):
+            ip("-n", machine.name, "link", "set", device, "up")
+
+
+def main():
+    if len(sys.argv) != 2:
+        sys.exit(__doc__)
+    if os.geteuid() != 0 or not shutil.which("ip"):
+        print("skipped: network namespaces need root and iproute2")
+        return SKIPPED
+    # So that a timeout, too, removes the servers and the namespaces.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
+    binaries, created = os.path.abspath(sys.argv[1]), []
+    near, far = Machine("near", NEAR, binaries), Machine("far", FAR, binaries)
+    try:
+        try:
+            for machine in (near, far):
+                ip("netns", "add", machine.name)
+                created.append(machine)
+            join(near, far)
+        except subprocess.CalledProcessError as error:
+            print(f"skipped: cannot create network namespaces: {error.stderr.strip()}")
+            return SKIPPED
+        with tempfile.TemporaryDirectory() as base:
+            client_ports(base, near, far, {})
+            client_ports(base, near, far, {"broker": "PLAINTEXT", "coordinator": "HTTP"})
+            client_ports(base, near, far, {"broker": "HTTP", "coordinator": "CLIENT"})
+            peer_ports(base, near, far, insecure="PEER")
+            peer_ports(base, near, far, key="of a test")
+            peer_ports(base, near, far)
+    except Failed as failure:
+        print(f"FAILED: {failure}")
+        return 1
+    finally:
+        for machine in created:
+            ip("netns", "delete", machine.name)
+    print("protected mode: passed")
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
