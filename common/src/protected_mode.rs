@@ -85,10 +85,16 @@ impl ProtectedMode {
 
     /// The guard of a listener. Logs a warning if the listener is open to anyone.
     pub fn guard(&self, listener: GuardedListener<'_>) -> PeerGuard {
+        match self.is_inherited {
+            true => self.open(listener, INHERITED),
+            false => self.guard_without_inheritance(listener),
+        }
+    }
+
+    /// Likewise, for a listener that was not open in earlier builds: their data does not open it.
+    pub fn guard_without_inheritance(&self, listener: GuardedListener<'_>) -> PeerGuard {
         if self.insecure.iter().any(|named| named.eq_ignore_ascii_case(listener.name)) {
             self.open(listener, "insecure.listeners names it")
-        } else if self.is_inherited {
-            self.open(listener, INHERITED)
         } else if listener.is_exposed() {
             PeerGuard::local_only(listener.name)
         } else {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use ottla_common::http::HttpAccess;
 use ottla_common::net::{self, ConnectionLimits, LimitKeys, Listener};
-use ottla_common::protected_mode::{GuardedListener, ProtectedMode};
+use ottla_common::protected_mode::{GuardedListener, PeerGuard, ProtectedMode};
 use ottla_common::shutdown::Shutdown;
 use ottla_common::tasks;
 use ottla_common::tls::{Acceptor, ClientAuth, TlsError};
@@ -15,7 +15,7 @@ use ottla_common::types::MemberId;
 
 pub use crate::config::Config;
 use crate::config::access;
-use crate::config::members::ConfiguredMember;
+use crate::config::members::{ConfiguredMember, EnsembleConfig};
 use crate::consensus::peers::{PeerSecurity, PeerTls};
 use crate::consensus::raft::{Member, MemberRole, Membership};
 use crate::consensus::{Ensemble, EnsembleOptions, NetworkOptions, StartError};
@@ -296,11 +296,32 @@ async fn network_options(
     let has_login = tls.is_some() || !key.is_empty();
     let guarded =
         GuardedListener { name: access::PEER, address: listener.local_addr()?, has_login };
-    let guard = match config.ensemble.trusts_all {
-        true => mode.open(guarded, "peer.auth is none"),
-        false => mode.guard(guarded),
-    };
+    let guard = peer_guard(&config.ensemble, guarded, mode);
     Ok(Some(NetworkOptions { listener, key, security: PeerSecurity { tls, guard } }))
+}
+
+fn peer_guard(
+    ensemble: &EnsembleConfig,
+    listener: GuardedListener<'_>,
+    mode: &ProtectedMode,
+) -> PeerGuard {
+    if ensemble.trusts_all {
+        return mode.open(listener, "peer.auth is none");
+    }
+    if listener.has_login || !ensemble.spans_network() {
+        return mode.guard(listener);
+    }
+    // Earlier builds did not start with such a configuration, so this port has never been open.
+    let guard = mode.guard_without_inheritance(listener);
+    if !mode.open_listeners().iter().any(|name| name == access::PEER) {
+        tracing::warn!(
+            "members on other machines are refused, because they cannot prove who they are \
+             (protected mode). Give all members the same peer.key (ottla.peer.key in a zoo.cfg) \
+             or peer.tls=true, as \"ottla secure init\" does; or add PEER to insecure.listeners, \
+             if no one else can reach their ports"
+        );
+    }
+    guard
 }
 
 impl RunningServer {
@@ -317,5 +338,33 @@ impl RunningServer {
     /// The applied state, for observers in the same process.
     pub fn live(&self) -> &Arc<LiveState> {
         self.service.live()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_common::config::Settings;
+
+    use super::*;
+
+    #[test]
+    fn data_of_an_earlier_build_opens_the_peer_port_only_where_it_was_open() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::create_dir(folder.path().join(LOG_FOLDER)).unwrap();
+        let is_open = |text: &str| {
+            let mut settings = Settings::new();
+            settings.add_properties("c", &format!("data.dir=d\n{text}")).unwrap();
+            let Config { access, ensemble, .. } = Config::from_settings(&settings).unwrap();
+            let folders = [folder.path().to_owned()];
+            let mode = ProtectedMode::new(access.insecure_listeners, &folders, LOG_FOLDER);
+            let (name, address) = (access::PEER, "192.0.2.1:1".parse().unwrap());
+            peer_guard(&ensemble, GuardedListener { name, address, has_login: false }, &mode);
+            !mode.open_listeners().is_empty()
+        };
+        let two = "members=1=192.0.2.1:1,2=192.0.2.2:1";
+        assert!(!is_open(two));
+        assert!(is_open(&format!("{two}\npeer.auth=none")));
+        assert!(is_open(&format!("{two}\ninsecure.listeners=PEER")));
+        assert!(is_open("members=1=192.0.2.1:1"));
     }
 }

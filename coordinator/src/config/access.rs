@@ -103,7 +103,7 @@ impl AccessOptions {
 }
 
 /// The names in `insecure.listeners`, in upper case; `None` if it is not set.
-pub(super) fn insecure_listeners(settings: &Settings) -> Option<Vec<String>> {
+fn insecure_listeners(settings: &Settings) -> Option<Vec<String>> {
     settings.get(protected_mode::KEY)?;
     let names = settings.list(protected_mode::KEY, "");
     Some(names.iter().map(|name| name.to_ascii_uppercase()).collect())

@@ -16,7 +16,6 @@ use ottla_common::config::{ConfigError, Settings};
 use ottla_common::tls::Store;
 use ottla_common::types::MemberId;
 
-use super::access::{PEER, insecure_listeners};
 use super::mistakes::Mistakes;
 use super::zookeeper::store;
 
@@ -122,9 +121,7 @@ impl EnsembleConfig {
     pub fn from_settings(settings: &Settings, id: MemberId) -> Result<Self, ConfigError> {
         let mut mistakes = Mistakes::default();
         let defaults = Self::default();
-        let members = settings.read("members", BTreeMap::new(), parse_members);
-        let is_readable = members.is_ok();
-        let members = mistakes.or_default(members);
+        let members = mistakes.or_default(settings.read("members", BTreeMap::new(), parse_members));
         let malformed = |key: &str, reason: String| ConfigError::Malformed {
             place: settings.get(key).map_or_else(|| key.to_owned(), |one| one.place.clone()),
             reason,
@@ -142,20 +139,7 @@ impl EnsembleConfig {
             _ => Err("expected key or none".to_owned()),
         });
         let trusts_all = mistakes.or_default(trusts_all);
-        let peer_stores = PeerStores::from_settings(settings);
-        let is_decided = trusts_all
-            || !peer_key.0.is_empty()
-            || !matches!(peer_stores, Ok(None))
-            || insecure_listeners(settings).iter().flatten().any(|name| name == PEER);
-        let peer_stores = mistakes.or_default(peer_stores);
-        let addresses = members.values().map(|member| member.peer_address.as_str());
-        let all_here = addresses.chain([peer_listen.as_str()]).all(is_loopback);
-        if is_readable && members.len() > 1 && !is_decided && !all_here {
-            let reason = "members that are not all on this machine need a peer.key (ottla.peer.key \
-                in a zoo.cfg), the same on all of them; or peer.tls=true; or peer.auth=none, if \
-                no one else can reach their ports";
-            mistakes.add(malformed("members", reason.to_owned()));
-        }
+        let peer_stores = mistakes.or_default(PeerStores::from_settings(settings));
         let mut number = |key: &str, default: u64, bounds| {
             let number = settings.number(key, default, bounds);
             mistakes.or(number, default)
@@ -180,6 +164,12 @@ impl EnsembleConfig {
             heartbeat_interval_ms,
             leader_patience_ms,
         })
+    }
+
+    /// Whether there are several members, and their traffic is not confined to loopback.
+    pub fn spans_network(&self) -> bool {
+        let addresses = self.members.values().map(|member| member.peer_address.as_str());
+        self.members.len() > 1 && !addresses.chain([self.peer_listen.as_str()]).all(is_loopback)
     }
 }
 
@@ -285,13 +275,13 @@ mod tests {
     }
 
     #[test]
-    fn members_elsewhere_must_prove_who_they_are() {
+    fn members_elsewhere_need_no_key_to_start() {
         let here = "members=1=127.0.0.1:1,2=localhost:2";
-        assert!(read(here).is_ok());
+        assert!(!read(here).unwrap().spans_network());
         assert!(read("members=1=127.0.0.1:1").unwrap_err().contains("no member 2"));
         let there = "members=1=10.0.0.1:1,2=127.0.0.1:2";
-        assert!(read(there).unwrap_err().contains("peer.key"));
-        assert!(read(&format!("{here}\npeer.listen=0.0.0.0:2")).is_err());
+        assert!(read(there).unwrap().spans_network());
+        assert!(read(&format!("{here}\npeer.listen=0.0.0.0:2")).unwrap().spans_network());
         assert!(read(&format!("{there}\npeer.key=secret")).is_ok());
         assert!(read(&format!("{there}\npeer.auth=none")).is_ok());
         assert!(read(&format!("{there}\npeer.auth=nobody")).is_err());

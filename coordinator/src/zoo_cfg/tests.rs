@@ -161,7 +161,6 @@ fn all_mistakes_are_reported_together_each_with_file_and_line() {
         (6, "readonlymode.enabled"),
         (7, "server.0"),
         (8, "server.2"),
-        (9, "ottla.peer.key"),
         (11, "maxClientCnxns"),
         (12, "ssl.keyStore.location"),
         (12, "ssl.trustStore.location"),
@@ -172,7 +171,7 @@ fn all_mistakes_are_reported_together_each_with_file_and_line() {
         let is_named = error.lines().any(|line| is_it(line) && line.contains(key));
         assert!(is_named, "{key} of line {line} is missing in {error}");
     }
-    assert_eq!(error.lines().count(), 11, "{error}");
+    assert_eq!(error.lines().count(), 10, "{error}");
 }
 
 #[test]
@@ -261,7 +260,7 @@ fn members_are_listed_and_myid_tells_which_one_this_is() {
     assert!(members[&MemberId(3)].is_observer);
     let far = text.replace("127.0.0.2", "192.0.2.1");
     let far = read_text(&far, Some("1"), &[]).unwrap().settings;
-    assert!(Config::from_settings(&far).unwrap_err().to_string().contains("peer.key"));
+    assert!(Config::from_settings(&far).unwrap().ensemble.spans_network());
     let error = |id| read_text(text, id, &[]).unwrap_err().to_string();
     assert!(error(None).contains("myid"));
     assert!(error(Some("x")).contains("myid"));
