@@ -4,6 +4,7 @@
 //! The rules are those of [`LoginSession`]. This file connects them to the wire and the clock, and
 //! closes the connections of users that were deleted and of tokens that expired.
 
+use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use ottla_common::kafka::messages::sasl_authenticate::{
 use ottla_common::kafka::messages::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
 use ottla_common::kafka::wire::Reader;
 use ottla_common::kafka::{ApiKey, Decode, ErrorCode};
+use ottla_common::log_throttle::KeyedLogThrottle;
 use parking_lot::Mutex;
 use tracing::debug;
 
@@ -28,15 +30,20 @@ use crate::security::inter_broker;
 use crate::security::login::{Answered, HandshakeRefusal, LoginSession, Moment};
 use crate::security::mechanism::{LoginFailure, LoginSource, shown};
 
+const FAILED_PROOF_LOG_INTERVAL: Duration = Duration::from_secs(10);
+
 /// The logins of all SASL listeners.
 pub struct Logins {
     pub authenticator: Authenticator,
     connections: Mutex<Vec<Weak<ConnectionInfo>>>,
+    /// Failed inter-broker handshakes. Without SASL, one connection can repeat them without end.
+    pub(super) failed_proofs: KeyedLogThrottle<IpAddr>,
 }
 
 impl Logins {
     pub fn new(authenticator: Authenticator) -> Self {
-        Self { authenticator, connections: Mutex::default() }
+        let failed_proofs = KeyedLogThrottle::new(FAILED_PROOF_LOG_INTERVAL);
+        Self { authenticator, connections: Mutex::default(), failed_proofs }
     }
 
     /// Prepares a new connection of a SASL listener.

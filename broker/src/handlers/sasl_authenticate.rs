@@ -37,7 +37,10 @@ pub fn handle(context: &Context, request: SaslAuthenticateRequest) -> SaslAuthen
 
 fn step(context: &Context, auth_bytes: &[u8]) -> Result<Vec<u8>, (ErrorCode, String)> {
     let failed = |error: HandshakeError| {
-        warn!(peer = %context.connection.peer, %error, "somebody failed to prove to be a broker");
+        let peer = context.connection.peer;
+        if let Some(failures) = context.parts.logins.failed_proofs.count(peer.ip()) {
+            warn!(%peer, %error, failures, "somebody failed to prove to be a broker");
+        }
         (ErrorCode::SaslAuthenticationFailed, error.to_string())
     };
     let (secret, own) = (&context.parts.secret, context.parts.broker_id);

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::BytesMut;
 use ottla_common::coordination::codec::{CodecError, decode_message, take_frame};
@@ -130,8 +130,8 @@ async fn greet<M: WireMessage, R: Receiver<M>>(
         }
         Ok(Err(error)) => {
             let refusal = format!("{}: {error}", peer.ip());
-            if let Some(before) = shared.refusals.count(&refusal, Instant::now()) {
-                tracing::warn!(%peer, %error, before, "refused a member's connection");
+            if let Some(refusals) = shared.refusals.count(refusal) {
+                tracing::warn!(%peer, %error, refusals, "refused a member's connection");
             }
             None
         }

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ottla_common::coordination::codec::CodecError;
 use ottla_common::net::host_of;
@@ -138,8 +138,8 @@ impl<M: WireMessage, R: Receiver<M>> Shared<M, R> {
             return;
         }
         let refusal = format!("{address}: {error}");
-        if let Some(before) = self.refusals.count(&refusal, Instant::now()) {
-            tracing::warn!(member_id = %to, address, %error, before, "a member is refused");
+        if let Some(refusals) = self.refusals.count(refusal) {
+            tracing::warn!(member_id = %to, address, %error, refusals, "a member is refused");
         }
     }
 }

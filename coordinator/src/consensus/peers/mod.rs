@@ -16,14 +16,15 @@ mod accept;
 mod dial;
 mod handshake;
 mod link;
-mod refusals;
 mod security;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::time::Duration;
 
+use ottla_common::log_throttle::KeyedLogThrottle;
 use ottla_common::shutdown::Shutdown;
 use ottla_common::types::{MemberId, Uuid};
 use parking_lot::Mutex;
@@ -33,9 +34,11 @@ use tokio::net::TcpListener;
 use tokio_util::task::AbortOnDropHandle;
 
 use self::link::Link;
-use self::refusals::RefusalThrottle;
 pub use self::security::{PeerSecurity, PeerTls};
 use crate::limits::UNLISTED_PEERS_MAX;
+
+/// The time between two log messages about refusals with the same address and reason.
+const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A message that members exchange.
 pub trait WireMessage: Serialize + DeserializeOwned + Send + 'static {
@@ -107,7 +110,7 @@ struct Shared<M, R> {
     unlisted: Mutex<BTreeMap<MemberId, String>>,
     /// The accepted connection of each member.
     incoming: Mutex<HashMap<MemberId, Incoming>>,
-    refusals: RefusalThrottle,
+    refusals: KeyedLogThrottle<String>,
     shutdown: Shutdown,
 }
 
@@ -140,7 +143,7 @@ impl<M: WireMessage, R: Receiver<M>> Peers<M, R> {
             peers: Mutex::default(),
             unlisted: Mutex::default(),
             incoming: Mutex::default(),
-            refusals: RefusalThrottle::default(),
+            refusals: KeyedLogThrottle::new(REFUSAL_LOG_INTERVAL),
             shutdown: shutdown.clone(),
         });
         shutdown.spawn(accept::accept(Arc::clone(&shared), listener));
