@@ -72,15 +72,16 @@ impl Context {
         })
     }
 
-    /// The same answer without a trace, for listings and for one of several alternative rights.
+    /// The same answer, but a denial is not logged, counted or audited. For listings, and for one
+    /// of several alternative rights.
     #[inline]
-    pub fn is_permitted(&self, operation: Operation, resource: Resource<'_>) -> bool {
+    pub fn is_authorized_unaudited(&self, operation: Operation, resource: Resource<'_>) -> bool {
         let decide = |authorizer| self.decide(authorizer, resource.access(operation));
         self.authorizer().is_none_or(|authorizer| decide(authorizer).is_allowed())
     }
 
     pub fn may_create_topic(&self, name: &str) -> bool {
-        self.is_permitted(Operation::Create, Resource::Cluster)
+        self.is_authorized_unaudited(Operation::Create, Resource::Cluster)
             || self.is_authorized(Operation::Create, Resource::Topic(name))
     }
 
@@ -102,13 +103,13 @@ impl Context {
     /// The operations that the client may perform on a resource, as the bit set of responses.
     pub fn authorized_operations(&self, resource: Resource<'_>) -> i32 {
         let all = resource.access(Operation::All).resource_type.operations().iter();
-        let allowed = all.filter(|operation| self.is_permitted(**operation, resource));
+        let allowed = all.filter(|operation| self.is_authorized_unaudited(**operation, resource));
         allowed.fold(0, |bits, operation| bits | (1 << operation.code()))
     }
 
     /// The same for the cluster, of which only those who may describe it learn anything.
     pub fn cluster_operations(&self) -> i32 {
-        match self.is_permitted(Operation::Describe, Resource::Cluster) {
+        match self.is_authorized_unaudited(Operation::Describe, Resource::Cluster) {
             true => self.authorized_operations(Resource::Cluster),
             false => 0,
         }

@@ -140,7 +140,7 @@ fn success(
     if context.version() < DETAILS_FROM {
         return result;
     }
-    if !context.is_permitted(Operation::DescribeConfigs, Resource::Topic(&result.name)) {
+    if !context.is_authorized_unaudited(Operation::DescribeConfigs, Resource::Topic(&result.name)) {
         let topic_config_error_code = ErrorCode::TopicAuthorizationFailed.code();
         return CreatableTopicResult {
             topic_config_error_code,

@@ -97,7 +97,7 @@ async fn delete(
 
 /// Delete on the cluster stands for Describe and Delete on every topic.
 fn authorize(context: &Context, operation: Operation, name: &str) -> Result<(), AdminError> {
-    let is_allowed = context.is_permitted(Operation::Delete, Resource::Cluster)
+    let is_allowed = context.is_authorized_unaudited(Operation::Delete, Resource::Cluster)
         || context.is_authorized(operation, Resource::Topic(name));
     let (code, message) = Resource::Topic(name).denial();
     if is_allowed { Ok(()) } else { Err(AdminError::new(code, message)) }
@@ -106,8 +106,8 @@ fn authorize(context: &Context, operation: Operation, name: &str) -> Result<(), 
 /// The name of a topic that is requested by ID, if the client may know it.
 fn visible_name(context: &Context, id: TopicId) -> Option<&Arc<str>> {
     let name = &context.image.topic_by_id(id)?.name;
-    let is_visible = context.is_permitted(Operation::Delete, Resource::Cluster)
-        || context.is_permitted(Operation::Describe, Resource::Topic(name));
+    let is_visible = context.is_authorized_unaudited(Operation::Delete, Resource::Cluster)
+        || context.is_authorized_unaudited(Operation::Describe, Resource::Topic(name));
     is_visible.then_some(name)
 }
 

@@ -92,9 +92,9 @@ fn describe(context: &Context, request: &DescribeClusterRequest) -> DescribeClus
         && context.is_authorized(Operation::Describe, Resource::Cluster)
     {
         let mut report = context.parts.metrics.traffic();
-        report
-            .topics
-            .retain(|name, _| context.is_permitted(Operation::Describe, Resource::Topic(name)));
+        report.topics.retain(|name, _| {
+            context.is_authorized_unaudited(Operation::Describe, Resource::Topic(name))
+        });
         traffic::add(&mut response, &report);
     }
     response

@@ -59,8 +59,12 @@ pub fn handle(
 
 fn is_visible(context: &Context, token: &DelegationToken) -> bool {
     token.is_managed_by(&context.connection.identity().principal)
-        || context.is_permitted(Operation::Describe, Resource::DelegationToken(&token.id))
-        || context.is_permitted(Operation::DescribeTokens, Resource::User(&token.owner.to_string()))
+        || context
+            .is_authorized_unaudited(Operation::Describe, Resource::DelegationToken(&token.id))
+        || context.is_authorized_unaudited(
+            Operation::DescribeTokens,
+            Resource::User(&token.owner.to_string()),
+        )
 }
 
 fn described(

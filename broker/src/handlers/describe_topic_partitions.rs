@@ -33,7 +33,9 @@ pub fn handle(
     let asked: BTreeSet<&str> = if request.topics.is_empty() {
         let names = context.image.topics.keys().map(|name| &**name);
         names
-            .filter(|name| context.is_permitted(Operation::Describe, Resource::Topic(name)))
+            .filter(|name| {
+                context.is_authorized_unaudited(Operation::Describe, Resource::Topic(name))
+            })
             .collect()
     } else {
         request.topics.iter().map(|topic| topic.name.as_str()).collect()

@@ -37,8 +37,9 @@ pub fn handle(context: Context, mut request: DescribeTransactionsRequest) -> Res
     let looking: Vec<(KafkaString, Pending<_>)> = looking.collect();
     let client = context.clone();
     reply_when_all(&context, looking, move |seen| {
-        let may_see =
-            |topic: &str| client.is_permitted(Operation::Describe, Resource::Topic(topic));
+        let may_see = |topic: &str| {
+            client.is_authorized_unaudited(Operation::Describe, Resource::Topic(topic))
+        };
         let transactions = seen.into_iter().map(|(transactional_id, result)| {
             let found = result.and_then(|found| {
                 let is_there = |found: &DescribedTransaction| found.state != TransactionState::Dead;

@@ -61,7 +61,9 @@ fn resource(topic: InternalTopic, key: &str) -> Resource<'_> {
 
 /// A client without rights must not make the broker create a topic.
 fn may_ask(context: &Context, topic: InternalTopic, request: &FindCoordinatorRequest) -> bool {
-    let may = |key: &KafkaString| context.is_permitted(Operation::Describe, resource(topic, key));
+    let may = |key: &KafkaString| {
+        context.is_authorized_unaudited(Operation::Describe, resource(topic, key))
+    };
     match context.version() >= BATCHES_FROM {
         true => request.coordinator_keys.iter().any(may),
         false => may(&request.key),

@@ -43,7 +43,7 @@ async fn new_producer(
     context: &Context,
     request: &InitProducerIdRequest,
 ) -> Result<Producer, ErrorCode> {
-    if !context.is_permitted(Operation::IdempotentWrite, Resource::Cluster)
+    if !context.is_authorized_unaudited(Operation::IdempotentWrite, Resource::Cluster)
         && !context.may_write_any_topic()
     {
         return Err(ErrorCode::ClusterAuthorizationFailed);

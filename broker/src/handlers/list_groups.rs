@@ -68,8 +68,8 @@ impl Filter {
 fn is_shown(context: &Context, [states, types]: &[Filter; 2], group: &ListedGroup) -> bool {
     states.passes(group.state)
         && types.passes(group.kind)
-        && (context.is_permitted(Operation::Describe, Resource::Cluster)
-            || context.is_permitted(Operation::Describe, Resource::Group(&group.id)))
+        && (context.is_authorized_unaudited(Operation::Describe, Resource::Cluster)
+            || context.is_authorized_unaudited(Operation::Describe, Resource::Group(&group.id)))
 }
 
 fn row(group: ListedGroup) -> GroupResponse {

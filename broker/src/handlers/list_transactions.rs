@@ -44,7 +44,7 @@ pub fn handle(context: Context, request: ListTransactionsRequest) -> Result<Repl
             let mut listed = shard.list();
             listed.retain(|found| {
                 let id = Resource::TransactionalId(&found.transactional_id);
-                filter.passes(found) && context.is_permitted(Operation::Describe, id)
+                filter.passes(found) && context.is_authorized_unaudited(Operation::Describe, id)
             });
             listed
         });

@@ -91,8 +91,8 @@ fn topics_to_create(context: &Context, request: &MetadataRequest) -> Vec<KafkaSt
     let names: BTreeSet<_> = names.filter_map(|topic| topic.name.as_ref()).collect();
     let is_missing = |name: &&&KafkaString| context.image.topic(name).is_none();
     let missing = names.iter().filter(is_missing).filter(|name| {
-        // `is_permitted` does not log or audit a denial; `asked_topic` does that later.
-        let may = |operation, resource| context.is_permitted(operation, resource);
+        // `asked_topic` logs and audits a denial later.
+        let may = |operation, resource| context.is_authorized_unaudited(operation, resource);
         let topic = Resource::Topic(name);
         let may_create = may(Operation::Describe, topic)
             && (may(Operation::Create, Resource::Cluster) || may(Operation::Create, topic));
@@ -144,7 +144,7 @@ fn respond(context: &Context, request: &MetadataRequest, created: &Created) -> M
         }
         _ => {
             let shown = image.topics.values().filter(|topic| {
-                context.is_permitted(Operation::Describe, Resource::Topic(&topic.name))
+                context.is_authorized_unaudited(Operation::Describe, Resource::Topic(&topic.name))
             });
             shown.map(|topic| view.topic(topic)).collect()
         }

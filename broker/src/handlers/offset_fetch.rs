@@ -147,7 +147,7 @@ impl Seen<'_> {
     fn all_topics(&self) -> Vec<OffsetFetchResponseTopics> {
         let mut topics: Vec<(Arc<str>, OffsetFetchResponseTopics)> = Vec::new();
         for (name, number) in self.shard.partitions_with_offsets(self.group_id) {
-            if !self.context.is_permitted(Operation::Describe, Resource::Topic(&name)) {
+            if !self.context.is_authorized_unaudited(Operation::Describe, Resource::Topic(&name)) {
                 continue;
             }
             let Some(partition) = self.partition(&name, number) else { continue };

@@ -63,7 +63,7 @@ fn find(
 ) -> Result<(i32, i64), ErrorCode> {
     // Either right suffices. Only `is_authorized` logs a denial, so a consumer without
     // ClusterAction is not reported.
-    if !context.is_permitted(Operation::ClusterAction, Resource::Cluster)
+    if !context.is_authorized_unaudited(Operation::ClusterAction, Resource::Cluster)
         && !context.is_authorized(Operation::Describe, Resource::Topic(topic))
     {
         return Err(ErrorCode::TopicAuthorizationFailed);

@@ -38,7 +38,7 @@ pub fn handle(context: Context, mut request: WriteTxnMarkersRequest) -> Result<R
             (topic.name.clone(), &mut topic.partition_indexes)
         });
     }
-    let may_write = context.is_permitted(Operation::Alter, Resource::Cluster)
+    let may_write = context.is_authorized_unaudited(Operation::Alter, Resource::Cluster)
         || context.is_authorized(Operation::ClusterAction, Resource::Cluster);
     if !may_write {
         let refused = |marker| result(marker, repeat(ErrorCode::ClusterAuthorizationFailed));
