@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use ottla_common::kafka::wire::STRING_SIZE_MAX;
+use ottla_common::tls::properties::STORE_KEYS;
 
 use super::broker::parse_ip_overrides;
 use super::client_metrics;
@@ -342,19 +343,7 @@ pub(super) fn changes_at_run_time(key: &ConfigKey) -> bool {
 
 /// Key and trust stores belong to a single listener. Without its prefix, a change would affect all.
 fn is_per_listener(name: &str) -> bool {
-    const NAMES: [&str; 10] = [
-        "ssl.key.password",
-        "ssl.keystore.certificate.chain",
-        "ssl.keystore.key",
-        "ssl.keystore.location",
-        "ssl.keystore.password",
-        "ssl.keystore.type",
-        "ssl.truststore.certificates",
-        "ssl.truststore.location",
-        "ssl.truststore.password",
-        "ssl.truststore.type",
-    ];
-    NAMES.contains(&name)
+    STORE_KEYS.contains(&name)
 }
 
 fn check_broker_values(settings: &Overrides) -> Result<(), Refusal> {

@@ -9,6 +9,33 @@ use crate::config::Secret;
 
 const NAME_CHECK: &str = "ssl.endpoint.identification.algorithm";
 
+/// Kafka's keys for the key store and the trust store.
+pub const STORE_KEYS: [&str; 10] = [
+    "ssl.key.password",
+    "ssl.keystore.certificate.chain",
+    "ssl.keystore.key",
+    "ssl.keystore.location",
+    "ssl.keystore.password",
+    "ssl.keystore.type",
+    "ssl.truststore.certificates",
+    "ssl.truststore.location",
+    "ssl.truststore.password",
+    "ssl.truststore.type",
+];
+
+/// The other keys that [`SslProperties`] reads, librdkafka's among them.
+pub const OTHER_KEYS: [&str; 9] = [
+    "ssl.ca.location",
+    "ssl.ca.pem",
+    "ssl.certificate.location",
+    "ssl.certificate.pem",
+    "ssl.cipher.suites",
+    "ssl.enabled.protocols",
+    NAME_CHECK,
+    "ssl.key.location",
+    "ssl.key.pem",
+];
+
 /// The `ssl.*` settings of a client or a listener. The function returns the value of a key.
 #[derive(Clone, Copy)]
 pub struct SslProperties<'a>(pub &'a dyn Fn(&str) -> Option<String>);
@@ -115,5 +142,25 @@ fn only(key: &'static str, mut sources: Vec<StoreSource>) -> Result<Option<Store
             Err(TlsError::setting(key, reason))
         }
         _ => Ok(sources.pop()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn the_lists_name_exactly_the_keys_that_are_read() {
+        let read = RefCell::new(BTreeSet::new());
+        let value = |key: &str| {
+            read.borrow_mut().insert(key.to_owned());
+            key.ends_with("store.location").then(|| "file".to_owned())
+        };
+        SslProperties(&value).connector_options().unwrap();
+        let listed = STORE_KEYS.into_iter().chain(OTHER_KEYS).map(str::to_owned);
+        assert_eq!(read.take(), listed.collect::<BTreeSet<_>>());
     }
 }

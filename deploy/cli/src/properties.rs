@@ -6,6 +6,7 @@ use std::path::Path;
 use ottla_client::cluster::ClusterOptions;
 use ottla_common::config::{Settings, Source};
 use ottla_common::kafka::client::ClientSecurity;
+use ottla_common::tls::properties::{OTHER_KEYS, STORE_KEYS};
 
 use crate::output::misuse;
 
@@ -19,29 +20,6 @@ const CLIENT_KEYS: [&str; 8] = [
     "retry.backoff.ms",
     "security.protocol",
     "socket.connection.setup.timeout.ms",
-];
-
-/// The properties of a client with TLS, in Java's and librdkafka's spelling.
-const TLS_KEYS: [&str; 19] = [
-    "ssl.ca.location",
-    "ssl.ca.pem",
-    "ssl.certificate.location",
-    "ssl.certificate.pem",
-    "ssl.cipher.suites",
-    "ssl.enabled.protocols",
-    "ssl.endpoint.identification.algorithm",
-    "ssl.key.location",
-    "ssl.key.password",
-    "ssl.key.pem",
-    "ssl.keystore.certificate.chain",
-    "ssl.keystore.key",
-    "ssl.keystore.location",
-    "ssl.keystore.password",
-    "ssl.keystore.type",
-    "ssl.truststore.certificates",
-    "ssl.truststore.location",
-    "ssl.truststore.password",
-    "ssl.truststore.type",
 ];
 
 /// The properties of a client with SASL.
@@ -102,7 +80,8 @@ impl Properties {
 
     fn unused(&self, used: &[&str]) -> Vec<&str> {
         let protocol = self.text("security.protocol", "").to_ascii_uppercase();
-        let tls: &[&str] = if protocol.contains("SSL") { &TLS_KEYS } else { &[] };
+        let tls_keys = [STORE_KEYS.as_slice(), &OTHER_KEYS].concat();
+        let tls: &[&str] = if protocol.contains("SSL") { &tls_keys } else { &[] };
         let sasl: &[&str] = if protocol.contains("SASL") { &SASL_KEYS } else { &[] };
         let known = [&CLIENT_KEYS, tls, sasl, used].concat();
         let keys = self.0.iter().map(|(key, _)| key);
