@@ -15,6 +15,7 @@ pub mod properties;
 mod protocols;
 mod reload;
 mod session;
+mod signature;
 mod store_source;
 mod stores;
 mod stream;
