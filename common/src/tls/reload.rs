@@ -11,10 +11,11 @@ use tokio_rustls::rustls::{
     ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection,
 };
 
+use super::certificate;
 use super::error::explain;
 use super::options::ReloadChecks;
 use super::store_source::Store;
-use super::{certificate, subject};
+use super::subject::{self, Spelling};
 
 /// How often the files are checked.
 pub const CHECKED_EVERY: Duration = Duration::from_secs(5);
@@ -45,7 +46,7 @@ pub fn check_successor(
     old: &CertificateDer<'_>,
     new: &CertificateDer<'_>,
 ) -> Result<(), String> {
-    let [was, is] = [old, new].map(|one| subject::of(one).unwrap_or_default());
+    let [was, is] = [old, new].map(|one| subject::of(one, Spelling::Java).unwrap_or_default());
     if checks.keeps_subject && was != is {
         return Err(format!(
             "the subject changes from {was:?} to {is:?}; set ssl.allow.dn.changes=true to allow it"

@@ -11,7 +11,8 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio_rustls::TlsStream;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
-use super::{certificate, subject};
+use super::certificate;
+use super::subject::{self, Spelling};
 
 type Encrypted = Box<TlsStream<BufReader<TcpStream>>>;
 
@@ -34,9 +35,14 @@ pub enum StreamWriter {
 }
 
 impl Stream {
-    /// The subject of the peer's verified certificate (RFC 2253), if it presented one.
+    /// The subject of the peer's verified certificate as Java writes it, if it presented one.
     pub fn peer_subject(&self) -> Option<String> {
-        subject::of(self.peer_certificate()?)
+        subject::of(self.peer_certificate()?, Spelling::Java)
+    }
+
+    /// The same as the coordinators' `x509` ACLs have it, with fewer escapes.
+    pub fn peer_x509_id(&self) -> Option<String> {
+        subject::of(self.peer_certificate()?, Spelling::Minimal)
     }
 
     /// Whether the peer's verified certificate is for this host name or address.

@@ -154,7 +154,7 @@ impl FrontEnds {
                 None => Stream::Plain(stream),
                 Some(acceptor) => Box::pin(acceptor.accept(stream)).await?,
             };
-            let subject = stream.peer_subject();
+            let subject = stream.peer_x509_id();
             let certificate = subject.map(|id| Identity { scheme: "x509".to_owned(), id });
             let is_login = |proved| self.service.is_login(proved, ConnectionKind::Native);
             let must_log_in = (!is_allowed || !self.service.options().logins.schemes.is_empty())
