@@ -7,9 +7,9 @@
 //! clients/NAME.pem                     certificates of clients
 //! ```
 
-use std::fs::{DirBuilder, OpenOptions};
+use std::fs::{DirBuilder, OpenOptions, Permissions};
 use std::io::Write;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
@@ -22,6 +22,8 @@ pub const CA_KEY: &str = "ca.key";
 pub const SERVER_KEY_STORE: &str = "server.pem";
 pub const CLIENT_PROPERTIES: &str = "client.properties";
 pub const KCAT_PROPERTIES: &str = "kcat.properties";
+
+const GROUP_READ: u32 = 0o040;
 
 #[derive(Debug)]
 pub struct SecureFolder {
@@ -78,15 +80,19 @@ pub fn create_public(path: &Path, text: &str) -> anyhow::Result<()> {
 }
 
 /// Like [`create`], but replaces an existing file in one step, because a server may be reading it.
-/// The file keeps its owner, who may be the server's account.
+/// The file keeps its owner, and a group that may read it: either may be the server's.
 pub fn replace(path: &Path, text: &str) -> anyhow::Result<()> {
     let temporary = path.with_extension(format!("{:08x}.tmp", fastrand::u32(..)));
     create(&temporary, text)?;
     let renamed = || {
-        if let Ok(old) = path.metadata()
-            && old.uid() != temporary.metadata()?.uid()
-        {
-            std::os::unix::fs::chown(&temporary, Some(old.uid()), Some(old.gid()))?;
+        if let Ok(old) = path.metadata() {
+            let is_shared = old.mode() & GROUP_READ != 0;
+            if is_shared || old.uid() != temporary.metadata()?.uid() {
+                std::os::unix::fs::chown(&temporary, Some(old.uid()), Some(old.gid()))?;
+            }
+            if is_shared {
+                std::fs::set_permissions(&temporary, Permissions::from_mode(0o600 | GROUP_READ))?;
+            }
         }
         std::fs::rename(&temporary, path)
     };
@@ -105,4 +111,21 @@ fn write_new(path: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
         file.sync_all()
     };
     written().with_context(|| format!("cannot create {}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replaced_file_stays_readable_for_its_group_but_never_for_others() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join(SERVER_KEY_STORE);
+        create(&path, "old").unwrap();
+        for (before, after) in [(0o600, 0o600), (0o640, 0o640), (0o666, 0o640)] {
+            std::fs::set_permissions(&path, Permissions::from_mode(before)).unwrap();
+            replace(&path, "new").unwrap();
+            assert_eq!(path.metadata().unwrap().mode() & 0o777, after, "{before:o}");
+        }
+    }
 }
