@@ -199,6 +199,17 @@ fn a_secure_dev_cluster_keeps_its_users_and_tokens_and_stays_secure() {
 }
 
 #[test]
+fn the_status_says_when_it_cannot_read_whether_a_broker_is_drained() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_server, admin) = dev(dir.path(), "--secure ");
+    done(&mut admin.ottla("users set bob --password-stdin"), "secret\n");
+    admin.does("acls add bob --operation describe --cluster");
+    let output = run(&mut admin.of("bob", "secret").ottla("cluster status"), "");
+    let warning = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && warning.contains("cannot tell if broker 1"), "{warning}");
+}
+
+#[test]
 fn every_benchmark_logs_in() {
     let dir = tempfile::tempdir().unwrap();
     let (_server, admin) = dev(dir.path(), "--secure ");

@@ -140,7 +140,7 @@ async fn begin(admin: &Admin, broker: BrokerId) -> anyhow::Result<usize> {
     let mut candidates: BTreeMap<BrokerId, Option<String>> = BTreeMap::new();
     for each in admin.describe_cluster(false).await?.brokers {
         let id = BrokerId(each.broker_id);
-        if id != broker && !super::status::is_cordoned(admin, id).await {
+        if id != broker && !super::status::is_cordoned(admin, id).await? {
             candidates.insert(id, each.rack.map(|rack| rack.to_string()));
         }
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use anyhow::Context;
 use ottla_client::admin::{Admin, ConfigResource};
 use ottla_common::kafka::{metadata_age, open_listeners};
 use ottla_common::types::BrokerId;
@@ -39,7 +40,9 @@ pub async fn print(output: Output, admin: &Admin) -> anyhow::Result<()> {
         let id = BrokerId(broker.broker_id);
         let load = loads.get(&id.0).copied().unwrap_or_default();
         let role = if id.0 == cluster.controller_id { "controller" } else { "-" };
-        let state = state(is_cordoned(admin, id).await, load);
+        let is_cordoned = is_cordoned(admin, id).await;
+        let is_cordoned = is_cordoned.inspect_err(|error| eprintln!("Warning: {error:#}"));
+        let state = state(is_cordoned.unwrap_or(false), load);
         rows.push([
             id.0.into(),
             format!("{}:{}", broker.host, broker.port).into(),
@@ -125,14 +128,14 @@ fn state(is_cordoned: bool, load: BrokerLoad) -> &'static str {
     }
 }
 
-/// Whether the broker takes no new replicas because `cordoned.log.dirs` is `*` (KIP-1066). False if
-/// its config cannot be read.
-pub async fn is_cordoned(admin: &Admin, broker: BrokerId) -> bool {
+/// Whether the broker takes no new replicas because `cordoned.log.dirs` is `*` (KIP-1066).
+pub async fn is_cordoned(admin: &Admin, broker: BrokerId) -> anyhow::Result<bool> {
     let entries = configs::describe(admin, ConfigResource::broker(broker)).await;
-    entries.unwrap_or_default().iter().any(|entry| {
+    let entries = entries.with_context(|| format!("cannot tell if broker {broker} is drained"))?;
+    Ok(entries.iter().any(|entry| {
         let dirs = entry.value.as_deref().unwrap_or_default();
         entry.name == super::CORDON && dirs.split(',').any(|dir| dir.trim() == "*")
-    })
+    }))
 }
 
 /// The size of all logs of a broker; null if it does not answer.
