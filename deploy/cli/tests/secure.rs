@@ -165,8 +165,17 @@ fn three_servers_from_secure_init_serve_only_those_with_a_login_and_rights() {
 
 /// `ottla dev` on free ports, and its administrator.
 fn dev(dir: &Path, flags: &str) -> (Server, Login) {
+    start_dev(&mut dev_command(dir, flags))
+}
+
+fn dev_command(dir: &Path, flags: &str) -> Command {
     let mut command = ottla(&format!("dev --json --port 0 --coordinator-port 0 {flags}--dir"));
-    let mut server = Server::spawn(command.arg(dir));
+    command.arg(dir);
+    command
+}
+
+fn start_dev(command: &mut Command) -> (Server, Login) {
+    let mut server = Server::spawn(command);
     let ready: Value = serde_json::from_str(&server.ready()).unwrap();
     (server, Login(ready["command_config"].as_str().unwrap().into()))
 }
@@ -196,6 +205,39 @@ fn a_secure_dev_cluster_keeps_its_users_and_tokens_and_stays_secure() {
     done(&mut admin.ottla("users set admin --password-stdin"), "changed\n");
     assert_refused(&mut admin.ottla("users list"), "password");
     admin.of("admin", "changed").does("users list");
+}
+
+#[test]
+fn cve_2026_33558_the_most_detailed_log_holds_no_secret() {
+    let dir = tempfile::tempdir().unwrap();
+    let (data, log) = (dir.path().join("data"), dir.path().join("log"));
+    let mut command = dev_command(&data, "--secure ");
+    command.env("OTTLA_LOG", "trace").stderr(std::fs::File::create(&log).unwrap());
+    let (server, admin) = start_dev(&mut command);
+    done(&mut admin.ottla("users set bob --password-stdin"), "right-password\n");
+    assert_refused(&mut admin.of("bob", "wrong-password").ottla("topics list"), "password");
+    let token = admin.of("bob", "right-password").does("tokens create");
+    admin.with("token", &token).does("topics list");
+    let stored = admin.does("coordinator get /config/users/bob");
+    drop(server);
+
+    let read = |path: PathBuf| std::fs::read_to_string(path).unwrap();
+    let (log, generated) = (read(log), read(data.join("secure/secrets.properties")));
+    assert!(log.contains("logged in") && log.contains("wrong password"), "{log}");
+    let mut secrets = vec!["right-password", "wrong-password"];
+    secrets.extend(generated.lines().map(|line| line.split_once('=').unwrap().1));
+    for (text, key) in [(&token, "password="), (&stored, "stored_key="), (&stored, "server_key=")] {
+        let value = text.split_once(key).unwrap().1.trim_start_matches('"');
+        secrets.push(&value[..20]);
+    }
+    for secret in secrets {
+        // Bytes may be logged as a list of numbers.
+        let numbers = format!("{:?}", secret.as_bytes());
+        assert!(
+            !log.contains(secret) && !log.contains(numbers.trim_matches(['[', ']'])),
+            "{secret}"
+        );
+    }
 }
 
 #[test]

@@ -69,6 +69,18 @@ async fn a_token_that_runs_out_closes_its_connections_and_is_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_token_outlives_the_credential_of_its_owner_as_in_kafka() {
+    let brokers = start(1, &[]).await;
+    let owner = connect(&brokers, 1, login(SCRAM, "admin", "admin")).await.unwrap();
+    let token = owner.send(&Create::default()).await.unwrap();
+    let admin = &brokers.broker(1).parts().admin;
+    admin.alter_scram_credential("admin", ScramMechanism::Sha512, None).await.unwrap();
+    until_closed(&owner).await;
+    connect(&brokers, 1, token_login(&token, ScramMechanism::Sha512)).await.unwrap();
+    brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_user_can_hold_only_so_many_tokens() {
     let brokers = start(1, &[]).await;
     let alice = as_user(&brokers, "alice").await;

@@ -18,7 +18,7 @@ pub enum UsersCommand {
     List,
     /// Create a user, or change a password. Asks for the password unless a flag supplies it.
     Set(SetArguments),
-    /// Delete a user. Its ACLs and quotas stay.
+    /// Delete a user. Its ACLs, quotas and delegation tokens stay.
     Delete {
         /// The user's name.
         #[arg(value_parser = user_name)]
