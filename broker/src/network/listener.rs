@@ -1,13 +1,14 @@
 //! Accepts connections and spawns a task for each. Neither a client nor a shortage of file
 //! descriptors stops the accept loop, and a failure on one connection does not affect others.
 
+use std::mem::{Discriminant, discriminant};
 use std::net::IpAddr;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use ottla_common::log_throttle::LogThrottle;
+use ottla_common::log_throttle::{KeyedLogThrottle, LogThrottle};
 use ottla_common::net::{ConnectionLimits, ConnectionPermit, LimitKeys, Listener, SharedLimits};
 use ottla_common::protected_mode::PeerGuard;
 use ottla_common::security_protocol::SecurityProtocol;
@@ -22,8 +23,12 @@ use super::transport::{ListenerTls, Transport};
 use super::unread_replies::UnreadReplies;
 use super::{Close, ConnectionInfo, Dispatch};
 
-/// How often rejected and delayed connections are logged.
+/// How often rejected, delayed and failed connections are logged.
 const LOGGED_EVERY: Duration = Duration::from_secs(10);
+
+/// A client with a wrong password or wrong settings tries again many times a second, so warnings
+/// are limited for each address and kind of failure.
+type Failures = KeyedLogThrottle<(IpAddr, Discriminant<Close>)>;
 
 /// Decides whether to accept a connection from an address. `Err` is how long to keep the connection
 /// open before closing it, which slows down clients that reconnect immediately (KIP-612).
@@ -81,7 +86,7 @@ pub async fn serve<D: Dispatch>(
     let mut listener = listener.within(config.own_connections.clone());
     let mut rate: Option<AcceptRate> = None;
     let (delays, refusals) = (LogThrottle::new(LOGGED_EVERY), LogThrottle::new(LOGGED_EVERY));
-    let tls_failures = Arc::new(LogThrottle::new(LOGGED_EVERY));
+    let failures = Arc::new(Failures::new(LOGGED_EVERY));
     for id in 0_u64.. {
         let (socket, peer, permit) = tokio::select! {
             () = shutdown.stopped() => return,
@@ -113,7 +118,7 @@ pub async fn serve<D: Dispatch>(
         let info =
             Arc::new(ConnectionInfo::new(id, peer, Arc::clone(&config.name), config.protocol));
         let dispatch = Arc::clone(&dispatch);
-        start(&config, Accepted { socket, info, permit }, dispatch, &tls_failures, &shutdown);
+        start(&config, Accepted { socket, info, permit }, dispatch, &failures, &shutdown);
     }
 }
 
@@ -140,7 +145,7 @@ fn start<D: Dispatch>(
     config: &ListenerConfig,
     accepted: Accepted,
     dispatch: Arc<D>,
-    tls_failures: &Arc<LogThrottle>,
+    failures: &Arc<Failures>,
     shutdown: &Shutdown,
 ) {
     let Accepted { socket, info, permit } = accepted;
@@ -150,7 +155,7 @@ fn start<D: Dispatch>(
         shutdown: shutdown.clone(),
     };
     let (rules, unread) = (config.rules.clone(), config.unread.clone());
-    let (tls, tls_failures) = (config.tls.clone(), Arc::clone(tls_failures));
+    let (tls, failures) = (config.tls.clone(), Arc::clone(failures));
     shutdown.spawn(async move {
         let connection = async {
             let transport =
@@ -175,10 +180,7 @@ fn start<D: Dispatch>(
         // A panic in a handler is a bug, but it only costs the connection that triggered it.
         match AssertUnwindSafe(connection).catch_unwind().await {
             Ok(close @ Close::NotReading { .. }) => unread.log_closed(&info, &close),
-            Ok(close @ (Close::Tls(_) | Close::OtherProtocol("TLS"))) => {
-                log_tls_failure(&info, &close, &tls_failures);
-            }
-            Ok(close) => log_end(&info, &close),
+            Ok(close) => log_end(&info, &close, &failures),
             Err(_) => {
                 let (peer, listener) = (info.peer, &info.listener);
                 tracing::error!(%peer, %listener, "request handler panicked; connection closed");
@@ -188,19 +190,11 @@ fn start<D: Dispatch>(
     });
 }
 
-/// A client with wrong settings tries again many times a second.
-fn log_tls_failure(info: &ConnectionInfo, close: &Close, throttle: &LogThrottle) {
+fn log_end(info: &ConnectionInfo, close: &Close, failures: &Failures) {
     let (peer, listener) = (info.peer, &info.listener);
-    match throttle.count() {
+    let count = || failures.count((peer.ip(), discriminant(close)));
+    match (!close.is_ordinary()).then(count).flatten() {
         Some(failures) => tracing::warn!(%peer, %listener, failures, "connection closed: {close}"),
         None => tracing::debug!(%peer, %listener, "connection closed: {close}"),
-    }
-}
-
-fn log_end(info: &ConnectionInfo, close: &Close) {
-    if close.is_ordinary() {
-        tracing::debug!(peer = %info.peer, listener = %info.listener, "connection closed: {close}");
-    } else {
-        tracing::warn!(peer = %info.peer, listener = %info.listener, "connection closed: {close}");
     }
 }

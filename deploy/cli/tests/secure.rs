@@ -241,6 +241,21 @@ fn cve_2026_33558_the_most_detailed_log_holds_no_secret() {
 }
 
 #[test]
+fn repeated_failed_logins_do_not_each_log_a_warning() {
+    const ATTEMPTS: usize = 8;
+    let dir = tempfile::tempdir().unwrap();
+    let log = dir.path().join("log");
+    let mut command = dev_command(&dir.path().join("data"), "--secure ");
+    command.env("OTTLA_LOG", "warn").stderr(std::fs::File::create(&log).unwrap());
+    let (_server, admin) = start_dev(&mut command);
+    for _ in 0..ATTEMPTS {
+        assert_refused(&mut admin.of("bob", "guess").ottla("topics list"), "password");
+    }
+    let warnings = std::fs::read_to_string(log).unwrap().matches("login failed").count();
+    assert!((1..ATTEMPTS - 1).contains(&warnings), "{warnings}");
+}
+
+#[test]
 fn the_status_says_when_it_cannot_read_whether_a_broker_is_drained() {
     let dir = tempfile::tempdir().unwrap();
     let (_server, admin) = dev(dir.path(), "--secure ");
