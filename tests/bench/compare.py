@@ -1,196 +1,178 @@
 #!/usr/bin/env python3
-"""Compares the throughput and latency of one broker of Ottla and of Apache Kafka on the same machine.
+"""Compares one broker of Ottla with one of Apache Kafka that is warmed up, under Kafka's own benchmark tools.
 
-usage: compare.py --ottla PATH --kafka "START COMMAND" [--rounds N] [--seconds S] [--only WORD…]
+usage: compare.py --ottla PATH [--kafka PATH] [--rounds N] [--only WORD…] [--other PATH…] [--config KEY=VALUE…]
 
-Each round runs every case on a new server of each kind, Ottla first in even rounds and Kafka first in odd ones.
-`ottla bench` is the load for both. The table has the medians of all rounds and their ratio. Each round also prints
-how long an `fdatasync` of 4 KiB takes, since the disks of shared machines vary.
-
-`--kafka` is a command that runs a Kafka broker in the foreground, with `{port}` and `{dir}` as placeholders:
-
-    compare.py --ottla target/release/ottla --kafka "tests/compat/java/kafka serve {port} {dir}"
+All brokers run from the beginning to the end, with their default configuration. The load is `ProducerPerformance` and
+`ConsumerPerformance` in one Java process (`PerfTools.java`), on topics of 6 partitions. Two rounds that do not count
+give Java time to compile Kafka and the load. Then each round runs every case on each broker in turn, and the order
+changes from round to round. The table has the medians. `--other` adds other builds of Ottla, for measuring a change.
 """
 
 import argparse
-import json
 import os
-import shlex
+import random
+import re
 import signal
-import socket
 import statistics
 import subprocess
 import sys
 import tempfile
-import time
+from typing import NamedTuple
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "harness"))
-from ports import free_port
+from single_broker import Server, fdatasync_ms
 
-KB = 1000
-
-
-def produce(size, acks, **more):
-    return {"kind": "produce", "size": size, "acks": acks, "durability": "disk", **more}
+HERE = os.path.dirname(os.path.abspath(__file__))
+WARM_UP_ROUNDS = 2
 
 
-CASES = {
-    "produce 1 kB, acks=1": produce(KB, "1"),
-    "produce 1 kB, acks=all, page-cache": produce(KB, "all", durability="page-cache"),
-    "produce 1 kB, acks=all, disk": produce(KB, "all"),
-    "produce 16 kB, acks=1": produce(16 * KB, "1"),
-    "produce 16 kB, acks=all, page-cache": produce(16 * KB, "all", durability="page-cache"),
-    "produce 16 kB, acks=all, disk": produce(16 * KB, "all"),
-    "consume 1 kB": {"kind": "consume", "size": KB},
-    "latency 1 kB, acks=all, page-cache": {
-        "kind": "latency", "size": KB, "acks": "all", "durability": "page-cache",
-    },
-    "latency 1 kB, acks=all, disk": {
-        "kind": "latency", "size": KB, "acks": "all", "durability": "disk",
-    },
-}
+class Case(NamedTuple):
+    name: str
+    record_size: int
+    records: int
+    # Of the producer. A case without them reads what it has written before the first round.
+    properties: str = ""
+    # Records a second. With a limit, the case measures latency.
+    rate: int = -1
 
 
-def wait_for_port(port, process, seconds=60):
-    deadline = time.monotonic() + seconds
-    while time.monotonic() < deadline:
-        if process.poll() is not None:
-            sys.exit(f"the server exited with status {process.returncode}")
-        with socket.socket() as probe:
-            if probe.connect_ex(("127.0.0.1", port)) == 0:
-                return
-        time.sleep(0.05)
-    sys.exit(f"the server does not listen on port {port} after {seconds} s")
+CASES = [
+    Case("1 kB, acks=all", 1000, 200_000, "acks=all"),
+    Case("1 kB, acks=all, lz4, batches of 128 kB", 1000, 300_000,
+         "acks=all compression.type=lz4 batch.size=131072"),
+    Case("100 B, acks=all, batches of 300 B", 100, 30_000, "acks=all batch.size=300 linger.ms=0"),
+    Case("1 kB, acks=1", 1000, 200_000, "acks=1"),
+    Case("100 B, acks=1", 100, 800_000, "acks=1"),
+    Case("consume 1 kB", 1000, 400_000),
+    Case("2,000 records/s of 1 kB, acks=all", 1000, 4_000, "acks=all linger.ms=0", rate=2000),
+]
 
 
-class Server:
-    """A server in its own folder. `stop` also kills its child processes."""
+def topic_of(case):
+    return f"case-{CASES.index(case)}"
 
-    def __init__(self, kind, arguments):
+
+class Load:
+    def __init__(self, arguments):
         self.folder = tempfile.TemporaryDirectory(prefix="compare-")
-        self.port = free_port()
-        if kind == "ottla":
-            command = [
-                arguments.ottla, "dev", "--dir", self.folder.name, "--port", str(self.port),
-                "--coordinator-port", str(free_port()),
-            ]
-        else:
-            filled = arguments.kafka.format(port=self.port, dir=self.folder.name)
-            command = shlex.split(filled)
-        self.log = open(os.path.join(self.folder.name, "server.out"), "w")
         self.process = subprocess.Popen(
-            command, stdout=self.log, stderr=self.log, start_new_session=True)
-        wait_for_port(self.port, self.process)
+            [arguments.kafka, "source", os.path.join(HERE, "PerfTools.java")],
+            env={**os.environ, "KAFKA_HEAP_OPTS": "-Xmx768M"},
+            stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
 
-    def wait_until_it_answers(self, arguments, command):
-        """Waits for Kafka, whose port is open before its broker is ready and before new topics have leaders."""
-        deadline = time.monotonic() + 60
-        while subprocess.run([arguments.ottla, *command], capture_output=True).returncode != 0:
-            if time.monotonic() > deadline:
-                sys.exit(f"timed out after 60 s, waiting for the server to answer `ottla {' '.join(command)}`")
-            time.sleep(0.5)
+    def run(self, *words):
+        print(*words, sep="\t", file=self.process.stdin, flush=True)
+        output = ""
+        for line in self.process.stdout:
+            if line == "end of run\n":
+                return output
+            output += line
+        sys.exit(f"the load ended with status {self.process.wait()}:\n{output[-2000:]}")
 
-    def memory_mb(self):
-        total = 0
-        for entry in os.listdir("/proc"):
-            if not entry.isdigit():
-                continue
-            try:
-                if os.getpgid(int(entry)) != self.process.pid:
-                    continue
-                with open(f"/proc/{entry}/status") as status:
-                    rss = [line for line in status if line.startswith("VmRSS:")]
-                total += int(rss[0].split()[1]) if rss else 0
-            except (OSError, IndexError):
-                pass
-        return total / 1024
+    def values_file(self, size):
+        """Values to choose from, so that the producer does not spend its time on random numbers. They compress well."""
+        path = os.path.join(self.folder.name, f"values-{size}")
+        words = random.Random(size)
+        with open(path, "w") as file:
+            for _ in range(100):
+                print((words.randbytes(10).hex() * size)[:size], file=file)
+        return path
+
+    def produce(self, server, case):
+        """Returns MB/s and the latency's p99 in ms."""
+        output = self.run(
+            "producer", "--topic", topic_of(case), "--num-records", case.records, "--throughput", case.rate,
+            "--payload-file", self.values_file(case.record_size), "--bootstrap-server", server.bootstrap,
+            "--command-property", *(case.properties or "acks=1").split())
+        summary = re.search(rf"^{case.records} records sent.*\(([\d.]+) MB/sec.* (\d+) ms 99th", output, re.MULTILINE)
+        if not summary:
+            sys.exit(f"{server.kind}, {case.name}: not all records were sent:\n{output[-2000:]}")
+        return float(summary[1]), float(summary[2])
+
+    def consume(self, server, case):
+        """Returns MB/s, without the time that joining the group takes."""
+        output = self.run(
+            "consumer", "--topic", topic_of(case), "--num-records", case.records, "--bootstrap-server", server.bootstrap)
+        names, values = ([cell.strip() for cell in line.split(",")] for line in output.splitlines()[-2:])
+        return float(dict(zip(names, values))["fetch.MB.sec"])
+
+    def measure(self, server, case):
+        """Returns the figures of one run by their units."""
+        before = server.cpu_seconds()
+        speed, p99 = self.produce(server, case) if case.properties else (self.consume(server, case), None)
+        cpu = (server.cpu_seconds() - before) / (case.records * case.record_size / 1e9)
+        return {"p99 ms": p99, "CPU s/GB": cpu} if case.rate > 0 else {"MB/s": speed, "CPU s/GB": cpu}
 
     def stop(self):
-        os.killpg(self.process.pid, signal.SIGKILL)
+        self.process.kill()
         self.process.wait()
-        self.log.close()
         self.folder.cleanup()
 
 
-def run(arguments, command):
-    full = [arguments.ottla, *command, "--json"]
-    done = subprocess.run(full, capture_output=True, text=True, timeout=300)
-    if done.returncode != 0:
-        sys.exit(f"{' '.join(full)} failed:\n{done.stderr}")
-    return json.loads(done.stdout.strip().splitlines()[-1])
+def parsed():
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser.add_argument("--ottla", required=True, metavar="PATH", help="the program `ottla`")
+    parser.add_argument("--kafka", default=os.path.join(HERE, "..", "compat", "java", "kafka"), metavar="PATH",
+                        help="the script that runs Kafka (default: tests/compat/java/kafka)")
+    parser.add_argument("--rounds", type=int, default=5, metavar="N", help="default: %(default)s")
+    parser.add_argument("--only", nargs="+", default=[], metavar="WORD",
+                        help="run only the cases whose names contain all of these words")
+    parser.add_argument("--other", nargs="+", default=[], metavar="PATH", help="other builds of `ottla`")
+    parser.add_argument("--config", nargs="+", default=[], metavar="KEY=VALUE", help="properties of Ottla's broker")
+    return parser.parse_args()
 
 
-def measure(arguments, kind, case):
-    server = Server(kind, arguments)
-    try:
-        at = ["--bootstrap-server", f"127.0.0.1:{server.port}"]
-        load = ["bench-topic", "--record-size", str(case["size"])]
-        if kind == "ottla" and case.get("durability") == "page-cache":
-            load += ["--config", "acks.all.durability=page-cache"]
-        acks = ["--acks", case.get("acks", "1")]
-        warm_up, measured = ["--duration", "3s"], ["--duration", f"{arguments.seconds}s"]
-        server.wait_until_it_answers(arguments, ["bench", "produce", *at, *load, "-n", "100"])
-        if case["kind"] == "consume":
-            run(arguments, ["bench", "produce", *at, *load, *measured, *acks])
-            result = run(arguments, ["bench", "consume", *at, "bench-topic"])
-        else:
-            run(arguments, ["bench", case["kind"], *at, *load, *warm_up, *acks])
-            result = run(arguments, ["bench", case["kind"], *at, *load, *measured, *acks])
-        result["memory_mb"] = server.memory_mb()
-        return result
-    finally:
-        server.stop()
+def rounds(load, servers, cases, count):
+    """Returns the values of each row for each server."""
+    figures = {}
+    for number in range(1 - WARM_UP_ROUNDS, count + 1):
+        p50, p99 = fdatasync_ms()
+        title = f"round {number}" if number > 0 else "warm-up"
+        print(f"{title}: fdatasync p50 {p50:.2f} ms, p99 {p99:.2f} ms, load {os.getloadavg()[0]:.1f}", flush=True)
+        for case in cases:
+            for server in servers if number % 2 else reversed(servers):
+                # Otherwise one broker's dirty pages would be written while the next is measured.
+                os.sync()
+                for unit, value in load.measure(server, case).items():
+                    if number > 0:
+                        figures.setdefault((case.name, unit), {}).setdefault(server.kind, []).append(value)
+    figures["resident memory at the end", "MB"] = {server.kind: [server.resident_mb()] for server in servers}
+    return figures
 
 
-def fdatasync_ms():
-    with tempfile.NamedTemporaryFile(prefix="compare-") as file:
-        times = []
-        for _ in range(200):
-            os.write(file.fileno(), b"x" * 4096)
-            began = time.perf_counter()
-            os.fdatasync(file.fileno())
-            times.append((time.perf_counter() - began) * 1000)
-    times.sort()
-    return times[100], times[198]
-
-
-def figure_of(case, result):
-    if case["kind"] == "latency":
-        return result["acknowledged_after"]["p99_ms"]
-    return result["megabytes_per_second"]
+def print_table(figures, others):
+    head = ["case", "unit", "Ottla", "Kafka", "Ottla : Kafka", *others]
+    print("\n| " + " | ".join(head) + " |\n" + "|---" * len(head) + "|")
+    for (name, unit), values in figures.items():
+        ours, theirs, *more = (statistics.median(values[kind]) for kind in ("ottla", "kafka", *others))
+        cells = [f"{ours:,.2f}", f"{theirs:,.2f}", f"{ours / theirs:.2f}" if theirs else "-"]
+        print("| " + " | ".join([name, unit, *cells, *(f"{value:,.2f}" for value in more)]) + " |")
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--ottla", required=True, metavar="PATH", help="the program `ottla`")
-    parser.add_argument("--kafka", required=True, metavar="COMMAND",
-                        help="runs a Kafka broker in the foreground on {port} with its data in {dir}")
-    parser.add_argument("--rounds", type=int, default=3, metavar="N", help="default: %(default)s")
-    parser.add_argument("--seconds", type=int, default=10, metavar="S",
-                        help="duration of each measurement (default: %(default)s)")
-    parser.add_argument("--only", nargs="*", default=[], metavar="WORD",
-                        help="run only the cases whose names contain all of these words")
-    arguments = parser.parse_args()
-    cases = {n: c for n, c in CASES.items() if all(word in n for word in arguments.only)}
-    figures = {name: {"ottla": [], "kafka": []} for name in cases}
-    memory = {"ottla": [], "kafka": []}
-    for number in range(arguments.rounds):
-        p50, p99 = fdatasync_ms()
-        print(f"round {number + 1}: fdatasync p50 {p50:.2f} ms, p99 {p99:.2f} ms", flush=True)
-        order = ["ottla", "kafka"] if number % 2 == 0 else ["kafka", "ottla"]
-        for name, case in cases.items():
-            for kind in order:
-                result = measure(arguments, kind, case)
-                figures[name][kind].append(figure_of(case, result))
-                memory[kind].append(result["memory_mb"])
-                print(f"  {name}: {kind} {figures[name][kind][-1]:.2f}", flush=True)
-    print("\n| case | unit | Ottla | Kafka | Ottla : Kafka |\n|---|---|---|---|---|")
-    for name, case in cases.items():
-        ours, theirs = (statistics.median(figures[name][kind]) for kind in ("ottla", "kafka"))
-        unit = "p99 ms" if case["kind"] == "latency" else "MB/s"
-        print(f"| {name} | {unit} | {ours:.2f} | {theirs:.2f} | {ours / theirs:.2f} |")
-    ours, theirs = (max(memory[kind]) for kind in ("ottla", "kafka"))
-    print(f"| largest resident memory | MB | {ours:.0f} | {theirs:.0f} | {ours / theirs:.2f} |")
+    arguments = parsed()
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
+    cases = [case for case in CASES if all(word in case.name for word in arguments.only)]
+    if not cases:
+        sys.exit("no case has all of these words: " + "; ".join(case.name for case in CASES))
+    subprocess.run([arguments.kafka, "fetch"], check=True, stdout=subprocess.DEVNULL)
+    running = []
+    try:
+        for kind in ("ottla", "kafka"):
+            running.append(Server(kind, arguments))
+        for program in arguments.other:
+            running.append(Server(program, arguments, program))
+        servers = list(running)
+        running.append(load := Load(arguments))
+        for server in servers:
+            for case in cases:
+                server.create_topic(topic_of(case))
+                if not case.properties:
+                    load.produce(server, case)
+        print_table(rounds(load, servers, cases, arguments.rounds), arguments.other)
+    finally:
+        for each in reversed(running):
+            each.stop()
 
 
 main()

@@ -23,67 +23,12 @@ import signal
 import statistics
 import subprocess
 import sys
-import tempfile
-import time
+
+from single_broker import Server, fdatasync_ms
 
 HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path.insert(0, os.path.join(HERE, "..", "harness"))
-from ports import free_port
-
-PARTITIONS = 6
 # Enough for the buffers of 100 producers.
 LOAD_HEAP = "-Xmx1G"
-
-
-class Server:
-    """A server in its own folder. `stop` also kills its child processes."""
-
-    def __init__(self, kind, arguments):
-        self.kind, self.arguments = kind, arguments
-        self.folder = tempfile.TemporaryDirectory(prefix="compare-transactions-")
-        self.port = free_port()
-        self.bootstrap = f"127.0.0.1:{self.port}"
-        if kind == "ottla":
-            command = [
-                arguments.ottla, "dev", "--dir", self.folder.name, "--port", str(self.port),
-                "--coordinator-port", str(free_port())]
-            for setting in arguments.config:
-                command += ["--config", setting]
-        else:
-            command = [arguments.kafka, "serve", str(self.port), self.folder.name]
-        log = open(os.path.join(self.folder.name, "server.out"), "w")
-        self.process = subprocess.Popen(command, stdout=log, stderr=log, start_new_session=True)
-
-    def create_topic(self, name):
-        """Creates a topic as soon as the server is ready."""
-        deadline = time.monotonic() + 60
-        command = [
-            self.arguments.ottla, "topics", "create", name, "--partitions", str(PARTITIONS), "-b", self.bootstrap]
-        while (done := subprocess.run(command, capture_output=True, text=True)).returncode != 0:
-            if time.monotonic() > deadline or self.process.poll() is not None:
-                sys.exit(f"{self.kind}: cannot create a topic: {done.stderr}")
-            time.sleep(0.5)
-
-    def cpu_seconds(self):
-        """The CPU time of all processes of the server."""
-        ticks = 0
-        for pid in filter(str.isdigit, os.listdir("/proc")):
-            try:
-                if os.getpgid(int(pid)) == self.process.pid:
-                    with open(f"/proc/{pid}/stat") as stat:
-                        fields = stat.read().rsplit(")", 1)[1].split()
-                    ticks += int(fields[11]) + int(fields[12])
-            except OSError:
-                pass
-        return ticks / os.sysconf("SC_CLK_TCK")
-
-    def stop(self):
-        try:
-            os.killpg(self.process.pid, signal.SIGKILL)
-        except ProcessLookupError:
-            pass
-        self.process.wait()
-        self.folder.cleanup()
 
 
 class Load:
@@ -124,18 +69,6 @@ class Load:
     def stop(self):
         self.process.kill()
         self.process.wait()
-
-
-def fdatasync_ms():
-    with tempfile.NamedTemporaryFile(prefix="compare-") as file:
-        times = []
-        for _ in range(200):
-            os.write(file.fileno(), b"x" * 4096)
-            began = time.perf_counter()
-            os.fdatasync(file.fileno())
-            times.append((time.perf_counter() - began) * 1000)
-    times.sort()
-    return times[100], times[198]
 
 
 def parsed():
