@@ -8,7 +8,7 @@ use tokio::net::{TcpListener, TcpSocket, lookup_host};
 /// The default length of the queue of connections waiting for `accept`. After a restart all clients
 /// reconnect together; one that finds the queue full retries only after a second or more. The
 /// system may allow less (on Linux `net.core.somaxconn`).
-pub const BACKLOG_MIN: u32 = 1024;
+pub const BACKLOG_MIN: u32 = 8192;
 
 /// The options of a listening socket. Accepted connections inherit the buffer sizes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

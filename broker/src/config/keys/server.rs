@@ -71,7 +71,7 @@ config_keys! {
     Long "socket.connection.setup.timeout.ms" = "10000", Any, ReadOnly, Works:
         "Time that setting up a connection to another broker may take.";
     Int "socket.listen.backlog.size" = "50", AtLeast(1), ReadOnly, Works:
-        "Length of the queue of connections to be accepted; values below 1024 count as 1024.";
+        "Length of the queue of connections to be accepted; values below 8192 count as 8192.";
     Int "socket.receive.buffer.bytes" = "102400", Any, ReadOnly, Works:
         "Receive buffer of sockets; if -1 or not set, the operating system chooses the size.";
     Int "socket.request.max.bytes" = "104857600", AtLeast(1), ReadOnly, Works:
