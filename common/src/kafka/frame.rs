@@ -10,7 +10,8 @@ use super::wire::{Segment, WireError, Writer};
 const LENGTH_SIZE: usize = 4;
 
 /// The most bytes reserved at a time for a frame that has not fully arrived: memory is allocated
-/// for received data, not for a length that the peer claims.
+/// for received data, not for a length that the peer claims. A peer that has sent larger frames
+/// gets room for twice the largest, so that a follower's buffer does not grow by copying.
 const RESERVED_SIZE_MAX: usize = 1024 * 1024;
 
 /// An encoded message, with its length in front.
@@ -78,12 +79,14 @@ pub enum FrameError {
 #[derive(Clone, Debug)]
 pub struct FrameCodec {
     size_max: usize,
+    /// The size of the largest frame received so far.
+    largest: usize,
 }
 
 impl FrameCodec {
     /// Refuses messages of more than `size_max` bytes.
     pub fn new(size_max: usize) -> Self {
-        Self { size_max }
+        Self { size_max, largest: 0 }
     }
 }
 
@@ -114,9 +117,10 @@ impl Decoder for FrameCodec {
         let size = checked_length(*prefix, self.size_max)?;
         let missing = (LENGTH_SIZE + size).saturating_sub(src.len());
         if missing > 0 {
-            src.reserve(missing.min(RESERVED_SIZE_MAX));
+            src.reserve(missing.min(RESERVED_SIZE_MAX.max(2 * self.largest)));
             return Ok(None);
         }
+        self.largest = self.largest.max(size);
         src.advance(LENGTH_SIZE);
         Ok(Some(src.split_to(size).freeze()))
     }
