@@ -56,8 +56,7 @@ pub enum StorageError {
 impl StorageError {
     /// For `map_err`: `map_err(StorageError::io("open", &path))`.
     pub fn io(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
-        let path = path.to_owned();
-        move |source| Self::Io { action, path, source }
+        move |source| Self::Io { action, path: path.to_owned(), source }
     }
 
     /// Whether the error is a shortage of space or file handles. It is temporary and damages no
