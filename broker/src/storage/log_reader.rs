@@ -99,6 +99,7 @@ pub(super) fn read(
         }
         read.segment_base_offset = segment.base_offset();
         let invalid = |error: ScanError| error.into_storage_error(segment.file());
+        let version = segment.version();
         let Some(first) = segment.find_batch(offset).map_err(invalid)? else { continue };
         let size = first.header.size_bytes();
         if first.header.last_offset() >= upper_bound
@@ -106,7 +107,7 @@ pub(super) fn read(
         {
             break;
         }
-        let end = segment.batches_end(&first, request.max_bytes.max(size), upper_bound);
+        let end = segment.batches_end(&first, request.max_bytes.max(size), upper_bound, version);
         let end = end.map_err(invalid)?;
         read.first_offset = first.header.base_offset;
         read.next_offset = end.next_offset;

@@ -84,6 +84,7 @@ pub mod generation;
 mod index_file;
 mod inventory;
 mod kept_files;
+mod known_batches;
 mod leader_epoch_cache;
 pub mod leader_epochs;
 mod loading;

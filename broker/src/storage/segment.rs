@@ -10,12 +10,13 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ottla_common::kafka::record_batch::BatchHeader;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
 use super::aborted_index::{AbortedEntry, AbortedIndex};
 use super::batch_scan::{BatchScan, LOOKUP_PIECE_BYTES, ScanError, ScannedBatch};
 use super::error::{StorageError, is_too_many_open};
 use super::files::{DataFile, FileSystem};
+use super::known_batches::KnownBatches;
 use super::log_config::LogConfig;
 use super::offset_index::OffsetIndex;
 use super::segment_state::{SegmentIndexes, SegmentState};
@@ -73,6 +74,8 @@ pub struct Segment {
     file_system: FileSystem,
     file: DataFile,
     state: RwLock<SegmentState>,
+    /// Taken after `state`.
+    known: Mutex<KnownBatches>,
     /// The indexes are on disk. The recovery point may not pass them before.
     indexes_synced: AtomicBool,
 }
@@ -105,6 +108,7 @@ impl Segment {
             file_system: file_system.clone(),
             file,
             state: RwLock::new(SegmentState::new(indexes, base_offset, now_ms)),
+            known: Mutex::default(),
             indexes_synced: AtomicBool::new(false),
         })
     }
@@ -240,6 +244,9 @@ impl Segment {
             return Err(AppendFailure { source, is_undone });
         }
         let mut state = self.state.write();
+        if let Some(&header) = headers.first() {
+            self.known.lock().note_append(ScannedBatch { position, header });
+        }
         let mut position = position;
         for header in headers {
             // Index entries go to memory, which does not fail.
@@ -262,6 +269,9 @@ impl Segment {
             if offset >= state.end_offset {
                 return Ok(None);
             }
+            if let Some(known) = self.known.lock().find(offset) {
+                return Ok(Some(known));
+            }
             (state.offset_index.lookup(offset)?, state.size)
         };
         let mut scan =
@@ -274,13 +284,20 @@ impl Segment {
         Ok(None)
     }
 
+    /// Changes when the segment is truncated.
+    pub fn version(&self) -> u64 {
+        self.known.lock().version()
+    }
+
     /// The end of the run of whole batches that begins with `first`, lies before `upper_bound`, and
-    /// has at most `max_bytes`; the first batch may be larger.
+    /// has at most `max_bytes`; the first batch may be larger. `version` is [`Segment::version`]
+    /// from before `first` was found.
     pub fn batches_end(
         &self,
         first: &ScannedBatch,
         max_bytes: usize,
         upper_bound: i64,
+        version: u64,
     ) -> Result<BatchesEnd, ScanError> {
         let limit = first.position.saturating_add(max_bytes as u64);
         let (start, size, end_offset) = {
@@ -300,6 +317,7 @@ impl Segment {
             if batch.end() > limit || batch.header.last_offset() >= upper_bound {
                 // Without a batch in the run so far, the run ends where this one begins.
                 next_offset = next_offset.or(Some(batch.header.base_offset));
+                self.known.lock().note_read_end(first.position, batch, version);
                 break;
             }
             (position, next_offset) = (batch.end(), Some(batch.header.next_offset()));
@@ -320,6 +338,7 @@ impl Segment {
         let mut state = self.state.write();
         if let Some(cut) = &cut {
             self.file.set_length(cut.position).map_err(self.error("truncate"))?;
+            self.known.lock().clear();
             // Otherwise a crash could bring back the old end, partly overwritten by newer batches.
             self.file.sync_data().map_err(self.error("flush"))?;
             state.size = cut.position;

@@ -163,3 +163,24 @@ fn readers_can_continue_while_their_segment_is_deleted() {
     log.remove_deleted_files(i64::MAX);
     assert_eq!(read_region(&region).unwrap().len(), 2 * size);
 }
+
+#[test]
+fn a_fetch_that_continues_another_or_the_last_append_reads_nothing_to_find_its_start() {
+    let (fixture, faults) = Fixture::with_faults(LogConfig::default());
+    let log = fixture.open();
+    let first_of = |offset, max_bytes| {
+        let upper_bound = log.log_end_offset();
+        let read = log.read(LogReadRequest { offset, max_bytes, min_one_batch: true, upper_bound });
+        let bytes = read_region(&read.unwrap().region.unwrap()).unwrap();
+        batches(bytes).next().unwrap().unwrap().header.base_offset
+    };
+    (0..10).for_each(|_| drop(append(&log, plain(2, NOW_MS)).unwrap()));
+    first_of(4, 1);
+    let reads = faults.count(FileOperation::Read, ".log");
+    assert_eq!((first_of(6, 1 << 20), first_of(19, 1 << 20)), (6, 18));
+    assert_eq!(faults.count(FileOperation::Read, ".log"), reads);
+
+    log.truncate_to(2).unwrap();
+    (0..10).for_each(|_| drop(append(&log, plain(3, NOW_MS)).unwrap()));
+    assert_eq!(first_of(6, 1 << 20), 5, "other batches are at the remembered positions");
+}
