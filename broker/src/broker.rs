@@ -56,6 +56,7 @@ use crate::metadata::registration_lease::RegistrationLease;
 use crate::metadata::watcher::{ImageHandle, Publishers, TreeCallbacks, follow, image_channel};
 use crate::monitoring::BrokerPages;
 use crate::quotas::Quotas;
+use crate::replication::commit_driver;
 use crate::replication::directories::DirectoryRecord;
 use crate::replication::fetcher::{FetchRules, Fetching};
 use crate::replication::fetcher_pool::FetcherPool;
@@ -160,6 +161,7 @@ impl Broker {
         let other = coordinator.until_answered(async || previous.end().await).await?;
         other.map_or(Ok(()), |holder| Err(id_in_use(&holder)))?;
         let kept = KeptLogs::of(&logs);
+        commit_driver::start(&logs, &background);
         let (registered, lease) = RegistrationLease::new(&client);
         let broker_epoch = lease.broker_epoch();
         let Built { parts, limits, seen } =
@@ -420,6 +422,7 @@ async fn open_logs(config: &BrokerConfig, cluster_id: Uuid) -> Result<Arc<LogMan
         cluster_id: Some(cluster_id),
         recovery_threads_per_dir: recovery_threads.unwrap_or(1).max(1),
         flush_threads_per_dir: FLUSH_THREADS_PER_DIR,
+        journal_bytes_max: config.logs.log_journal_bytes,
         producer_id_expiration_ms: config.logs.producer_id_expiration_ms,
         producer_id_expiration_check_interval_ms: interval(producer_check_ms),
         retention_check_interval_ms: interval(config.logs.log_retention_check_interval_ms),

@@ -168,6 +168,7 @@ pub struct ReplicationConfig {
 /// Fields are named like their keys.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LogsConfig {
+    pub log_journal_bytes: u64,
     pub log_retention_check_interval_ms: u64,
     /// The interval for recovery points.
     pub log_flush_offset_checkpoint_interval_ms: u64,
@@ -514,6 +515,7 @@ impl Read<'_> {
 
     fn logs(&self) -> LogsConfig {
         LogsConfig {
+            log_journal_bytes: self.u64("log.journal.bytes"),
             log_retention_check_interval_ms: self.u64("log.retention.check.interval.ms"),
             log_flush_offset_checkpoint_interval_ms: self
                 .u64("log.flush.offset.checkpoint.interval.ms"),

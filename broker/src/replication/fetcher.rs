@@ -20,6 +20,7 @@ use ottla_common::kafka::messages::fetch::response::PartitionData;
 use ottla_common::kafka::messages::fetch::{FetchRequest, FetchResponse};
 use ottla_common::kafka::wire::Records;
 use ottla_common::shutdown::Shutdown;
+use ottla_common::tasks;
 use ottla_common::types::BrokerId;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -378,14 +379,15 @@ fn take_data(partition: &Partition, leader_epoch: i32, data: PartitionData) -> R
             if partition.log_end_offset() >= data.log_start_offset {
                 return Err(Problem::Leader(ErrorCode::OffsetOutOfRange));
             }
-            return Ok(partition.start_over_at(leader_epoch, data.log_start_offset)?);
+            let start_over = || partition.start_over_at(leader_epoch, data.log_start_offset);
+            return Ok(tasks::block_in_place(start_over)?);
         }
         error => return Err(Problem::Leader(error)),
     }
     if data.diverging_epoch.epoch >= 0 {
         let at = &data.diverging_epoch;
         let diverging = DivergingEpoch { epoch: at.epoch, end_offset: at.end_offset };
-        partition.truncate_diverging(leader_epoch, diverging)?;
+        tasks::block_in_place(|| partition.truncate_diverging(leader_epoch, diverging))?;
         return Ok(());
     }
     let records = match data.records {

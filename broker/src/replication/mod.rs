@@ -17,6 +17,7 @@
 //!   the bandwidth of reassignments.
 
 pub mod assignments;
+pub mod commit_driver;
 pub mod directories;
 pub mod divergence;
 pub mod fetch_fields;

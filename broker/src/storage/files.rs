@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use rustix::fs::{Advice, FallocateFlags};
+use parking_lot::Mutex;
+use rustix::fs::{Advice, FallocateFlags, OFlags};
 use rustix::io::Errno;
 
 use super::open_files::{OpenFiles, Slot};
@@ -118,7 +119,19 @@ impl FileSystem {
             options.open(path)
         })?;
         let slot = self.open_files.admit(file);
-        Ok(DataFile { slot, path: path.to_owned(), file_system: self.clone() })
+        let has_failed_sync = Mutex::new(false);
+        Ok(DataFile { slot, path: path.to_owned(), file_system: self.clone(), has_failed_sync })
+    }
+
+    /// [`FileSystem::open`] for writes that bypass the page cache, if the file system offers that.
+    /// They must be of whole blocks from aligned memory. The file stays open.
+    pub fn open_direct(&self, path: &Path) -> io::Result<DataFile> {
+        let file = self.open(path)?;
+        file.keep_open();
+        match rustix::fs::fcntl_setfl(file.handle()?, OFlags::DIRECT) {
+            Ok(()) | Err(Errno::INVAL) => Ok(file),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// The content of a small file; `None` if it does not exist.
@@ -272,6 +285,9 @@ pub struct DataFile {
     slot: Arc<Slot>,
     path: PathBuf,
     file_system: FileSystem,
+    /// Held during a sync: the kernel reports lost data once, so of two concurrent calls only one
+    /// would get the error.
+    has_failed_sync: Mutex<bool>,
 }
 
 impl Drop for DataFile {
@@ -390,6 +406,15 @@ impl DataFile {
         self.handle()?.set_len(length)
     }
 
+    /// Cuts off what a failed write has left. Counts as a write that has to be synced.
+    pub fn undo_write(&self, position: u64) -> io::Result<()> {
+        self.slot.note_write(|| self.set_length(position))
+    }
+
+    pub fn has_unsynced_writes(&self) -> bool {
+        self.slot.has_unsynced_writes()
+    }
+
     /// Reserves disk space for `length` bytes without changing the file's length. Does nothing on
     /// file systems that cannot do this.
     pub fn reserve(&self, length: u64) -> io::Result<()> {
@@ -411,8 +436,8 @@ impl DataFile {
         }
     }
 
-    /// Syncs the file's data and length. After a failure the data may be lost although the next
-    /// call succeeds, so never retry.
+    /// Syncs the file's data and length. After a failure the data may be lost although the kernel
+    /// would report success the next time, so all later calls fail.
     pub fn sync_data(&self) -> io::Result<()> {
         if self.slot.is_gone() {
             return Ok(());
@@ -422,7 +447,13 @@ impl DataFile {
             Some(_) => self.length()?,
             None => 0,
         };
-        self.slot.note_sync(|| self.handle()?.sync_data())?;
+        self.slot.note_sync(|| {
+            let (file, mut has_failed) = (self.handle()?, self.has_failed_sync.lock());
+            if *has_failed {
+                return Err(io::Error::other("an earlier sync of this file has failed"));
+            }
+            file.sync_data().inspect_err(|_| *has_failed = true)
+        })?;
         if let Some(hook) = &self.file_system.hook {
             hook.synced(&self.path, length);
         }

@@ -1,6 +1,7 @@
 //! Group commit: one `fdatasync` for everybody who waits for a log.
 //!
-//! Each log directory has a queue of logs and a few threads that flush them. Requests that arrive
+//! A log first goes to its directory's [`JournalCommitter`]. For those that cannot use the journal,
+//! each directory has a queue and a few threads that sync their files. Requests that arrive
 //! during a flush only set a flag, and the log is flushed once more for all of them together. So
 //! the groups grow with the load, and no request waits for a timer.
 //!
@@ -9,6 +10,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 use ottla_common::clock::monotonic_ms;
@@ -16,8 +18,10 @@ use parking_lot::{Condvar, Mutex};
 use tracing::{debug, error, warn};
 
 use super::files::Syncing;
+use super::journal_committer::JournalCommitter;
 use super::log::Log;
 use super::log_dirs::LogDir;
+use super::log_manager_config::LogManagerConfig;
 use super::log_sync::BegunFlush;
 
 /// What flushing one log takes on a disk that is not slow.
@@ -140,35 +144,98 @@ impl DirQueue {
     }
 }
 
+/// The two ways to disk of one directory's logs.
+struct DirFlusher {
+    /// `None` if there is no journal.
+    committer: Option<Arc<JournalCommitter>>,
+    queue: Arc<DirQueue>,
+}
+
+impl DirFlusher {
+    fn new(dir: &Arc<LogDir>, journal_bytes_max: u64) -> Self {
+        let (queue, changed) = Default::default();
+        let queue = Arc::new(DirQueue { dir: dir.clone(), queue, changed });
+        let committer = (journal_bytes_max > 0).then(|| {
+            let queue = queue.clone();
+            let fallback = Box::new(move |log| queue.push(log));
+            Arc::new(JournalCommitter::new(dir.clone(), journal_bytes_max, fallback))
+        });
+        Self { committer, queue }
+    }
+
+    fn push(&self, log: Arc<Log>) {
+        match &self.committer {
+            Some(committer) => committer.push(log),
+            None => self.queue.push(log),
+        }
+    }
+
+    /// One of the threads that sync the files of logs.
+    fn run_syncs(&self) {
+        while let Some(logs) = self.queue.pop() {
+            match logs.as_slice() {
+                [log] => run(self, log),
+                logs => run_together(self, logs),
+            }
+        }
+    }
+}
+
 pub struct Flusher {
-    dirs: Vec<Arc<DirQueue>>,
-    threads: Mutex<Vec<std::thread::JoinHandle<()>>>,
+    dirs: Vec<Arc<DirFlusher>>,
+    journal_threads: Threads,
+    sync_threads: Threads,
+}
+
+#[derive(Default)]
+struct Threads(Mutex<Vec<JoinHandle<()>>>);
+
+impl Threads {
+    fn spawn(&self, name: &str, run: Box<dyn FnOnce() + Send>) -> std::io::Result<()> {
+        let thread = std::thread::Builder::new().name(name.to_owned()).spawn(run)?;
+        self.0.lock().push(thread);
+        Ok(())
+    }
+
+    fn join(&self) {
+        let current = std::thread::current().id();
+        for thread in std::mem::take(&mut *self.0.lock()) {
+            // A flusher thread that drops the last handle on the flusher's owner ends up here
+            // itself.
+            if thread.thread().id() != current && thread.join().is_err() {
+                error!("a flusher thread panicked");
+            }
+        }
+    }
 }
 
 impl Flusher {
-    pub fn start(dirs: &[Arc<LogDir>], threads_per_dir: usize) -> std::io::Result<Self> {
-        let queue_of = |dir: &Arc<LogDir>| {
-            let (queue, changed) = Default::default();
-            Arc::new(DirQueue { dir: dir.clone(), queue, changed })
+    pub(super) fn start(dirs: &[Arc<LogDir>], config: &LogManagerConfig) -> std::io::Result<Self> {
+        let flusher = Self {
+            dirs: dirs
+                .iter()
+                .map(|dir| DirFlusher::new(dir, config.journal_bytes_max).into())
+                .collect(),
+            journal_threads: Threads::default(),
+            sync_threads: Threads::default(),
         };
-        let dirs = dirs.iter().map(queue_of).collect();
-        let flusher = Self { dirs, threads: Mutex::default() };
-        for queue in &flusher.dirs {
-            for number in 0..threads_per_dir.max(1) {
-                let queue: Arc<DirQueue> = queue.clone();
-                let builder = std::thread::Builder::new().name(format!("flush-{number}"));
-                let thread = builder.spawn(move || {
-                    while let Some(logs) = queue.pop() {
-                        match logs.as_slice() {
-                            [log] => run(&queue, log),
-                            logs => run_together(&queue, logs),
-                        }
-                    }
-                })?;
-                flusher.threads.lock().push(thread);
+        for dir in &flusher.dirs {
+            for number in 0..config.flush_threads_per_dir.max(1) {
+                let (name, dir) = (format!("flush-{number}"), dir.clone());
+                flusher.sync_threads.spawn(&name, Box::new(move || dir.run_syncs()))?;
             }
         }
+        for committer in flusher.committers() {
+            let (threads, same) = (&flusher.journal_threads, committer.clone());
+            threads.spawn("journal-commit", Box::new(move || committer.run_commits()))?;
+            threads.spawn("journal-retire", Box::new(move || same.run_maintenance()))?;
+        }
         Ok(flusher)
+    }
+
+    /// One for each directory; none if there are no journals.
+    pub fn committers(&self) -> Vec<Arc<JournalCommitter>> {
+        self.dirs.iter().filter_map(|dir| dir.committer.clone()).collect()
     }
 
     /// Asks for a flush of everything appended to `log` so far, without waiting. [`Log::on_flush`]
@@ -181,26 +248,21 @@ impl Flusher {
     }
 
     fn push(&self, log: &Arc<Log>) {
-        let path = log.dir().path();
-        if let Some(queue) = self.dirs.iter().find(|queue| queue.dir.path() == path) {
-            queue.push(log.clone());
+        if let Some(dir) = self.dirs.iter().find(|dir| Arc::ptr_eq(&dir.queue.dir, log.dir())) {
+            dir.push(log.clone());
         }
     }
 
     /// Completes all requested flushes, then ends the threads.
     pub fn stop(&self) {
-        for queue in &self.dirs {
-            queue.queue.lock().stopping = true;
-            queue.changed.notify_all();
+        // The committers first, since they pass logs on.
+        self.committers().iter().for_each(|committer| committer.stop());
+        self.journal_threads.join();
+        for dir in &self.dirs {
+            dir.queue.queue.lock().stopping = true;
+            dir.queue.changed.notify_all();
         }
-        let current = std::thread::current().id();
-        for thread in std::mem::take(&mut *self.threads.lock()) {
-            // A flusher thread that drops the last handle on the flusher's owner ends up here
-            // itself.
-            if thread.thread().id() != current && thread.join().is_err() {
-                error!("a flusher thread panicked");
-            }
-        }
+        self.sync_threads.join();
     }
 }
 
@@ -210,10 +272,10 @@ impl Drop for Flusher {
     }
 }
 
-fn run(queue: &DirQueue, log: &Arc<Log>) {
+fn run(dir: &DirFlusher, log: &Arc<Log>) {
     log.sync().request().begin();
     flush(log);
-    end(queue, log);
+    end(dir, log);
 }
 
 fn flush(log: &Log) {
@@ -224,13 +286,14 @@ fn flush(log: &Log) {
 }
 
 /// A log that was requested again meanwhile is flushed once more.
-fn end(queue: &DirQueue, log: &Arc<Log>) {
+fn end(dir: &DirFlusher, log: &Arc<Log>) {
     if log.sync().request().end() {
-        queue.push(log.clone());
+        dir.push(log.clone());
     }
 }
 
-fn run_together(queue: &DirQueue, logs: &[Arc<Log>]) {
+fn run_together(dir: &DirFlusher, logs: &[Arc<Log>]) {
+    let queue = &dir.queue;
     logs.iter().for_each(|log| log.sync().request().begin());
     let unflushed = logs.iter().filter(|log| log.sync().has_unflushed()).count();
     let syncing = queue.dir.syncing(unflushed);
@@ -257,7 +320,7 @@ fn run_together(queue: &DirQueue, logs: &[Arc<Log>]) {
             Some(flushed) => log.sync().notify(flushed),
             None => flush(log),
         }
-        end(queue, log);
+        end(dir, log);
     }
 }
 

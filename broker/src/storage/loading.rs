@@ -124,8 +124,11 @@ fn load_logs(
     now_ms: i64,
 ) -> Result<(), StorageError> {
     let dir = loaded.dir.clone();
-    loaded.was_clean = dir.take_clean_shutdown()?;
     let checkpoints = dir.checkpoints().load()?;
+    loaded.was_clean = dir.take_clean_shutdown()?;
+    if !loaded.was_clean {
+        dir.journal().replay(&checkpoints.recovery_points)?;
+    }
     let Folders { mut logs, futures, deleted } = list_folders(&config.file_system, loaded)?;
     let present: BTreeSet<&TopicPartition> =
         logs.iter().chain(futures.iter().map(|folder| &folder.topic_partition)).collect();

@@ -437,7 +437,7 @@ impl Log {
         self.folder.check_usable()?;
         // Committed records may not be on disk yet. The new start will be, and must not lie behind
         // the end of the log after a power cut.
-        if offset > self.flushed_offset() && offset <= self.high_watermark() {
+        if offset > self.offsets().synced && offset <= self.high_watermark() {
             self.flush()?;
         }
         self.writer()?.delete_records(offset)
@@ -506,8 +506,8 @@ impl Log {
         self.sync.add_listener(listener);
     }
 
-    /// Brings everything appended so far to disk, on the caller's thread, and returns the flushed
-    /// offset. Most callers ask the [`Flusher`](super::flusher::Flusher) instead.
+    /// Syncs everything appended so far in the segment files, on the caller's thread, and returns
+    /// the flushed offset. Most callers ask the [`Flusher`](super::flusher::Flusher) instead.
     ///
     /// # Errors
     /// If the disk fails. The directory is offline then, and the flush is not retried: we do not
@@ -515,6 +515,12 @@ impl Log {
     pub fn flush(&self) -> Result<i64, StorageError> {
         self.sync.flush()?;
         Ok(self.flushed_offset())
+    }
+
+    /// Has the log's entries in the journal retired, which may take as long as syncing all logs of
+    /// the directory. Callers do this before they take a lock that appends wait for.
+    pub fn retire_journal_entries(&self) -> Result<(), StorageError> {
+        self.folder.leave_journal().map(drop)
     }
 
     pub fn unflushed_records(&self) -> i64 {
@@ -526,7 +532,7 @@ impl Log {
         self.sync.is_due(now_ms, self.config().flush_ms)
     }
 
-    /// Brings to disk what recovery needs for everything before the flushed offset, besides the
+    /// Brings to disk what recovery needs for everything before the synced offset, besides the
     /// batches. Returns the recovery point, which may then be checkpointed.
     ///
     /// # Errors
@@ -554,33 +560,38 @@ impl Log {
     /// With [`Syncing::Later`], the recovery point counts once the caller has synced the volume.
     pub(super) fn close_with(&self, syncing: Syncing) -> Result<i64, StorageError> {
         self.folder.check_usable()?;
-        self.stop();
+        self.stop()?;
         let finished = self.writer.lock().finish(syncing == Syncing::Each);
         finished.map_err(|error| self.folder.failed(error))?;
         match syncing {
             Syncing::Each => self.sync.flush_closed()?,
-            Syncing::Later => drop(self.sync.note_flushed(&self.offsets())),
+            Syncing::Later => drop(self.sync.note_synced(&self.offsets())),
         }
         let recovery_point = self.sync.checkpoint_closed(&self.writer, syncing)?;
         self.remove_deleted_files(i64::MAX);
         Ok(recovery_point)
     }
 
-    /// Closes the log without syncing anything. When this returns, no flush or checkpoint
-    /// uses the files' paths, and the folder may be renamed.
-    pub(super) fn withdraw(&self) {
-        self.stop();
+    /// Closes the log without completing its files. When this returns, no flush, checkpoint or
+    /// journal entry uses the files' paths, and the folder may be renamed.
+    ///
+    /// # Errors
+    /// If the directory is offline. The log is closed all the same.
+    pub(super) fn withdraw(&self) -> Result<(), StorageError> {
+        let stopped = self.stop();
         self.sync.wait_until_idle();
+        stopped
     }
 
     /// From now on nothing is appended, read or flushed.
-    fn stop(&self) {
+    fn stop(&self) -> Result<(), StorageError> {
         {
             // An append that is in progress ends first.
             let _writer = self.writer.lock();
             self.folder.close();
         }
         self.sync.remove_listeners();
+        self.folder.leave_journal().map(drop)
     }
 
     pub fn is_closed(&self) -> bool {

@@ -19,6 +19,7 @@ use super::error::StorageError;
 use super::files::{FileSystem, Syncing};
 use super::generation::Generation;
 use super::inventory::{self, Inventory, KnownSegment};
+use super::journal::Journal;
 use super::meta_properties::MetaProperties;
 use super::open_options::OpenOptions;
 use super::volume::Volume;
@@ -46,7 +47,8 @@ pub struct LogDir {
     was_clean: AtomicBool,
     /// Held while the directory is in use.
     lock: Mutex<Option<Arc<File>>>,
-    volume: Option<Volume>,
+    volume: Option<Arc<Volume>>,
+    journal: Journal,
     space: DiskSpace,
 }
 
@@ -68,6 +70,7 @@ impl LogDir {
             return Err(StorageError::Locked { path: path.to_owned() });
         }
         let properties = MetaProperties::read(file_system, path)?.unwrap_or_default();
+        let volume = Volume::of(file_system, path).map(Arc::new);
         Ok(Self {
             path: path.to_owned(),
             file_system: file_system.clone(),
@@ -81,7 +84,8 @@ impl LogDir {
             has_unclean: AtomicBool::new(false),
             was_clean: AtomicBool::new(false),
             lock: Mutex::new(Some(lock)),
-            volume: Volume::of(file_system, path),
+            journal: Journal::new(file_system, path, volume.clone()),
+            volume,
             space: DiskSpace::default(),
         })
     }
@@ -195,7 +199,7 @@ impl LogDir {
 
     /// How to sync this many logs that were written to.
     pub(super) fn syncing(&self, logs: usize) -> Syncing {
-        Volume::syncing(self.volume.as_ref(), logs)
+        Volume::syncing(self.volume.as_deref(), logs)
     }
 
     /// Syncs the volume if `syncing` left that for later.
@@ -210,6 +214,28 @@ impl LogDir {
             }
             _ => Ok(()),
         }
+    }
+
+    pub(super) fn journal(&self) -> &Journal {
+        &self.journal
+    }
+
+    /// Retires the journal's laps up to number `lap`.
+    ///
+    /// # Errors
+    /// If the disk fails; the directory is offline then.
+    pub(super) fn retire_journal_through(self: &Arc<Self>, lap: u64) -> Result<(), StorageError> {
+        // After a failure, the next start needs the journal as it is.
+        self.check_online()?;
+        self.journal.retire_through(lap).inspect_err(|error| self.fail(error))
+    }
+
+    /// Retires all laps: everything that was flushed is in the segment files then.
+    ///
+    /// # Errors
+    /// If the disk fails; the directory is offline then.
+    pub(super) fn empty_journal(self: &Arc<Self>) -> Result<(), StorageError> {
+        self.retire_journal_through(u64::MAX)
     }
 
     /// Total and usable bytes of the volume.
@@ -227,6 +253,8 @@ impl LogDir {
         let shutdown_epoch = mark.map(|mark| broker_epoch_of(&mark).unwrap_or(-1));
         *self.segments.lock() = inventory::take(&self.file_system, &self.path, shutdown_epoch)?;
         if was_clean {
+            // Before the mark is removed, which alone tells that a journal is outdated.
+            self.journal.discard()?;
             self.file_system.remove(&path).map_err(StorageError::io("remove", &path))?;
             let synced = self.file_system.sync_folder(&self.path);
             synced.map_err(StorageError::io("flush", &self.path))?;

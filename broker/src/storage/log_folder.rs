@@ -8,11 +8,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ottla_common::types::{TopicId, TopicPartition};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::checkpoints::{PARTITION_METADATA_FILE, write_topic_id};
 use super::error::StorageError;
 use super::files::FileSystem;
+use super::journal_guard::JournalGuard;
 use super::log_dirs::LogDir;
 
 #[derive(Debug)]
@@ -23,6 +24,7 @@ pub(super) struct LogFolder {
     topic_id: Mutex<Option<TopicId>>,
     closed: AtomicBool,
     unsynced: UnsyncedNames,
+    journal_guard: JournalGuard,
 }
 
 /// What the next flush has to sync besides the segments.
@@ -57,7 +59,8 @@ impl LogFolder {
             folder: AtomicBool::new(is_new),
         };
         let (topic_id, closed) = (Mutex::new(topic_id), AtomicBool::new(false));
-        Self { topic_partition, dir, path, topic_id, closed, unsynced }
+        let journal_guard = JournalGuard::default();
+        Self { topic_partition, dir, path, topic_id, closed, unsynced, journal_guard }
     }
 
     pub fn topic_partition(&self) -> &TopicPartition {
@@ -122,6 +125,15 @@ impl LogFolder {
             true => StorageError::Closed { path: self.path.clone() },
             false => self.failed(error),
         }
+    }
+
+    pub fn journal_guard(&self) -> &JournalGuard {
+        &self.journal_guard
+    }
+
+    /// To be called before any change but an append; see [`JournalGuard::leave`].
+    pub fn leave_journal(&self) -> Result<MutexGuard<'_, u64>, StorageError> {
+        self.journal_guard.leave(&self.dir)
     }
 
     /// Files were created, renamed or removed.

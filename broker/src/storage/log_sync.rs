@@ -1,16 +1,19 @@
-//! Syncs one log to disk and tracks the flushed offset. A **flush** syncs batches. A **checkpoint**
-//! also syncs the other files that recovery needs, and advances the recovery point. The
-//! [`super::flusher`] requests flushes, the [`super::log_manager`] checkpoints. Appends continue
-//! meanwhile.
+//! Syncs one log to disk and tracks the flushed offset. A **flush** syncs batches, in
+//! their segments or in the journal. A **checkpoint** also syncs the other files that recovery
+//! needs, and advances the recovery point. The [`super::flusher`] requests flushes, the
+//! [`super::log_manager`] checkpoints. Appends continue meanwhile.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use parking_lot::{Mutex, MutexGuard, RwLock};
+use arc_swap::ArcSwap;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::error::StorageError;
 use super::files::{BegunSync, Syncing};
 use super::flush_request::FlushRequest;
+use super::journal::JournaledSegment;
+use super::journal::format::{COMMIT_BYTES_MAX, CommitBuffer, EntryPlace};
 use super::leader_epoch_cache::LeaderEpochCache;
 use super::log_folder::LogFolder;
 use super::offsets::{LogOffsets, OffsetTracker};
@@ -24,19 +27,43 @@ use super::writer::LogWriter;
 /// [`Log::flush`](super::log::Log::flush).
 pub type FlushListener = Arc<dyn Fn(i64) + Send + Sync>;
 
+/// A log with more new bytes than this syncs its own file: the sync then costs less than writing
+/// them twice.
+const JOURNALED_BYTES_MAX: u64 = if cfg!(test) { 8 * 1024 } else { 256 * 1024 };
+
+// Otherwise a log could wait for ever for a commit with room.
+const _: () = assert!(2 * JOURNALED_BYTES_MAX <= COMMIT_BYTES_MAX as u64);
+
+/// How much of the active segment is on disk, with all segments before it.
+#[derive(Clone, Copy, Debug)]
+struct FlushedPosition {
+    base_offset: i64,
+    size: u64,
+    /// It is void after another truncation.
+    truncations: u64,
+}
+
+impl FlushedPosition {
+    /// The end of the last segment, for a flush that begins now.
+    fn end_of(segments: &[Arc<Segment>], before: &LogOffsets) -> Option<Self> {
+        let (active, truncations) = (segments.last()?, before.truncations);
+        Some(Self { base_offset: active.base_offset(), size: active.size(), truncations })
+    }
+}
+
 pub(super) struct LogSync {
     folder: Arc<LogFolder>,
     segments: Arc<SegmentList>,
     offsets: Arc<OffsetTracker>,
     epochs: Arc<LeaderEpochCache>,
-    /// Held during a flush.
-    flushing: Mutex<()>,
+    /// Held during a flush. `None` until the segment files were synced once.
+    flushing: Mutex<Option<FlushedPosition>>,
     /// Held while a checkpoint is prepared.
     checkpointing: Mutex<()>,
     request: FlushRequest,
     /// Wall time of the last flush that `flush.ms` asked for.
     last_flush_ms: AtomicI64,
-    listeners: RwLock<Vec<FlushListener>>,
+    listeners: ArcSwap<Vec<FlushListener>>,
 }
 
 /// A flush that ends when the whole volume was synced.
@@ -44,7 +71,28 @@ pub(super) struct BegunFlush<'a> {
     log: &'a LogSync,
     before: LogOffsets,
     files: Vec<(Arc<Segment>, BegunSync)>,
-    _flushing: MutexGuard<'a, ()>,
+    end: Option<FlushedPosition>,
+    flushing: MutexGuard<'a, Option<FlushedPosition>>,
+}
+
+/// A flush that ends when a commit of the journal is on disk.
+pub(super) struct JournaledFlush<'a> {
+    log: &'a LogSync,
+    pub journaled: JournaledSegment,
+    end: FlushedPosition,
+    flushing: MutexGuard<'a, Option<FlushedPosition>>,
+    last_lap: MutexGuard<'a, u64>,
+}
+
+/// What became of a log's new batches when they were offered to a commit of the journal.
+pub(super) enum JournalOffer<'a> {
+    Taken(JournaledFlush<'a>),
+    /// Everything is on disk already.
+    NothingNew,
+    /// They have to wait for the next commit.
+    NoRoom,
+    /// The log has to sync its own files.
+    Declined,
 }
 
 /// A checkpoint that counts when the whole volume was synced.
@@ -70,7 +118,7 @@ impl LogSync {
             checkpointing: Mutex::default(),
             request: FlushRequest::default(),
             last_flush_ms: AtomicI64::new(0),
-            listeners: RwLock::default(),
+            listeners: ArcSwap::default(),
         }
     }
 
@@ -79,13 +127,13 @@ impl LogSync {
     }
 
     pub fn add_listener(&self, listener: FlushListener) {
-        self.listeners.write().push(listener);
+        self.listeners
+            .rcu(|listeners| [listeners.as_slice(), std::slice::from_ref(&listener)].concat());
     }
 
-    /// Breaks reference cycles: a listener may own the owner of this log. Must not be called with
-    /// the writer's lock: a running listener may wait for an append.
+    /// Breaks reference cycles: a listener may own the owner of this log.
     pub fn remove_listeners(&self) {
-        self.listeners.write().clear();
+        self.listeners.store(Arc::default());
     }
 
     /// Waits until no flush or checkpoint is running.
@@ -110,24 +158,28 @@ impl LogSync {
         check: fn(&LogFolder) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
         let flushed = {
-            let _flushing = self.flushing.lock();
+            let mut flushing = self.flushing.lock();
             // The log may have been closed, or its disk may have failed, while this waited.
             check(&self.folder)?;
             let before = self.offsets.get();
-            self.sync_files(before.flushed).inspect_err(|error| {
+            let segments = self.segments.load_full();
+            let end = FlushedPosition::end_of(&segments, &before);
+            self.sync_files(&segments, before.synced).inspect_err(|error| {
                 if !error.is_too_many_open() {
                     self.folder.dir().fail(error);
                 }
             })?;
-            self.note_flushed(&before)
+            *flushing = end;
+            self.note_synced(&before)
         };
         self.notify(flushed);
         Ok(())
     }
 
-    /// Everything that the log had `before` is on disk. Returns the flushed offset if it moved.
-    pub fn note_flushed(&self, before: &LogOffsets) -> Option<i64> {
-        let after = self.offsets.note_flushed(before);
+    /// Everything that the log had `before` is on disk in the segment files. Returns the flushed
+    /// offset if it moved.
+    pub fn note_synced(&self, before: &LogOffsets) -> Option<i64> {
+        let after = self.offsets.note_synced(before);
         (after.flushed > before.flushed).then_some(after.flushed)
     }
 
@@ -135,8 +187,7 @@ impl LogSync {
     /// somebody who wants to close it.
     pub fn notify(&self, flushed: Option<i64>) {
         let Some(flushed) = flushed else { return };
-        let listeners = self.listeners.read().clone();
-        for listener in &listeners {
+        for listener in self.listeners.load().iter() {
             listener(flushed);
         }
     }
@@ -148,11 +199,54 @@ impl LogSync {
         self.folder.check_usable().ok()?;
         let before = self.offsets.get();
         let segments = self.segments.load_full();
-        let unflushed = segments.iter().filter(|segment| segment.end_offset() > before.flushed);
-        let files = unflushed.map(|segment| (segment.clone(), segment.file().begin_sync()));
+        let end = FlushedPosition::end_of(&segments, &before);
+        let unsynced = segments.iter().filter(|segment| segment.needs_sync(before.synced));
+        let files = unsynced.map(|segment| (segment.clone(), segment.file().begin_sync()));
         let files = files.collect();
         self.folder.begin_volume_sync();
-        Some(BegunFlush { log: self, before, files, _flushing: flushing })
+        Some(BegunFlush { log: self, before, files, end, flushing })
+    }
+
+    /// Copies the batches that are not on disk into a commit of the journal. They must directly
+    /// follow what is on disk, in a file whose name is on disk.
+    pub fn offer_to_journal(&self, commit: &mut CommitBuffer) -> JournalOffer<'_> {
+        self.try_offer(commit).unwrap_or(JournalOffer::Declined)
+    }
+
+    fn try_offer(&self, commit: &mut CommitBuffer) -> Option<JournalOffer<'_>> {
+        // The committer serves all logs, and waits for none.
+        let flushing = self.flushing.try_lock()?;
+        let last_lap = self.folder.journal_guard().try_enter()?;
+        self.folder.check_usable().ok()?;
+        let before = self.offsets.get();
+        let (segment, start) = (self.segments.active(), (*flushing)?);
+        let is_current =
+            start.truncations == before.truncations && start.base_offset == segment.base_offset();
+        if !is_current || self.folder.has_unsynced_names() {
+            return None;
+        }
+        if before.flushed == before.end {
+            return Some(JournalOffer::NothingNew);
+        }
+        let (size, end_offset) = {
+            let state = segment.state().read();
+            (state.size, state.end_offset)
+        };
+        let length = size.checked_sub(start.size).filter(|it| *it <= JOURNALED_BYTES_MAX)?;
+        let place = EntryPlace {
+            folder_name: self.folder.path().file_name()?.to_str()?,
+            topic_id: self.folder.topic_id().unwrap_or_default(),
+            base_offset: start.base_offset,
+            position: start.size,
+            end_offset,
+        };
+        let read = |batches: &mut [u8]| segment.file().read_exact_at(batches, start.size);
+        if !commit.add(&place, usize::try_from(length).ok()?, read).ok()? {
+            return Some(JournalOffer::NoRoom);
+        }
+        let journaled = JournaledSegment { segment, offsets: self.offsets.clone(), before };
+        let end = FlushedPosition { size, ..start };
+        Some(JournalOffer::Taken(JournaledFlush { log: self, journaled, end, flushing, last_lap }))
     }
 
     /// Whether a flush has anything to sync.
@@ -168,13 +262,13 @@ impl LogSync {
     /// Syncs all files of a log that has just been recovered.
     pub fn sync_recovered(&self) -> Result<(), StorageError> {
         self.folder.distrust_names();
-        self.sync_files(-1).inspect_err(|error| self.folder.dir().fail(error))
+        let synced = self.sync_files(&self.segments.load_full(), -1);
+        synced.inspect_err(|error| self.folder.dir().fail(error))
     }
 
-    fn sync_files(&self, flushed: i64) -> Result<(), StorageError> {
+    fn sync_files(&self, segments: &[Arc<Segment>], synced: i64) -> Result<(), StorageError> {
         self.folder.sync_topic_id()?;
-        let segments = self.segments.load_full();
-        for segment in segments.iter().filter(|segment| segment.end_offset() > flushed) {
+        for segment in segments.iter().filter(|segment| segment.needs_sync(synced)) {
             segment.sync_data().map_err(segment.error("flush"))?;
         }
         self.folder.sync_names()
@@ -191,7 +285,7 @@ impl LogSync {
         self.unflushed_records() > 0
     }
 
-    /// Writes what recovery needs for everything before the flushed offset: indexes of closed
+    /// Writes what recovery needs for everything before the synced offset: indexes of closed
     /// segments, producer snapshots, leader epochs. `syncing` says whether this syncs them too.
     pub fn begin_checkpoint(
         &self,
@@ -220,7 +314,7 @@ impl LogSync {
         writer: &Mutex<LogWriter>,
         syncing: Syncing,
     ) -> Result<LogOffsets, StorageError> {
-        // Read first: what is flushed from here on may need more than is synced here.
+        // Read first: what is synced from here on may need more than is synced here.
         let before = self.offsets.get();
         let sync = || {
             if let Some((_active, closed)) = self.segments.load_full().split_last() {
@@ -258,16 +352,31 @@ impl LogSync {
 impl BegunFlush<'_> {
     /// The volume was synced. Returns the flushed offset if it moved, for [`LogSync::notify`],
     /// which has to wait until all flushes that began together have ended.
-    pub fn end(self) -> Option<i64> {
+    pub fn end(mut self) -> Option<i64> {
         for (segment, begun) in &self.files {
             segment.file().end_sync(begun);
         }
-        self.log.note_flushed(&self.before)
+        *self.flushing = self.end;
+        self.log.note_synced(&self.before)
     }
 
     /// The volume could not be synced.
     pub fn abort(&self) {
         self.log.folder.distrust_names();
+    }
+}
+
+impl JournaledFlush<'_> {
+    /// The commit may have reached this lap, whether it succeeded or not.
+    pub fn note_lap(&mut self, lap: u64) {
+        *self.last_lap = lap.max(*self.last_lap);
+    }
+
+    /// The commit is on disk. Returns the flushed offset, for [`LogSync::notify`], which has to
+    /// wait until all flushes of the commit have ended.
+    pub fn end(mut self) -> i64 {
+        *self.flushing = Some(self.end);
+        self.log.offsets.note_journaled(&self.journaled.before).flushed
     }
 }
 

@@ -16,6 +16,7 @@
 //! | `cleaner-offset-checkpoint` | how far logs are compacted | [`dir_checkpoints`] |
 //! | `segments-at-shutdown` | the segments that a clean stop left | `inventory` |
 //! | `directory-generation` | tells the directory from an older copy | [`generation`] |
+//! | `journal-0`, `journal-1` | recent batches of all logs; none after a clean stop | `journal` |
 //! | `<topic>-<partition>/` | a log | |
 //! | `<topic>-<partition>.<id>-delete/` | a deleted log, perhaps still read | [`log_manager`] |
 //! | `<topic>-<partition>.<id>-stray/` | another topic's log, kept | [`log_manager`] |
@@ -36,13 +37,16 @@
 //! | `*.damaged`, `*.kept` | what was taken out of a damaged log, for operators | `kept_files` |
 //! | `*.deleted`, `*.cleaned`, `*.swap`, `*.tmp` | temporary; see | [`temporary_files`] |
 //!
-//! Kafka reads all of this, and we read what Kafka left, after a clean stop or a crash.
+//! Kafka reads all of this but the journal, and we read what Kafka left, after a clean stop or a
+//! crash. Only after a power cut does Kafka miss something: the records that are in the journal
+//! alone.
 //!
 //! # What is on disk when
 //!
 //! An append writes batches to the page cache. Their order is final then, and they can be read. A
-//! **flush** ([`log_sync`], requested through the [`flusher`]) syncs the segment files, and the
-//! folder if it has new names. Everything below `flushed_offset` survives a power cut.
+//! **flush** ([`log_sync`], requested through the [`flusher`]) copies them into the directory's
+//! journal, together with those of other logs, or else syncs the segment files, and the folder if
+//! it has new names. Everything below `flushed_offset` survives a power cut.
 //!
 //! Indexes, snapshots and epochs only repeat what the batches say. [`log::Log::prepare_checkpoint`]
 //! syncs them, after which the **recovery point** may be checkpointed; what lies before it is not
@@ -83,6 +87,9 @@ mod folder_names;
 pub mod generation;
 mod index_file;
 mod inventory;
+mod journal;
+pub mod journal_committer;
+mod journal_guard;
 mod kept_files;
 mod known_batches;
 mod leader_epoch_cache;

@@ -2,7 +2,7 @@
 //! change together, and always satisfy:
 //!
 //! ```text
-//! start ≤ recovery_point ≤ flushed ≤ end
+//! start ≤ recovery_point ≤ synced ≤ flushed ≤ end
 //! start ≤ high_watermark ≤ end
 //! ```
 
@@ -15,7 +15,9 @@ pub struct LogOffsets {
     pub start: i64,
     /// Everything before it was on disk, with its indexes, when the last checkpoint was prepared.
     pub recovery_point: i64,
-    /// Everything before it is on disk.
+    /// Everything before it is on disk in the segment files.
+    pub synced: i64,
+    /// Everything before it is on disk, in the segment files or in the journal.
     pub flushed: i64,
     /// Everything before it is committed.
     pub high_watermark: i64,
@@ -30,13 +32,15 @@ impl LogOffsets {
     /// The offsets after recovery, which has synced everything that is in the log.
     pub fn opened(start: i64, high_watermark: i64, end: i64) -> Self {
         let high_watermark = high_watermark.clamp(start, end);
-        Self { start, recovery_point: end, flushed: end, high_watermark, end, truncations: 0 }
+        let (recovery_point, synced, flushed) = (end, end, end);
+        Self { start, recovery_point, synced, flushed, high_watermark, end, truncations: 0 }
     }
 
     fn check(&self) {
         assert!(
             self.start <= self.recovery_point
-                && self.recovery_point <= self.flushed
+                && self.recovery_point <= self.synced
+                && self.synced <= self.flushed
                 && self.flushed <= self.end
                 && self.start <= self.high_watermark
                 && self.high_watermark <= self.end,
@@ -47,6 +51,7 @@ impl LogOffsets {
     fn truncate(&mut self, end: i64) {
         self.end = self.end.min(end);
         self.flushed = self.flushed.min(end);
+        self.synced = self.synced.min(end);
         self.recovery_point = self.recovery_point.min(end);
         self.high_watermark = self.high_watermark.min(end);
         self.truncations += 1;
@@ -55,6 +60,7 @@ impl LogOffsets {
     fn advance_start(&mut self, start: i64) {
         self.start = self.start.max(start);
         self.recovery_point = self.recovery_point.max(self.start);
+        self.synced = self.synced.max(self.start);
         self.flushed = self.flushed.max(self.start);
         self.high_watermark = self.high_watermark.max(self.start);
     }
@@ -101,8 +107,19 @@ impl OffsetTracker {
         offsets.high_watermark
     }
 
-    /// Everything is on disk that the log had when `before` was read.
-    pub fn note_flushed(&self, before: &LogOffsets) -> LogOffsets {
+    /// Everything that the log had when `before` was read is on disk in the segment files.
+    pub fn note_synced(&self, before: &LogOffsets) -> LogOffsets {
+        self.update(|offsets| {
+            if offsets.truncations == before.truncations {
+                offsets.synced = offsets.synced.max(before.end);
+                offsets.flushed = offsets.flushed.max(before.end);
+            }
+        })
+    }
+
+    /// Everything that the log had when `before` was read is on disk, some of it only in the
+    /// journal.
+    pub fn note_journaled(&self, before: &LogOffsets) -> LogOffsets {
         self.update(|offsets| {
             if offsets.truncations == before.truncations {
                 offsets.flushed = offsets.flushed.max(before.end);
@@ -110,12 +127,22 @@ impl OffsetTracker {
         })
     }
 
-    /// Whatever recovery needs for the records that were flushed when `before` was read is on disk.
+    /// The journal has synced the segments of what the log had when `before` was read. This never
+    /// moves the flushed offset: only a flush may, because it calls the listeners.
+    pub fn note_retired(&self, before: &LogOffsets) {
+        self.update(|offsets| {
+            if offsets.truncations == before.truncations {
+                offsets.synced = offsets.synced.max(before.end.min(offsets.flushed));
+            }
+        });
+    }
+
+    /// Whatever recovery needs for the records that were synced when `before` was read is on disk.
     /// Returns the recovery point.
     pub fn note_checkpoint(&self, before: &LogOffsets) -> i64 {
         let offsets = self.update(|offsets| {
             if offsets.truncations == before.truncations {
-                offsets.recovery_point = offsets.recovery_point.max(before.flushed);
+                offsets.recovery_point = offsets.recovery_point.max(before.synced);
             }
         });
         offsets.recovery_point

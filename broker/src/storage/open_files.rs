@@ -222,6 +222,11 @@ impl Slot {
         Ok(())
     }
 
+    pub fn has_unsynced_writes(&self) -> bool {
+        let state = self.state.lock();
+        state.begun != state.synced
+    }
+
     pub fn ended_writes(&self) -> u64 {
         self.state.lock().ended
     }

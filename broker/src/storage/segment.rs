@@ -240,7 +240,7 @@ impl Segment {
         }
         if let Err(source) = self.file.write_all_vectored_at(buffers, position) {
             // A file that could not be opened was not written to.
-            let is_undone = is_too_many_open(&source) || self.file.set_length(position).is_ok();
+            let is_undone = is_too_many_open(&source) || self.file.undo_write(position).is_ok();
             return Err(AppendFailure { source, is_undone });
         }
         let mut state = self.state.write();
@@ -368,6 +368,11 @@ impl Segment {
         state.time_index.push(max)?;
         state.offset_index.entries_mut().seal()?;
         state.time_index.entries_mut().seal()
+    }
+
+    /// Whether a flush has to sync the file, if the log is synced up to `synced_offset`.
+    pub fn needs_sync(&self, synced_offset: i64) -> bool {
+        self.end_offset() > synced_offset || self.file.has_unsynced_writes()
     }
 
     pub fn sync_data(&self) -> io::Result<()> {

@@ -17,7 +17,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 
-use super::files::{FileSystem, Syncing};
+use super::error::StorageError;
+use super::files::{DataFile, FileSystem, Syncing};
 
 /// The `statfs` types of ext4, XFS, Btrfs and tmpfs.
 const FILE_SYSTEMS: [i128; 4] = [0xEF53, 0x5846_5342, 0x9123_683E, 0x0102_1994];
@@ -72,6 +73,21 @@ impl Volume {
         self.has_failed.store(synced.is_err(), Ordering::Release);
         synced
     }
+}
+
+/// Syncs files of one volume, all at once if they are many.
+pub fn sync_files(volume: Option<&Volume>, files: &[&DataFile]) -> Result<(), StorageError> {
+    let is_together = Volume::syncing(volume, files.len()) == Syncing::Later;
+    if let Some(volume) = volume.filter(|_| is_together) {
+        let begun: Vec<_> = files.iter().map(|file| file.begin_sync()).collect();
+        // After an error, each file finds out whether it is affected.
+        if volume.sync().is_ok() {
+            files.iter().zip(&begun).for_each(|(file, begun)| file.end_sync(begun));
+            return Ok(());
+        }
+    }
+    let sync = |file: &&DataFile| file.sync_data().map_err(StorageError::io("flush", file.path()));
+    files.iter().try_for_each(sync)
 }
 
 fn version_of(release: &str) -> Option<(u32, u32)> {

@@ -33,6 +33,7 @@ impl Partition {
         }
         // Leaves little to flush while appends are blocked.
         future.flush()?;
+        self.log().retire_journal_entries()?;
         let role = self.role.write();
         let old = self.log();
         let left = old.bytes_between(future.log_end_offset(), old.log_end_offset());

@@ -226,7 +226,7 @@ impl Pass<'_> {
     /// segments as they are, with the gaps that compaction leaves.
     fn secure(&self, offset: i64) -> Result<(), CleanError> {
         let log = self.log;
-        if log.flushed_offset() < offset {
+        if log.offsets().synced < offset {
             log.flush()?;
         }
         log.prepare_checkpoint()?;

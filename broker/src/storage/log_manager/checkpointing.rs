@@ -28,6 +28,9 @@ impl LogManager {
 
     /// If files have to be written for many logs, the volume is synced once for all of them.
     fn checkpoint_dir(&self, dir: &Arc<LogDir>) -> Result<(), StorageError> {
+        // Recovery points never pass records that are only in the journal.
+        dir.empty_journal()?;
+        dir.journal().resume();
         let logs = self.logs_in(dir);
         let (many, few): (Vec<_>, Vec<_>) =
             logs.into_iter().partition(|log| log.epochs().is_dirty());
@@ -82,6 +85,10 @@ impl LogManager {
 
     fn close_logs(&self, broker_epoch: i64) {
         for dir in self.dirs.iter().filter(|dir| dir.check_online().is_ok()) {
+            if let Err(error) = dir.journal().close() {
+                dir.fail(&error);
+                continue;
+            }
             let mut closed = Vec::new();
             let logs = self.logs_in(dir);
             let syncing = dir.syncing(logs.len());

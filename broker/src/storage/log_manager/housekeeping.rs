@@ -30,6 +30,10 @@ impl LogManager {
         let expiry = is_clock_trusted && is_due(&self.last_expiry_ms, interval_ms);
         // Files with unsynced data cannot be closed, so when too many are open, flushes are due.
         let is_crowded = self.config.file_system.is_crowded();
+        for dir in self.dirs().iter().filter(|_| is_crowded) {
+            // A directory that fails reports that by itself.
+            let _ = dir.empty_journal();
+        }
         for log in &logs {
             let delete = match is_clock_trusted {
                 true => Log::delete_old_segments,

@@ -125,8 +125,7 @@ impl LogManager {
         let _changing = self.changing.lock();
         self.drop_future(topic_partition)?;
         let Some(log) = self.logs.write().online.remove(topic_partition) else { return Ok(false) };
-        log.withdraw();
-        log.dir().check_online()?;
+        log.withdraw()?;
         let renamed = self.rename_folder(&log, DELETE_SUFFIX)?;
         info!(log = %topic_partition, folder = %renamed.display(), "deleted the log");
         self.remove_later(renamed, log.config().file_delete_delay_ms);
@@ -146,8 +145,7 @@ impl LogManager {
         let Some(future) = self.logs.write().future.remove(topic_partition) else {
             return Ok(false);
         };
-        future.withdraw();
-        if future.dir().check_online().is_ok() {
+        if future.withdraw().is_ok() {
             info!(log = %topic_partition, "deleting an unfinished copy of the log");
             let path = self.rename_folder(&future, DELETE_SUFFIX)?;
             self.remove_later(path, 0);
@@ -183,6 +181,8 @@ impl LogManager {
         self.drop_future(log.topic_partition())?;
         self.logs.write().online.remove(log.topic_partition());
         close_and_keep(log);
+        // Otherwise the journal may still have entries for the folder's present name.
+        log.dir().check_online()?;
         let renamed = self.rename_folder(log, STRAY_SUFFIX)?;
         self.logs.write().stray.push(renamed);
         Ok(())

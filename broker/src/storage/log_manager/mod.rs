@@ -99,7 +99,7 @@ impl LogManager {
             loaded.len() < config.dirs.len() || loaded.iter().any(|loaded| !loaded.is_complete);
         let was_clean_start = loaded.iter().all(|loaded| loaded.was_clean);
         let logs = join(loaded)?;
-        let flusher = Flusher::start(&dirs, config.flush_threads_per_dir)
+        let flusher = Flusher::start(&dirs, &config)
             .map_err(StorageError::io("start flusher threads for", Path::new("log.dirs")))?;
         info!(logs = logs.online.len(), damaged = logs.damaged.len(), was_clean_start, "logs open");
         let producer_id_expiration_ms = AtomicI64::new(config.producer_id_expiration_ms);

@@ -147,8 +147,8 @@ impl LogManager {
             dir.fail(&error);
             return Err(error);
         }
-        old.withdraw();
-        let is_renamed = match self.rename_folder(&old, DELETE_SUFFIX) {
+        let renamed = old.withdraw().and_then(|()| self.rename_folder(&old, DELETE_SUFFIX));
+        let is_renamed = match renamed {
             Ok(path) => {
                 self.remove_later(path, old.config().file_delete_delay_ms);
                 true

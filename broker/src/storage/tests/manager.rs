@@ -10,13 +10,13 @@ fn config(dirs: &[&Path]) -> LogManagerConfig {
     LogManagerConfig::new(dirs, BrokerId(1))
 }
 
-fn create(manager: &LogManager, partition: i32, topic_id: TopicId) -> Arc<Log> {
+pub(super) fn create(manager: &LogManager, partition: i32, topic_id: TopicId) -> Arc<Log> {
     let key = TopicPartition::new("t", partition);
     manager.get_or_create(&key, topic_id, Arc::default(), NOW_MS).unwrap()
 }
 
 /// Flushes through the flusher and waits for it.
-fn flush(manager: &LogManager, log: &Arc<Log>) {
+pub(super) fn flush(manager: &LogManager, log: &Arc<Log>) {
     let (sender, receiver) = std::sync::mpsc::channel();
     let sender = Mutex::new(sender);
     log.on_flush(Arc::new(move |offset| {

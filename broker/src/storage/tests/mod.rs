@@ -6,6 +6,8 @@ mod compaction_races;
 mod damage;
 mod faults;
 mod foreign;
+mod journal;
+mod journal_power;
 mod manager;
 mod model;
 mod movements;
@@ -15,6 +17,7 @@ mod reading;
 mod recovery;
 mod together;
 mod transactions;
+mod volatile_disk;
 mod volume;
 mod writing;
 

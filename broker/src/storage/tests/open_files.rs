@@ -68,7 +68,7 @@ fn readers_of_a_deleted_log_do_not_see_a_new_one_of_its_name() {
     let fixture = Fixture::new(small_segments());
     let (log, segments) = long_log(&fixture);
     need_others(&fixture);
-    log.withdraw();
+    log.withdraw().unwrap();
     log.forget_names();
     std::fs::remove_dir_all(log.folder()).unwrap();
     let dir = log.dir().clone();

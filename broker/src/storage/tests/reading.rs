@@ -174,13 +174,17 @@ fn a_fetch_that_continues_another_or_the_last_append_reads_nothing_to_find_its_s
         let bytes = read_region(&read.unwrap().region.unwrap()).unwrap();
         batches(bytes).next().unwrap().unwrap().header.base_offset
     };
-    (0..10).for_each(|_| drop(append(&log, plain(2, NOW_MS)).unwrap()));
+    for _ in 0..10 {
+        append(&log, plain(2, NOW_MS)).unwrap();
+    }
     first_of(4, 1);
     let reads = faults.count(FileOperation::Read, ".log");
     assert_eq!((first_of(6, 1 << 20), first_of(19, 1 << 20)), (6, 18));
     assert_eq!(faults.count(FileOperation::Read, ".log"), reads);
 
     log.truncate_to(2).unwrap();
-    (0..10).for_each(|_| drop(append(&log, plain(3, NOW_MS)).unwrap()));
+    for _ in 0..10 {
+        append(&log, plain(3, NOW_MS)).unwrap();
+    }
     assert_eq!(first_of(6, 1 << 20), 5, "other batches are at the remembered positions");
 }

@@ -81,7 +81,7 @@ fn a_log_can_be_closed_while_a_flush_listener_appends() {
     }));
     append(&log, plain(1, NOW_MS)).unwrap();
     let (done, is_done) = std::sync::mpsc::channel();
-    for work in [|log: &Log| drop(log.flush()), |log: &Log| log.withdraw()] {
+    for work in [|log: &Log| drop(log.flush()), |log: &Log| log.withdraw().unwrap()] {
         let (log, done) = (log.clone(), done.clone());
         std::thread::spawn(move || {
             work(&log);

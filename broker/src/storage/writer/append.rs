@@ -246,6 +246,9 @@ impl LogWriter {
             if !failure.is_undone {
                 self.folder.dir().fail(&error);
             }
+            // The undone batches may be on disk, where they would contradict a journal entry. This
+            // makes the next flush sync the file itself.
+            self.folder.note_changed_names();
             self.folder.failed(error)
         })?;
         self.folder.dir().space().written();

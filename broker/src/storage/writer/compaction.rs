@@ -34,7 +34,8 @@ pub struct ReplacedSegments<'a> {
 
 impl LogWriter {
     /// Replaces segments by the complete `.cleaned` one of the same base offset. Returns `false`,
-    /// and changes nothing, if the log was truncated since or has not all of them any more.
+    /// and changes nothing, if the log was truncated since or has not all of them any more. The
+    /// journal must have no entries for them.
     pub fn replace_segments(
         &mut self,
         replaced: &ReplacedSegments<'_>,

@@ -87,6 +87,8 @@ impl LogWriter {
 
     fn cut_from(&mut self, offset: i64, config: &LogConfig) -> Result<(), StorageError> {
         let offset = self.start_of_batch(offset)?;
+        let folder = self.folder.clone();
+        let _outside_journal = folder.leave_journal()?;
         // First stop readers from looking there, and checkpoints from vouching for it.
         self.offsets.truncate(offset);
         // A failure from here on leaves the log in a state that only recovery can repair.
@@ -132,6 +134,7 @@ impl LogWriter {
     pub fn reset(&mut self, offset: i64) -> Result<(), StorageError> {
         let folder = self.folder.clone();
         let (dir, log) = (folder.dir(), folder.topic_partition());
+        let _outside_journal = folder.leave_journal()?;
         info!(%log, offset, "deleting all records of the log and starting over");
         self.offsets.begin_reset();
         dir.checkpoints().forget(log).map_err(|error| folder.failed(error))?;

@@ -47,6 +47,8 @@ impl Pass<'_> {
     /// Puts the complete `.cleaned` segment in the place of its sources. Returns `false` if the log
     /// has changed too much.
     fn replace(&self, sources: &[Arc<Segment>]) -> Result<bool, StorageError> {
+        // The sources are closed, so they get no new entries.
+        self.log.retire_journal_entries()?;
         let mut writer = self.log.writer()?;
         if self.log.cleaning().is_moving() {
             return Ok(false);

@@ -1,0 +1,32 @@
+//! Keeps a log's entries in the [journal](super::journal) true. Replay would undo a truncation, or
+//! write into the files of another log. So whoever does anything but append to a log first has its
+//! entries retired, and keeps new ones out until the change is complete.
+
+use parking_lot::{Mutex, MutexGuard};
+
+use super::error::StorageError;
+use super::log_dirs::LogDir;
+
+#[derive(Debug, Default)]
+pub(super) struct JournalGuard {
+    /// The newest lap with entries of the log; 0 if there is none. Held while entries are written,
+    /// and during a change.
+    last_lap: Mutex<u64>,
+}
+
+impl JournalGuard {
+    /// For writing an entry: the caller stores the lap that got it. `None` during a change.
+    pub fn try_enter(&self) -> Option<MutexGuard<'_, u64>> {
+        self.last_lap.try_lock()
+    }
+
+    /// Retires the log's entries. None is added as long as the caller keeps the result.
+    ///
+    /// # Errors
+    /// If the disk fails; the directory is offline then.
+    pub fn leave(&self, dir: &std::sync::Arc<LogDir>) -> Result<MutexGuard<'_, u64>, StorageError> {
+        let last_lap = self.last_lap.lock();
+        dir.retire_journal_through(*last_lap)?;
+        Ok(last_lap)
+    }
+}
