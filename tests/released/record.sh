@@ -27,5 +27,9 @@ for i in $(seq 100); do echo "item-$((i % 10))|$i"; done | "$ottla" produce pric
 "$ottla" coordinator create /shop open
 
 kill -9 "$server"
+if [ -e "$work/data/broker-1/journal-0" ]; then
+    # As after a power cut, the newest records are whole only in the journal.
+    truncate --size -50 "$work"/data/broker-1/sales-*/*.log
+fi
 tar --create --sparse --zstd --file "$archive" --directory "$work" data
 ls -l "$archive"
