@@ -91,6 +91,7 @@ impl Server {
     async fn start_parts(config: Config, shutdown: Shutdown) -> Result<RunningServer, Error> {
         let insecure = config.access.insecure_listeners.clone();
         let folders = std::slice::from_ref(&config.data_dir);
+        // Protected mode: a port without a login serves only its own machine, unless exempted.
         let mode = Arc::new(ProtectedMode::new(insecure, folders, LOG_FOLDER));
         // Binds before loading the state, so that a port in use is reported immediately.
         let ports = Ports::open(&config, &mode).await?;
@@ -121,6 +122,8 @@ impl Server {
         shutdown.spawn(async move { expiring.expire_sessions(&stop).await });
         let (removing, stop) = (Arc::clone(&service), shutdown.clone());
         shutdown.spawn(async move { removing.remove_idle_nodes(&stop).await });
+        // The log decides the membership. This task warns where the configuration differs from it,
+        // and updates this member's own addresses in the log.
         if !configured.members.is_empty() {
             let (comparing, stop) = (Arc::clone(&service), shutdown.clone());
             shutdown.spawn(async move {
@@ -131,6 +134,8 @@ impl Server {
             });
         }
         let front_ends = Arc::new(FrontEnds::new(Arc::clone(&service), reported));
+        // Each TLS port reloads its certificates when their files change, so that renewing them
+        // needs no restart.
         if let Some(tls) = peer_tls {
             shutdown.spawn(tls.acceptor.watch(shutdown.clone()));
         }

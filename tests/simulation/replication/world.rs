@@ -65,6 +65,7 @@ struct Record {
 struct Log {
     records: Vec<Record>,
     epochs: LeaderEpochs,
+    /// The number of records that survive a power cut.
     flushed: usize,
     high_watermark: usize,
     /// The checkpointed high watermark, which survives a power cut.
@@ -111,7 +112,9 @@ impl Log {
         self.rebuild();
     }
 
-    /// A start: rebuilds the leader epochs from the records.
+    /// Recovery at a start: rebuilds the leader epochs from the records, and takes the high
+    /// watermark from the checkpoint. All remaining records count as flushed, including those that
+    /// a crashed process had not flushed: a later power cut does not lose them.
     fn rebuild(&mut self) {
         self.epochs = LeaderEpochs::default();
         for (offset, record) in (0..).zip(&self.records) {
@@ -127,6 +130,7 @@ fn len(records: &[Record]) -> i64 {
 }
 
 enum Role {
+    /// `since` is the first leader epoch of this broker's uninterrupted leadership.
     Leader { since: i32, broker_epoch: i64, leadership: Box<Leadership> },
     Follower { epoch: i32, leader: Option<BrokerId> },
 }
@@ -145,6 +149,7 @@ struct Broker {
     lease_until: u64,
     /// Unacknowledged records: end offset, epoch and value.
     waiting: Vec<(i64, i32, u64)>,
+    /// The fetch in flight: its number and when it was sent.
     fetch: Option<(u64, u64)>,
     next_fetch: u64,
     /// The leader that answered last, and when it sent the answer.
@@ -157,8 +162,9 @@ struct Broker {
     /// As the controller: its epoch and the zxid of its election.
     controls: Option<(i32, i64)>,
     has_lost_disk: bool,
+    /// No new image arrives before this time. Keeps images in order, and lets a fault delay them.
     images_until: u64,
-    /// The zxid of the first image that this process saw.
+    /// The tree's zxid when this process started. A registration up to it is an earlier process's.
     born_at: Option<i64>,
 }
 
@@ -196,6 +202,7 @@ enum Event {
         answer: Answer,
         sent: u64,
     },
+    /// A follower tells its old leader about a newer leader epoch.
     Left {
         from: BrokerId,
         to: BrokerId,
@@ -212,6 +219,7 @@ enum Event {
         process: u64,
         broker_epoch: i64,
         proposal: Box<Proposal>,
+        /// False if the reply is to be lost.
         heard: bool,
     },
     Proposed {
@@ -220,6 +228,7 @@ enum Event {
         proposal: Box<Proposal>,
         outcome: Outcome,
     },
+    /// A leader that got no reply to an ISR change reads the tree to learn the outcome.
     ReadBack {
         to: usize,
         process: u64,
@@ -258,6 +267,7 @@ struct EpochStart {
 enum Answer {
     Error,
     Diverging(DivergingEpoch),
+    /// The first offset, the records, and the leader's high watermark.
     Records(i64, Vec<Record>, usize),
 }
 

@@ -1,6 +1,9 @@
 //! The queues of the marker sender: markers to write, by broker, and written markers to report, by
 //! shard. Pure: the marker sender does the I/O and passes in the results.
 //!
+//! A shard is the transaction coordinator's state for one partition of `__transaction_state`. A
+//! report tells it which partitions have their marker; the last one completes the transaction.
+//!
 //! ```text
 //!  add ─► route ─► queue of the leader ─► next_batch ─► answered ─► next_report
 //!           ▲ │                                            │
@@ -257,7 +260,8 @@ impl MarkerQueues {
         Some((*number, shard.written.drain(..count).collect()))
     }
 
-    /// Queues a report again that the shard did not accept.
+    /// Puts a report that the shard did not accept back at the front of its queue, for a retry
+    /// after a delay. Without the report, the shard would keep waiting for these markers.
     pub fn report_failed(&mut self, state_partition: i32, written: Vec<Delivery>, now_ms: u64) {
         if let Some(shard) = self.shards.get_mut(&state_partition) {
             written.into_iter().rev().for_each(|delivery| shard.written.push_front(delivery));

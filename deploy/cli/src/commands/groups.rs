@@ -205,7 +205,8 @@ impl Lags {
             committed.keys().map(|name| (name.clone(), LATEST_TIMESTAMP)).collect();
         let mut ends = BTreeMap::new();
         for (name, end) in admin.list_offsets(&wanted, Isolation::ReadUncommitted).await {
-            // The topic of a committed offset may have been deleted.
+            // The topic of a committed offset may have been deleted. Any other error is ignored
+            // too: the partition then has no lag and does not count in the total.
             if let Some(end) = end.ok().and_then(|end| end.offset) {
                 ends.insert(name, end);
             }

@@ -12,7 +12,7 @@ use crate::commands::groups::reset::{Target, is_inactive, selected_partitions, s
 use crate::files;
 use crate::output::misuse;
 
-/// The longest text without quotes in the CSV output.
+/// The longest text without quotes in the CSV output, as in Jackson's CSV writer.
 const UNQUOTED_MAX: usize = 24;
 
 type Offsets = BTreeMap<TopicPartition, i64>;
