@@ -59,7 +59,8 @@ pub struct TransactionContext {
     pub now_ms: i64,
     /// The finalized `transaction.version`.
     pub version: i16,
-    /// For a producer whose epochs are used up.
+    /// An unused id, for a new transactional id or a producer whose epochs are used up. Without it,
+    /// these get [`TransactionRefusal::NeedsProducerId`]: the caller supplies one and asks again.
     pub spare_producer_id: Option<i64>,
 }
 

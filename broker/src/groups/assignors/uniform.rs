@@ -14,6 +14,7 @@ use super::{Assignment, PartitionCounts, Subscriber};
 
 /// See [`Assignor::assign`](super::Assignor::assign).
 pub fn assign(members: &[Subscriber<'_>], topics: &PartitionCounts) -> Vec<Assignment> {
+    // Ties are broken by position. Sort by id, so that the order of the input does not matter.
     let mut order: Vec<usize> = (0..members.len()).collect();
     order.sort_by_key(|index| members.get(*index).map(|member| member.member_id));
     let ordered: Vec<&Subscriber<'_>> = order.iter().filter_map(|i| members.get(*i)).collect();

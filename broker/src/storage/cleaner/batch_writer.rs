@@ -11,6 +11,7 @@ use super::super::segment::Segment;
 
 const WRITE_BYTES: usize = 1 << 20;
 
+/// Call [`BatchWriter::flush`] after the last batch: dropping the writer discards what it holds.
 pub(super) struct BatchWriter<'a> {
     segment: &'a Segment,
     index_interval_bytes: u32,
@@ -36,6 +37,7 @@ impl<'a> BatchWriter<'a> {
         appended.map_err(self.segment.error("note an aborted transaction of"))
     }
 
+    /// Appends the collected batches. The caller syncs the segment.
     pub fn flush(&mut self) -> Result<(), StorageError> {
         if self.headers.is_empty() {
             return Ok(());

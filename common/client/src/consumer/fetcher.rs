@@ -96,8 +96,8 @@ pub(super) struct Fetcher {
     refreshing: bool,
     refresh_not_before: Instant,
     refresh_backoff: Backoff,
-    /// Incremented with each fetch to rotate the order of the partitions, so that none always comes
-    /// first.
+    /// Incremented with each fetch to rotate the order of the partitions, because the first ones
+    /// can use up the size limit of a response. All brokers share this counter.
     rotation: usize,
 }
 
@@ -217,7 +217,7 @@ impl Fetcher {
     }
 
     /// Sends a fetch to each leader of an assigned partition that has none in flight, unless the
-    /// prefetch buffer is full. Needs no timer, so it always returns `None`.
+    /// prefetch buffer is full.
     fn start_fetches(&mut self, now: Instant) {
         if self.buffered.bytes.load(Ordering::Acquire) >= self.options.prefetch_bytes {
             return;

@@ -42,6 +42,9 @@ pub struct Log {
     applied: u64,
     /// The size of the entries up to `applied`, in bytes.
     applied_size: usize,
+    /// The first index of each recent term, and the random number that its leader chose. It tells
+    /// entries apart if a term was used twice after a restore. Snapshots carry it, so it also
+    /// covers entries that are no longer in memory.
     leader_history: LeaderHistory,
 }
 
@@ -107,6 +110,7 @@ impl Log {
         self.applied
     }
 
+    /// The position of an index in `entries`, possibly past the end. `None` up to `base_index`.
     fn place(&self, index: u64) -> Option<usize> {
         usize::try_from(index.checked_sub(self.base_index + 1)?).ok()
     }

@@ -26,7 +26,7 @@ pub fn put_reply(
     out: &mut BytesMut,
 ) {
     let Expected { xid, shape, .. } = expected;
-    // As in ZooKeeper.
+    // As in ZooKeeper, replies to auth and SASL requests carry no zxid.
     let zxid = if matches!(shape, Shape::Auth | Shape::Token) { 0 } else { zxid.0 };
     put_message(out, |out| match (shape, result) {
         (Shape::Refused(code), _) => ReplyHeader { xid: *xid, zxid, err: *code }.encode(out),

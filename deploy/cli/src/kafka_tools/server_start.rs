@@ -1,5 +1,6 @@
 //! `kafka-server-start` and `zookeeper-server-start` run a broker and a coordinator member with the
-//! config files of Kafka and ZooKeeper.
+//! config files of Kafka and ZooKeeper. "The link" is the link to this program, named like Kafka's
+//! script, by which it was called.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -158,6 +159,7 @@ impl Launch {
                 eprint!("{log}");
                 return Err(AlreadyPrinted.into());
             }
+            // Printed by `serve.rs` of the broker and of the coordinator.
             if log.contains(" listens on ") {
                 return Ok(());
             }

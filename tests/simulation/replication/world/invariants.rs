@@ -3,8 +3,8 @@
 use super::*;
 
 impl ReplicationWorld {
-    /// The leader is in the ISR, every ISR member is a replica and occurs once, and the leader
-    /// epoch increases by one with each new leader.
+    /// The leader is in the ISR, every member of the ISR or ELR is a replica and occurs once, and
+    /// the leader epoch increases by at most one, and by exactly one if the leader changes.
     pub(super) fn check_state(&mut self, state: &PartitionState) {
         let before = &self.tree.state;
         let is_replica = |id: &BrokerId| self.brokers.iter().any(|broker| broker.id == *id);
@@ -53,6 +53,7 @@ impl ReplicationWorld {
         Ok(())
     }
 
+    /// Runs after every event, and looks only at the last `BATCH` acknowledged records.
     pub(super) fn check(&self) -> Result<(), BrokenInvariant> {
         // Every replica in the ISR has all acknowledged records on its disk.
         for id in &self.tree.state.isr {
@@ -77,6 +78,8 @@ impl ReplicationWorld {
         Ok(())
     }
 
+    /// Runs once, after a period without faults. By then the partition must have recovered: it has
+    /// a leader with all acknowledged records, and all replicas are in sync with equal logs.
     pub(super) fn check_end(&self) -> Result<(), BrokenInvariant> {
         let fail = |invariant, what: String| Err(BrokenInvariant { invariant, what });
         for one in &self.brokers {
