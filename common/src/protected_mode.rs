@@ -137,7 +137,8 @@ pub fn mark(folder: &Path) -> io::Result<()> {
     let mut file = File::create(path)?;
     file.write_all(MARKER_TEXT.as_bytes())?;
     file.sync_all()?;
-    // The servers flush the parents of a folder only if they create it themselves.
+    // Flush the folder and the parent of each folder created here. The servers flush the parents
+    // of a folder only if they create it themselves.
     let folder = std::path::absolute(folder)?;
     folder.ancestors().take(created + 1).try_for_each(|folder| File::open(folder)?.sync_all())
 }
@@ -187,6 +188,7 @@ impl PeerGuard {
 }
 
 impl Refusals {
+    /// Whether to log a refusal of this address. Remembers the address while there is room.
     fn is_news(&self, address: IpAddr) -> bool {
         let mut addresses = self.addresses.lock();
         if addresses.len() < ADDRESSES_MAX {

@@ -77,6 +77,8 @@ fn check(context: &Context, request: &OffsetDeleteRequest) -> Vec<Option<ErrorCo
     checked.collect()
 }
 
+/// `checks` has an entry for each partition of the request, `codes` only for those that passed the
+/// check. Both are in the order of the request.
 fn respond(
     request: &OffsetDeleteRequest,
     checks: &[Option<ErrorCode>],

@@ -1,4 +1,6 @@
-//! Distinguishes a log directory from an older copy of itself, such as a restored backup.
+//! Distinguishes a log directory from an older copy of itself, such as a restored backup. Such a
+//! copy may lack committed records, so the broker leaves the ISRs of its partitions before it
+//! registers (see `replication::resignation`).
 //!
 //! Each directory has a generation, a number in the file `directory-generation` that grows at every
 //! start, at every clean stop and about once a minute in between. The coordinator's tree holds the
@@ -47,7 +49,7 @@ impl Generation {
         Ok(Self { held: Mutex::new(held), is_same_boot })
     }
 
-    /// 0 in a directory that only other programs have used.
+    /// 0 if the file is damaged or missing, as in a directory that only Kafka has used.
     pub fn number(&self) -> i64 {
         self.held.lock().generation
     }
@@ -57,7 +59,7 @@ impl Generation {
         self.is_same_boot
     }
 
-    /// Moves to a number above the current one and `known`, and returns it. It is on disk then.
+    /// Moves to a number above the current one and `known`, and returns it once it is on disk.
     pub(super) fn advance(
         &self,
         file_system: &FileSystem,

@@ -114,7 +114,8 @@ impl Default for ProducerOptions {
     }
 }
 
-/// As in Kafka: brokers remember the last five batches of a producer.
+/// As in Kafka: brokers remember the last five batches of a producer in each partition. With more
+/// in flight, they could not recognize a retry of the oldest as a duplicate.
 const IDEMPOTENT_IN_FLIGHT_MAX: usize = 5;
 
 impl ProducerOptions {

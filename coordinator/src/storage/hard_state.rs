@@ -83,6 +83,7 @@ impl HardState {
         let known = u64::from_le_bytes(fields.take()) == 1;
         let cluster_id = known.then_some(Uuid(fields.take()));
         let state = Self { term, vote: voted.then_some(vote), standing, cluster_id };
+        // Encoding again verifies the checksum and the length, and rejects an unknown standing.
         if magic != MAGIC || bytes != state.encode() {
             return Err(StorageError::corrupt(&path, 0, "it is not as it was written"));
         }

@@ -1,4 +1,5 @@
-//! The state in ZooKeeper's files, as its server would have it after a start.
+//! Rebuilds the state of an Apache ZooKeeper server from its snapshot and transaction log, and
+//! converts it to our [`StateMachine`]. A member uses this when it takes over ZooKeeper's files.
 //!
 //! ZooKeeper writes a snapshot while it continues to apply changes, so a snapshot can contain parts
 //! of changes whose transactions follow in the log. Applying a transaction again must therefore
@@ -35,6 +36,7 @@ pub struct DataNode {
     /// `cversion` in the files. Clients see another value, computed from this and the number of
     /// children.
     pub children_created: i32,
+    /// ZooKeeper's `ephemeralOwner`; see [`kind_of`].
     pub owner: i64,
 }
 
@@ -83,6 +85,7 @@ impl DataTree {
                 LoggedChange::CloseSession(paths) => {
                     self.sessions.remove(&session_id);
                     paths.iter().for_each(|path| self.delete(path));
+                    // ZooKeeper before 3.6 does not list the session's ephemeral nodes.
                     self.delete_owned_by(|owner| owner == session_id);
                 }
             }
@@ -94,6 +97,7 @@ impl DataTree {
         let Some((parent, _)) = path::split(&path) else { return };
         let Some(parent) = self.nodes.get_mut(parent) else { return };
         let count = match siblings_created {
+            // Old versions of ZooKeeper do not log the count.
             -1 => parent.children_created.wrapping_add(1),
             count => count,
         };
@@ -232,7 +236,8 @@ impl DataTree {
     }
 }
 
-/// The kind of a node, from ZooKeeper's `ephemeralOwner`.
+/// The kind of a node, from ZooKeeper's `ephemeralOwner`. For a TTL node, the top byte is 0xff and
+/// the low 40 bits are the TTL.
 fn kind_of(owner: i64) -> NodeKind {
     match owner {
         0 => NodeKind::Persistent,

@@ -76,6 +76,7 @@ struct Worker {
     data: Rc<[u8]>,
     random: Rng,
     created: u64,
+    /// A random ID in the paths of created nodes, so that runs do not collide.
     run: u64,
     period: Period,
     /// When the next request is due, with a fixed rate.
@@ -141,7 +142,9 @@ impl Worker {
         Ok(())
     }
 
+    /// Sends requests until the measurement ends, and reconnects after failures.
     async fn ask(mut self, mut session: Session) -> anyhow::Result<Results> {
+        // Stagger the sessions, so that a fixed rate does not arrive in bursts.
         self.due += self.every().unwrap_or_default().mul_f64(self.random.f64());
         let mut next = self.number;
         while Instant::now() < self.period.to {

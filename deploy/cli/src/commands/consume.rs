@@ -99,6 +99,7 @@ impl std::str::FromStr for Start {
 /// The default of Kafka's consumer.
 pub const PARTITION_FETCH_BYTES: i32 = 1 << 20;
 
+/// What to read and when to stop. Also used by the Kafka-compatible tools.
 #[derive(Clone, Debug)]
 pub struct Reading {
     pub topics: Vec<String>,

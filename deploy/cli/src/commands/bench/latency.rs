@@ -28,9 +28,9 @@ use crate::commands::topics;
 use crate::context::Context;
 use crate::output::misuse;
 
-/// Bytes of the stamp in a record: its due time, and the run.
+/// Bytes at the start of a record's value: the run's ID, then the due time in nanoseconds since the
+/// run started. Measuring from the due time counts the delay of records that are sent late.
 const STAMP_SIZE: usize = 16;
-/// The default duration.
 const DEFAULT_DURATION: Duration = Duration::from_secs(10);
 /// The time allowed for the last records to arrive.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -109,7 +109,8 @@ struct Run {
     counters: Arc<Counters>,
 }
 
-/// The current end offset of the partition.
+/// The high watermark of the partition, from a fetch at offset 0. Our broker also reports it with
+/// OFFSET_OUT_OF_RANGE.
 async fn end_offset(connection: &Connection, run: &Run) -> anyhow::Result<i64> {
     let response = connection.send(&fetch_request(run, 0, 0)).await?;
     let data = response.responses.iter().flat_map(|topic| &topic.partitions).next();
