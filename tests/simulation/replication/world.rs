@@ -131,8 +131,15 @@ fn len(records: &[Record]) -> i64 {
 
 enum Role {
     /// `since` is the first leader epoch of this broker's uninterrupted leadership.
-    Leader { since: i32, broker_epoch: i64, leadership: Box<Leadership> },
-    Follower { epoch: i32, leader: Option<BrokerId> },
+    Leader {
+        since: i32,
+        broker_epoch: i64,
+        leadership: Box<Leadership>,
+    },
+    Follower {
+        epoch: i32,
+        leader: Option<BrokerId>,
+    },
 }
 
 struct Broker {

@@ -132,8 +132,9 @@ fn before(text: &str, now_ms: i64) -> anyhow::Result<i64> {
 fn plan_of(text: &str, only: Option<&str>) -> anyhow::Result<BTreeMap<String, Offsets>> {
     let mut plan: BTreeMap<String, Offsets> = BTreeMap::new();
     for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
-        let parts = line.split(',').map(|part| part.trim().trim_matches('"'));
-        let parts: Vec<&str> = parts.collect();
+        // From the end, since only a group's name may contain commas.
+        let fields: Vec<String> = line.rsplitn(4, ',').map(unquoted).collect();
+        let parts: Vec<&str> = fields.iter().rev().map(String::as_str).collect();
         let (group, topic, partition, offset) = match (parts.as_slice(), only) {
             ([topic, partition, offset], Some(group)) => (group, *topic, partition, offset),
             ([group, topic, partition, offset], _) => (*group, *topic, partition, offset),
@@ -183,7 +184,17 @@ fn show(results: &BTreeMap<&String, Offsets>) -> anyhow::Result<()> {
 }
 
 fn quoted(text: &str) -> String {
-    if text.len() > UNQUOTED_MAX { format!("\"{text}\"") } else { text.to_owned() }
+    // Spaces, quotes and commas all come before the hyphen.
+    let is_plain = text.len() <= UNQUOTED_MAX && text.chars().all(|c| c >= '-');
+    if is_plain { text.to_owned() } else { format!("\"{}\"", text.replace('"', "\"\"")) }
+}
+
+fn unquoted(field: &str) -> String {
+    let field = field.trim();
+    match field.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
+        Some(inner) => inner.replace("\"\"", "\""),
+        None => field.to_owned(),
+    }
 }
 
 fn export(results: &BTreeMap<&String, Offsets>, is_single: bool) -> anyhow::Result<()> {
@@ -210,6 +221,14 @@ mod tests {
         assert!(time_of("yesterday").is_err());
         assert_eq!(before("P1DT1H", 90_000_000_000).unwrap(), 90_000_000_000 - 90_000_000);
         assert!(before("1 day or so", 0).is_err());
+    }
+
+    #[test]
+    fn an_exported_group_is_read_back_whatever_its_name() {
+        for group in ["plain", "a,b", "say \"so\"", " spaced "] {
+            let plan = plan_of(&format!("{},t,1,5", quoted(group)), None).unwrap();
+            assert_eq!(plan.keys().collect::<Vec<_>>(), [group]);
+        }
     }
 
     #[test]
