@@ -13,7 +13,7 @@ use ottla_common::types::TopicPartition;
 use serde_json::{Value, json};
 
 use crate::context::Context;
-use crate::output::Output;
+use crate::output::{Output, count_of, printable};
 
 pub use reset::ResetArguments;
 
@@ -112,7 +112,7 @@ async fn describe(output: Output, admin: &Admin, groups: Vec<String>) -> anyhow:
     let mut rows: Vec<[Value; 7]> = Vec::new();
     for group in chosen(admin, groups).await? {
         let described = admin.describe_group(&group).await?;
-        let lag = Lags::of(admin, &group).await?.total();
+        let lag = Lags::with_warning(admin, &group).await?.total();
         rows.push([
             described.id.into(),
             described.kind.into(),
@@ -155,7 +155,7 @@ fn readers(described: &GroupDescription) -> BTreeMap<TopicPartition, String> {
 async fn offsets(output: Output, admin: &Admin, group: &str) -> anyhow::Result<()> {
     let described = admin.describe_group(group).await?;
     let readers = readers(&described);
-    let lags = Lags::of(admin, group).await?;
+    let lags = Lags::with_warning(admin, group).await?;
     let names: BTreeSet<&TopicPartition> = lags.committed.keys().chain(readers.keys()).collect();
     output.rows(
         ["topic", "partition", "offset", "end", "lag", "client"],
@@ -194,6 +194,8 @@ async fn delete_offsets(
 pub struct Lags {
     committed: BTreeMap<TopicPartition, i64>,
     ends: BTreeMap<TopicPartition, i64>,
+    /// Why some partitions have no end offset. They do not count in the total.
+    failures: Vec<String>,
 }
 
 impl Lags {
@@ -203,15 +205,25 @@ impl Lags {
             committed.into_iter().map(|(name, committed)| (name, committed.offset)).collect();
         let wanted: Vec<_> =
             committed.keys().map(|name| (name.clone(), LATEST_TIMESTAMP)).collect();
-        let mut ends = BTreeMap::new();
+        let (mut ends, mut failures) = (BTreeMap::new(), Vec::new());
         for (name, end) in admin.list_offsets(&wanted, Isolation::ReadUncommitted).await {
-            // The topic of a committed offset may have been deleted. Any other error is ignored
-            // too: the partition then has no lag and does not count in the total.
-            if let Some(end) = end.ok().and_then(|end| end.offset) {
-                ends.insert(name, end);
+            match end {
+                Ok(end) => ends.extend(end.offset.map(|offset| (name, offset))),
+                Err(error) => failures.push(format!("{name}: {error}")),
             }
         }
-        Ok(Self { committed, ends })
+        Ok(Self { committed, ends, failures })
+    }
+
+    /// `Lags::of` that tells the user if the lags are incomplete.
+    async fn with_warning(admin: &Admin, group: &str) -> anyhow::Result<Self> {
+        let lags = Self::of(admin, group).await?;
+        if let Some(first) = lags.failures.first() {
+            let partitions = count_of(lags.failures.len(), "partition");
+            let text = format!("the lag of group {group} leaves out {partitions} ({first})");
+            eprintln!("warning: {}", printable(&text));
+        }
+        Ok(lags)
     }
 
     fn lag(&self, name: &TopicPartition) -> Option<i64> {
@@ -233,7 +245,7 @@ pub async fn lag(context: &Context, arguments: &LagArguments) -> anyhow::Result<
     loop {
         let mut rows: Vec<[Value; 5]> = Vec::new();
         for group in chosen(&admin, arguments.groups.clone()).await? {
-            let lags = Lags::of(&admin, &group).await?;
+            let lags = Lags::with_warning(&admin, &group).await?;
             if lags.committed.is_empty() && !exists(&admin, &group).await? {
                 bail!("group {group} does not exist (\"ottla groups list\" shows those that do)");
             }
