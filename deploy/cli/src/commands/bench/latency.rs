@@ -51,14 +51,13 @@ pub async fn run(context: &Context, arguments: &LatencyArguments) -> anyhow::Res
     let address = cluster.connection(leader).await?.address().to_owned();
     let mut options = super::leader_connections::options(&cluster);
     options.in_flight_max = IN_FLIGHT_MAX;
-    let run = Run {
+    let mut run = Run {
         topic,
         partition,
         id: fastrand::u64(..),
         started: Instant::now(),
         counters: Arc::new(Counters::default()),
     };
-    let (run, arguments) = (Arc::new(run), Arc::new(arguments.clone()));
     let duration = arguments.extent.duration.unwrap_or(DEFAULT_DURATION);
     let by_time = (duration.as_secs_f64() * arguments.rate as f64).ceil() as u64;
     let records = match (arguments.extent.records, arguments.extent.duration) {
@@ -70,6 +69,9 @@ pub async fn run(context: &Context, arguments: &LatencyArguments) -> anyhow::Res
     let consumer = Connection::connect(&address, &options).await?;
     let mut offset = end_offset(&consumer, &run).await?;
     let producer = Connection::connect(&address, &options).await?;
+    // Connecting must not count as the latency of the first records.
+    run.started = Instant::now();
+    let (run, arguments) = (Arc::new(run), Arc::new(arguments.clone()));
     let progress = ProgressDisplay::start(Arc::clone(&run.counters), Some(records));
     let sending = tasks::spawn(send(Arc::clone(&run), Arc::clone(&arguments), producer, records));
     let mut arrived = Histogram::default();
@@ -81,11 +83,12 @@ pub async fn run(context: &Context, arguments: &LatencyArguments) -> anyhow::Res
         if got > 0 {
             last_arrival = Instant::now();
         } else if sending.is_finished() && last_arrival.elapsed() > ARRIVAL_TIMEOUT {
-            bail!("{left} records did not arrive within {ARRIVAL_TIMEOUT:?}");
+            break;
         }
     }
     let elapsed = run.started.elapsed();
     let acknowledged = sending.await.context("the sender ended")??;
+    anyhow::ensure!(left == 0, "{left} records did not arrive within {ARRIVAL_TIMEOUT:?}");
     drop(progress);
     let settings = json!({
         "topic": arguments.topic.topic,
