@@ -88,7 +88,7 @@ impl std::str::FromStr for Start {
             _ => match text.strip_prefix('@') {
                 Some(time) => Ok(Self::At(Position::Timestamp(number(time)?))),
                 None => match number(text)? {
-                    last if last < 0 => Ok(Self::Last(-last)),
+                    last if last < 0 => Ok(Self::Last(last.saturating_neg())),
                     offset => Ok(Self::At(Position::Offset(offset))),
                 },
             },
