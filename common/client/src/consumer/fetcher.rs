@@ -96,9 +96,6 @@ pub(super) struct Fetcher {
     refreshing: bool,
     refresh_not_before: Instant,
     refresh_backoff: Backoff,
-    /// Incremented with each fetch to rotate the order of the partitions, because the first ones
-    /// can use up the size limit of a response. All brokers share this counter.
-    rotation: usize,
 }
 
 impl Fetcher {
@@ -121,7 +118,6 @@ impl Fetcher {
             refreshing: false,
             refresh_not_before: Instant::now(),
             refresh_backoff,
-            rotation: 0,
         }
     }
 
@@ -243,8 +239,9 @@ impl Fetcher {
             }
         }
         for (broker, mut requested) in fetches {
-            self.rotation = self.rotation.wrapping_add(1);
-            let begin = self.rotation.checked_rem(requested.len()).unwrap_or(0);
+            // A broker fills its response in this order, so the same partition must not always
+            // come first.
+            let begin = fastrand::usize(..requested.len().max(1));
             requested.rotate_left(begin);
             self.start_fetch(broker, requested, &metadata);
         }
