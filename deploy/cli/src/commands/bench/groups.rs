@@ -138,6 +138,9 @@ pub async fn run(context: &Context, arguments: &GroupsArguments) -> anyhow::Resu
     if arguments.groups == 0 || arguments.members == 0 || arguments.prompt_ms == 0 {
         return Err(misuse("--groups, --members and --prompt-ms must be at least 1"));
     }
+    if arguments.members == 1 && arguments.rebalances > 0 {
+        return Err(misuse("a rebalance needs two --members; for one, add --rebalances 0"));
+    }
     let cluster = context.cluster().await?;
     let (name, count) = (&arguments.topic, arguments.partitions);
     let topic = NewTopic::new(name, count, arguments.replication_factor);
