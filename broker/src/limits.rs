@@ -1,5 +1,8 @@
 //! All limits of the broker that are not configuration keys. Relations between them are asserted
 //! next to a constant's definition, so that an invalid pair does not compile.
+//!
+//! A *multi* is an atomic write of several nodes of the coordinator's tree, as in ZooKeeper. A
+//! *shard* is the state machine of one partition of an internal topic; a *turn* is one call of it.
 
 use std::time::Duration;
 
@@ -29,8 +32,8 @@ pub const EXHAUSTED_STALL_TIMEOUT: Duration = Duration::from_secs(1);
 const _: () = assert!(EXHAUSTED_STALL_TIMEOUT.as_secs() < SCARCE_STALL_TIMEOUT.as_secs());
 const _: () = assert!(SCARCE_STALL_TIMEOUT.as_secs() < WRITE_STALL_TIMEOUT.as_secs());
 
-/// Bytes that a client has to accept within these two times, so that reading a byte now and then
-/// does not count as progress.
+/// Bytes that a client has to accept within the two shorter stall timeouts, so that reading a byte
+/// now and then does not count as progress.
 pub const STEADY_SIZE: usize = 16 * 1024;
 
 /// How often connections check the memory for responses while it is scarce.
@@ -207,7 +210,7 @@ pub const AUTO_CREATED_TOPICS_MAX: usize = 100;
 /// Requests that may wait for their responses in one shard of an internal topic.
 pub const WAITING_REQUESTS_PER_SHARD_MAX: usize = 100_000;
 
-/// Bytes of records that one step of a shard may write.
+/// Bytes of records that one turn of a shard may write.
 pub const RECORDS_PER_TURN_SIZE_MAX: usize = 64 * 1024 * 1024;
 
 /// Members of one group (Kafka's `group.max.size`, which is unlimited by default).

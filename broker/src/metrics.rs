@@ -43,7 +43,7 @@ pub struct Metrics {
     pub isr_shrinks: Counter,
     /// Replicas added to the ISRs of local leaders.
     pub isr_expands: Counter,
-    /// Leaders elected by this broker as controller.
+    /// Leaders elected by this broker, as controller or for an ElectLeaders request.
     pub leader_elections: Counter,
     /// The unclean elections among them: committed records may be lost.
     pub unclean_leader_elections: Counter,
@@ -57,7 +57,9 @@ pub struct Metrics {
     /// By client ID.
     pub clients: TrafficTable,
     pub started_at: Instant,
+    /// Indexed by API key.
     requests: Vec<Histogram>,
+    /// Counts by API and error code.
     errors: DashMap<(ApiKey, i16), u64>,
 }
 
@@ -155,6 +157,7 @@ impl Metrics {
 
     /// Counts the error codes of a response.
     pub fn count_errors(&self, api: ApiKey, codes: &[i16]) {
+        // One map access for each run of equal codes: a response may have thousands.
         for run in codes.chunk_by(i16::eq) {
             *self.errors.entry((api, run[0])).or_default() += run.len() as u64;
         }

@@ -1,4 +1,7 @@
 //! The offsets of all groups of a shard: committed ones, and those of open transactions.
+//!
+//! A shard is the state of one partition of `__consumer_offsets`. It changes these offsets only by
+//! replaying that partition's records and transaction markers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,7 +25,7 @@ pub struct CommittedOffset {
     pub expires_at_ms: Option<i64>,
     /// Zero if it is unknown.
     pub topic_id: TopicId,
-    /// The offset of its record in the partition of the shard.
+    /// The offset of its record in `__consumer_offsets`. Decides which of two commits is later.
     record_offset: i64,
 }
 

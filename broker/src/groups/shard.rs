@@ -1,6 +1,11 @@
 //! The state machine over one partition of `__consumer_offsets`: all groups of the partition,
 //! whatever their kind, and their committed offsets. Handlers call its public methods with a turn;
 //! each finds the group and carries out its decision.
+//!
+//! A *turn* is one call of the shard. It supplies the time and the metadata image, and collects
+//! records, timers and answers; `carry_out` adds a group's decision to it. After the call, the
+//! runtime (`internal_topics`) appends the records and applies them with `replay`. A *ticket*
+//! identifies a request that may be answered in a later turn.
 
 mod consumers;
 mod decisions;
@@ -242,6 +247,8 @@ impl GroupShard {
             return;
         };
         match self.groups.get_mut(id) {
+            // A live group has state that no record holds, such as waiting requests, so it is
+            // updated in place. During a load, each record replaces the group.
             Some(Group::Classic(group)) if self.is_loaded => group.replay(value),
             _ => {
                 let id: Arc<str> = id.into();

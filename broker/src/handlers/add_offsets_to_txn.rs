@@ -60,6 +60,8 @@ fn add(context: &Context, request: AddOffsetsToTxnRequest) -> Result<Reply, Clos
     };
     let partitions = [TopicPartition::new(CONSUMER_OFFSETS, partition)];
     let id = request.transactional_id.clone();
+    // Runs on the transaction coordinator's state for this ID. `Wait` retries briefly while the
+    // markers of the previous transaction are still being written.
     let added = context.write_transaction(&id, WhileEnding::Wait, move |shard, turn| {
         let change = TransactionalProducer {
             transactional_id: &request.transactional_id,

@@ -65,6 +65,7 @@ fn entity_of(asked: &request::EntryData) -> Result<QuotaEntity, String> {
     entity(&parts)
 }
 
+/// A key with its new value; `None` removes the quota.
 fn op_of(op: &request::OpData) -> QuotaOp {
     (op.key.to_string(), (!op.remove).then_some(op.value))
 }

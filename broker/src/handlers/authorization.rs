@@ -134,6 +134,8 @@ impl Context {
         }
     }
 
+    /// `None` if nothing is checked: there is no authorizer, or the peer is an authenticated
+    /// broker.
     #[inline]
     fn authorizer(&self) -> Option<&Authorizer> {
         self.parts.authorizer.as_ref().filter(|_| self.connection.peer_broker.get().is_none())
@@ -148,7 +150,7 @@ impl Context {
         authorizer.policy().decide(&self.image.acls, self.requester(), access)
     }
 
-    /// Returns whether the verdict allows.
+    /// Logs the verdict, and counts and audits a denial. Returns whether the verdict allows.
     fn report(&self, authorizer: &Authorizer, access: Access<'_>, verdict: Verdict<'_>) -> bool {
         authorizer.log(self.header.api_key, self.requester(), access, verdict);
         if verdict.is_allowed() {

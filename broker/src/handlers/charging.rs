@@ -3,6 +3,9 @@
 //! the connection, whether or not the client waits by itself.
 //!
 //! Authenticated brokers have no quotas.
+//!
+//! The dispatcher creates a `Charge` for each request. Encoding the response calls `settle`; the
+//! dispatcher then calls `finish`.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -102,6 +105,7 @@ impl Charge {
     /// would never make progress.
     pub fn fetched(&self, bytes: u64) -> bool {
         let (quotas, client, now_ms) = (&self.quotas, self.client(), monotonic_ms());
+        // Before `record`, which ends the rest.
         let is_at_rest = quotas.is_at_rest(Usage::Fetch, client, now_ms);
         let throttle_ms = quotas.record(Usage::Fetch, client, bytes as f64, now_ms);
         self.throttle(throttle_ms);
@@ -141,6 +145,7 @@ impl Charge {
         self.charge_time();
     }
 
+    /// Charges the thread time since the last call. Returns the throttle time in milliseconds.
     fn charge_time(&self) -> u64 {
         if !self.quotas.is_used(QuotaKey::RequestPercentage) {
             return 0;
@@ -165,6 +170,8 @@ impl Charge {
         self.quotas.limits_mutations(self.client())
     }
 
+    /// Charges partitions that are created or deleted (KIP-599). A client over its quota is
+    /// throttled; with `is_strict`, the change is refused too.
     pub(super) fn mutate(&self, partitions: usize, is_strict: bool) -> Result<(), AdminError> {
         let (quotas, now_ms) = (&self.quotas, monotonic_ms());
         if !is_strict {

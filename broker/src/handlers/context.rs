@@ -1,5 +1,7 @@
 //! The context of a request: the parts of the broker, the connection, the header, and a single
 //! metadata image, so that no response mixes two states of the cluster.
+//!
+//! The image is an immutable snapshot of the cluster's metadata, loaded when the request arrives.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,6 +59,7 @@ pub struct Parts {
     /// The secret with which brokers authenticate each other.
     pub secret: Secret,
     pub logins: Logins,
+    /// Waits until the other brokers' images include a change.
     pub peer_images: PeerImages,
     pub metrics: Arc<Metrics>,
     pub telemetry: ClientTelemetry,

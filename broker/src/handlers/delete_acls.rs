@@ -51,6 +51,7 @@ async fn delete(
         return Err(too_many());
     }
     let filters: Vec<_> = filters.iter().map(filter_of).collect();
+    // The limit is shared by all filters. Taking one more than is left detects an excess.
     let mut left = ACL_CHANGES_MAX;
     let selections = filters.iter().map(|filter| {
         let filter = filter.as_ref().map_err(Clone::clone)?;

@@ -69,7 +69,8 @@ pub async fn handle(context: Context, request: DeleteRecordsRequest) -> DeleteRe
 struct Deletion {
     partition: Arc<Partition>,
     offset: i64,
-    /// See [`Partition::uncommitted_end`].
+    /// The log end offset and leader epoch, if records acknowledged with `acks=1` may still wait
+    /// for a flush. `Partition::uncommitted_end` has requested that flush.
     uncommitted_end: Option<(i64, i32)>,
 }
 

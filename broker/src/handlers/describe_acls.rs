@@ -44,6 +44,7 @@ pub fn handle(context: &Context, request: DescribeAclsRequest) -> DescribeAclsRe
 
 fn resources(context: &Context, filter: &AclFilter) -> Vec<DescribeAclsResource> {
     let found: Vec<_> = context.image.acls.matching(filter).collect();
+    // The ACLs of one pattern are adjacent.
     let resources = found.chunk_by(|a, b| a.0 == b.0).filter_map(|of_pattern| {
         let (pattern, _) = of_pattern.first()?;
         let acls = of_pattern.iter().map(|(_, entry)| AclDescription {

@@ -73,6 +73,7 @@ struct Filter<'a> {
 
 #[derive(PartialEq, Eq)]
 enum Wanted<'a> {
+    /// `None` is the default entity.
     Exact(Option<&'a str>),
     Any,
 }

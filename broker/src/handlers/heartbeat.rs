@@ -21,6 +21,8 @@ pub fn handle(context: Context, request: HeartbeatRequest) -> Result<Reply, Clos
     let group_id = &request.group_id;
     let result = if context.is_authorized(Operation::Read, Resource::Group(group_id)) {
         let pending = context.write_group(group_id, |shard, turn| shard.heartbeat(&request, turn));
+        // Does not wait for the group's records to be committed: the reply only tells the member
+        // whether to rejoin.
         pending.and_then(UncommittedReply::skip_commit)
     } else {
         Err(ErrorCode::GroupAuthorizationFailed)

@@ -57,7 +57,8 @@ pub fn handle(context: Context, request: ListOffsetsRequest) -> Result<Reply, Cl
     })))
 }
 
-/// The partitions whose uncommitted end affects the response, each with that end.
+/// The partitions whose uncommitted end affects the response, each with its log end offset and
+/// leader epoch. Requests a flush of each.
 fn uncommitted(
     context: &Context,
     request: &ListOffsetsRequest,

@@ -35,6 +35,7 @@ const FAILED_PROOF_LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// The logins of all SASL listeners.
 pub struct Logins {
     pub authenticator: Authenticator,
+    /// The connections that `review` checks.
     connections: Mutex<Vec<Weak<ConnectionInfo>>>,
     /// Failed inter-broker handshakes. Without SASL, one connection can repeat them without end.
     pub(super) failed_proofs: KeyedLogThrottle<IpAddr>,
@@ -58,6 +59,7 @@ impl Logins {
 
     /// Closes the connections whose credential is gone, or that take too long to log in.
     pub fn review(&self, image: &ImageHandle) {
+        // Taken out, so that new connections need not wait for the review.
         let mut connections = std::mem::take(&mut *self.connections.lock());
         let now = now();
         connections.retain(|connection| {
@@ -94,6 +96,7 @@ enum Outcome {
     },
 }
 
+/// Serves a request that `admits` has held back: a step of the login, or a refusal.
 pub(super) async fn serve(context: Context, body: Reader) -> Result<Reply, Close> {
     let connection = &context.connection;
     let listener = context.parts.logins.authenticator.listener(&connection.listener);
@@ -130,6 +133,7 @@ impl Turn<'_> {
     fn take(mut self, mut body: Reader) -> Result<Outcome, Close> {
         let context = self.context;
         let (key, version) = (context.header.api_key, context.version());
+        // After SaslHandshake version 0, the mechanism's messages come without Kafka headers.
         if let Framing::BareTokens { .. } = context.connection.login.framing() {
             return Ok(match self.step(&body.into_rest()) {
                 Ok(answered) => Outcome::Reply(Reply::Now(EncodedFrame::bare(&answered.reply)?)),
@@ -225,6 +229,7 @@ impl Turn<'_> {
         })
     }
 
+    /// One step of the handshake with which another broker authenticates instead of logging in.
     fn prove_broker(self, request: SaslAuthenticateRequest) -> Result<Outcome, Close> {
         let context = self.context;
         let response = sasl_authenticate::handle(context, request);
@@ -239,6 +244,8 @@ impl Turn<'_> {
         context.reply(response).map(Outcome::Reply)
     }
 
+    /// Passes a message to the SASL mechanism. If it completes the login, sets the connection's
+    /// identity and lifts the size limit for frames before a login.
     fn step(&mut self, message: &[u8]) -> Result<Answered, LoginFailure> {
         let Context { connection, image, .. } = self.context;
         let answered = self.session.step(self.listener, image, message, now())?;

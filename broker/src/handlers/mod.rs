@@ -110,7 +110,10 @@ pub struct Api {
 
 /// The result of calling a handler: a finished reply, or a future that has to run first.
 enum Served {
+    /// The request's effects are ordered, so the next request may start. The reply itself may still
+    /// wait, for example for a commit.
     Now(Result<Reply, Close>),
+    /// The connection's next request waits for this future.
     Later(BoxFuture<Result<Reply, Close>>),
 }
 
@@ -295,6 +298,7 @@ where
 /// Dispatches requests to the handlers in [`APIS`].
 pub struct Handlers {
     parts: Arc<Parts>,
+    /// Limits how many `Served::Later` futures of clients run at once.
     queue: RequestQueue,
 }
 

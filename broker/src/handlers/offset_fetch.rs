@@ -108,6 +108,8 @@ fn look(
     })
 }
 
+/// One group's offsets as this client may see them. `shard` is the state of the group's partition
+/// of `__consumer_offsets`.
 struct Seen<'a> {
     context: &'a Context,
     shard: &'a GroupShard,

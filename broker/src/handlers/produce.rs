@@ -337,6 +337,7 @@ fn fail<'a>(
     let topic = response.responses.get_mut(waiting.place.topic)?;
     let response = topic.partition_responses.get_mut(waiting.place.partition)?;
     response.error_code = error.code();
+    // After a timeout the batch is still in the log at that offset, and may yet be committed.
     if error != ErrorCode::RequestTimedOut {
         response.base_offset = -1;
     }

@@ -79,11 +79,13 @@ pub fn handle(context: Context, request: TxnOffsetCommitRequest) -> Served {
 struct OffsetWrite {
     /// Of `__consumer_offsets`.
     partition: i32,
+    /// What the append checks, so that it fails if the transaction has ended since `prepare`.
     verification: Verification,
     /// Whether the transaction is known to be open. If not, its coordinator has to confirm it.
     is_confirmed: bool,
 }
 
+/// Finds the group's partition, and whether the producer's transaction is already open in it.
 fn prepare(context: &Context, request: &TxnOffsetCommitRequest) -> Result<OffsetWrite, ErrorCode> {
     if request.group_id.is_empty() {
         return Err(ErrorCode::InvalidGroupId);

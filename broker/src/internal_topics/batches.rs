@@ -1,4 +1,6 @@
 //! Encodes the records of a turn as record batches.
+//!
+//! A turn is one call of a state machine; `shard` appends its records as one write.
 
 use bytes::{Bytes, BytesMut};
 use ottla_common::kafka::record_batch::BatchError;

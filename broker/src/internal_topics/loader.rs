@@ -1,5 +1,7 @@
 //! Replays a partition's log into a state machine when a shard starts. Blocks on the disk, so it
 //! runs on a blocking thread.
+//!
+//! A shard is that machine on the partition's leader; `runtime` starts one for each new leadership.
 
 use std::io;
 
@@ -97,6 +99,7 @@ fn replay_batch<M: StateMachine>(
     let mut replayed = 0;
     for record in batch.records(RecordLimits::default()) {
         let record = record?;
+        // A read returns whole batches, so the first may begin before the requested offset.
         if record.offset < from_offset {
             continue;
         }

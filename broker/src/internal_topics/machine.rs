@@ -4,6 +4,10 @@
 //! A machine has no clock, no I/O and no randomness of its own. The runtime calls it with a
 //! [`Turn`]: the machine reads its inputs there and collects its decision there. The runtime
 //! carries the decision out when the call returns.
+//!
+//! A *shard* is a machine with its partition, while this broker leads it. A *parked* request is one
+//! that the machine may answer in a later turn, such as a JoinGroup. An *image* is an immutable
+//! snapshot of the cluster's metadata.
 
 use std::sync::Arc;
 
@@ -253,7 +257,7 @@ impl<T, R> Turn<T, R> {
         self.effects.records.push(record);
     }
 
-    /// The records so far: a turn is bounded by their number.
+    /// The records so far, so that a machine can limit how much one turn writes.
     pub fn records(&self) -> &[Record] {
         &self.effects.records
     }

@@ -1,4 +1,7 @@
 //! Replies of a shard, which reach the client once the records that they follow from are committed.
+//!
+//! A shard is the state machine of one partition of an internal topic. It applies records as soon
+//! as they are appended, so a reply sent earlier could reveal state that the next leader lacks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -85,6 +88,7 @@ impl<R> DelayedReply<R> {
             Ok(Ok(uncommitted)) => match uncommitted.ready() {
                 Ok(reply) => Ok(Ok(reply)),
                 Err(uncommitted) => {
+                    // `try_recv` has consumed the answer: put it into a new channel for `wait`.
                     let (sender, receiver) = oneshot::channel();
                     // Cannot fail: this function holds the receiver.
                     let _ = sender.send(Ok(uncommitted));

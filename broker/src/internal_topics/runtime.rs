@@ -1,5 +1,8 @@
 //! The shards of one internal topic on this broker: creates, loads and closes them as leadership
 //! changes, fires their timers, and routes requests to them. Each kind of state machine has one.
+//!
+//! A *shard* is the state machine of one partition that this broker leads, for one leader epoch. A
+//! *turn* is one call of the machine, whose records are then appended and replayed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -209,6 +212,8 @@ impl<M: StateMachine> Runtime<M> {
         shards.values().for_each(|shard| shard.close());
     }
 
+    /// Closes the shards whose leadership has ended, and starts one for each new leadership.
+    /// Replicas have applied an image before it is published, so their roles are up to date.
     fn follow_leadership(self: &Arc<Self>, image: &MetadataImage, shutdown: &Shutdown) {
         let topic = image.topic(self.settings.topic);
         let count = topic.map_or(0, |topic| topic.partitions.len());

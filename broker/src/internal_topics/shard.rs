@@ -1,5 +1,8 @@
 //! One partition of an internal topic while this broker leads it: runs the machine's turns, appends
 //! what they decide, and keeps its timers and parked requests.
+//!
+//! `runtime` calls it. A *turn* is one call of the state machine, under the shard's lock. A
+//! *parked* request waits for the machine to answer its `Ticket`, in the same turn or a later one.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -232,6 +235,8 @@ impl<M: StateMachine> Shard<M> {
         fired.unwrap_or(false)
     }
 
+    /// Runs `work` under the lock if the shard serves. Wakes the task that fires the timers if the
+    /// next deadline has changed.
     fn with_active<T>(
         &self,
         work: impl FnOnce(&mut Active<M>) -> Result<T, ErrorCode>,

@@ -1,5 +1,7 @@
 //! The timers of one shard. Each timer has a name and one deadline; a shard fires them in the order
 //! of their deadlines.
+//!
+//! A shard is the state machine of one partition of an internal topic; a turn is one call of it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,6 +10,7 @@ use super::machine::TimerChange;
 #[derive(Debug)]
 pub struct Timers<T> {
     deadlines: BTreeMap<T, u64>,
+    /// The same entries as `deadlines`, earliest first.
     order: BTreeSet<(u64, T)>,
 }
 

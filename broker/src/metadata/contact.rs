@@ -24,6 +24,7 @@ enum ContactEvent {
 struct Contact {
     /// As of the last check.
     is_lost: bool,
+    /// When the current outage was last logged; `None` if there is none, or it was not logged yet.
     logged_at: Option<Instant>,
 }
 
@@ -51,6 +52,8 @@ pub async fn watch(client: Client, shutdown: Shutdown) {
             () = shutdown.stopped() => return,
             _ = checks.tick() => {}
         }
+        // The time since the session was last renewed, if it may have expired. `longest` keeps the
+        // last value, for the message when contact is back.
         let silence = client.silence();
         longest = silence.unwrap_or(longest);
         match contact.check(silence.is_some(), Instant::now()) {

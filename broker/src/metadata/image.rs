@@ -42,6 +42,7 @@ pub struct MetadataImage {
     pub controller_epoch: Guarded<i32>,
     pub brokers: BTreeMap<BrokerId, Arc<BrokerImage>>,
     pub topics: OrdMap<Arc<str>, Arc<TopicImage>>,
+    /// An index of `topics` by ID.
     pub topic_names: OrdMap<TopicId, Arc<str>>,
     pub topic_configs: OrdMap<Arc<str>, Guarded<Arc<Overrides>>>,
     /// By broker ID or [`DEFAULT_ENTITY`].
@@ -64,7 +65,8 @@ pub struct MetadataImage {
     pub producer_ids: Option<Guarded<ProducerIdBlock>>,
     /// How often the tree was repaired after a restore from an older copy.
     pub history: Guarded<TreeHistory>,
-    /// How often this broker's client had seen the tree go back when this image was built.
+    /// How often this broker's coordinator client had seen the tree go back to an older state when
+    /// this image was built. If the client's count is higher, the image predates the repair.
     pub rewinds: u64,
 }
 
@@ -155,6 +157,7 @@ pub struct PartitionImage {
     pub unclean_epoch: Option<i32>,
     /// The epoch of the controller that elected the leader.
     pub controller_epoch: i32,
+    /// The version of the partition's state node, for a compare-and-set.
     pub state_version: i32,
     /// The zxid of the last write of the state. A leader that registered later needs a new
     /// election.

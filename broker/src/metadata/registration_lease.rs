@@ -1,5 +1,8 @@
 //! Tells whether this broker's registration is certainly valid. Leaders check this before they
 //! acknowledge records; if it may have expired, followers have to confirm that they still lead.
+//!
+//! The registration is an ephemeral node of the broker's coordinator session. The client's *lease*
+//! is the time after the session's last renewal during which it cannot have expired.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

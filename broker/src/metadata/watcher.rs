@@ -1,5 +1,7 @@
 //! Follows the coordinator's change stream and publishes metadata images.
 //!
+//! An *image* is an immutable snapshot of the metadata in the coordinator's tree of znodes.
+//!
 //! An image is published after this broker has applied it: partitions that an image shows as led
 //! here are already led here. Changes that arrive meanwhile are combined into one next image; after
 //! thousands of elections, one image per write would only cost time.
@@ -33,6 +35,7 @@ use super::image::{Delta, MetadataImage};
 #[derive(Clone, Debug)]
 pub struct ImageHandle {
     image: Arc<ArcSwap<MetadataImage>>,
+    /// The zxid of the published image; -1 before the first.
     zxid: watch::Receiver<Zxid>,
 }
 
@@ -89,6 +92,7 @@ impl ImagePublisher {
 
     pub fn publish(&self, image: Arc<MetadataImage>) {
         let zxid = image.zxid;
+        // Before the notification, so that a woken task loads this image or a later one.
         self.image.store(image);
         self.zxid.send_replace(zxid);
     }
@@ -207,6 +211,7 @@ pub async fn follow(
     reminders.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // Changes that arrived since the image that is being applied.
     let mut due: Option<Delta> = None;
+    // Applies one image at a time; terminated while there is none to apply.
     let mut acting = std::pin::pin!(Fuse::terminated());
     loop {
         tokio::select! {

@@ -94,7 +94,8 @@ pub struct Committer<'a> {
 #[derive(Clone, Copy, Debug)]
 pub enum Committable<'a> {
     All,
-    /// Those that were assigned to a member in this epoch or before.
+    /// The member has sent this older epoch: only partitions that it has owned since then or
+    /// longer.
     Since(&'a ConsumerMember, i32),
 }
 
@@ -155,6 +156,7 @@ impl ConsumerGroup {
         settings: &ConsumerGroupSettings,
         image: &MetadataImage,
     ) -> response::DescribedGroup {
+        // The group as it is, without a pending change of a member.
         let overlay = Overlay { group: self, member: None, gone: None };
         let assignor = preferred_assignor(&overlay, &settings.assignors);
         let nothing = Assignment::new();
@@ -169,6 +171,7 @@ impl ConsumerGroup {
             subscribed_topic_regex: Some(member.topic_regex.clone()),
             assignment: named(&member.assignment(), image),
             target_assignment: named(self.target(&member.id).unwrap_or(&nothing), image),
+            // 0 for the classic protocol, 1 for the consumer protocol.
             member_type: i8::from(member.classic.is_none()),
             ..response::Member::default()
         });

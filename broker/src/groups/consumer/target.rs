@@ -1,5 +1,9 @@
 //! The target assignment of a consumer group: which topics count, which assignor is used, and its
 //! result.
+//!
+//! The *target* is what the assignor wants a member to own; heartbeats move the member towards it.
+//! An `Overlay` is the group with the change of one member that is not recorded yet. A member's
+//! `hidden_topics` match its regular expression, but ACLs do not let it describe them.
 
 use std::collections::{BTreeMap, BTreeSet};
 

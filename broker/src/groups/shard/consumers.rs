@@ -1,4 +1,8 @@
 //! Consumer groups (KIP-848) in a shard: their heartbeats, settings, timers and records.
+//!
+//! The shard is the state of one partition of `__consumer_offsets`. `carry_out` adds a group's
+//! decision to the turn (the current call of the shard), whose records are then appended and
+//! replayed.
 
 use std::sync::Arc;
 
@@ -39,6 +43,8 @@ impl GroupShard {
         if is_leaving(request.member_epoch) {
             let group = self.consumer_group(&request.group_id)?;
             let decision = group.leave(request, &context)?;
+            // If only classic members remain, `remove_members` may downgrade the group. Its records
+            // replace those of `decision`.
             let leaving = [decision.response.member_id.clone()];
             if request.member_epoch == LEAVE_GROUP_MEMBER_EPOCH
                 && group.is_classic_without(&leaving)
@@ -48,6 +54,7 @@ impl GroupShard {
             }
             return Ok(carry_out(&request.group_id, decision, turn));
         }
+        // Only in version 0 may a member join without an id; the broker then generates one.
         let with_id;
         let request = if request.member_id.is_empty() {
             let member_id = turn.ids().next_id().to_string().as_str().into();
@@ -60,6 +67,8 @@ impl GroupShard {
             return self.create_consumer_group(request, client, &context, turn);
         };
         let mut decision = group.heartbeat(request, client, &context)?;
+        // Unrecorded state: the topics that ACLs hide from this member, and whether the next
+        // heartbeat has to check the subscribed topics for changes again.
         group.hide_topics(&request.member_id, std::mem::take(&mut decision.response.hidden_topics));
         group.topics_checked(&decision);
         Ok(carry_out(&request.group_id, decision, turn))

@@ -1,4 +1,7 @@
 //! Carries out the decisions of groups: passes their records, answers and timers on to the turn.
+//!
+//! A turn is one call of the shard, the state machine of a partition of `__consumer_offsets`.
+//! Nothing takes effect here: the runtime appends and replays the turn's records afterwards.
 
 use std::sync::Arc;
 

@@ -1,4 +1,7 @@
 //! Deletes offsets that have expired, offsets of deleted topics, and groups that have nothing left.
+//!
+//! The shard (one partition of `__consumer_offsets`) calls this from its timers and when topics are
+//! deleted. It only adds tombstones to the turn; the state changes when they are replayed.
 
 use super::decisions::{carry_out, write};
 use super::offset_requests::offset_tombstone;
@@ -130,7 +133,9 @@ fn is_deleted(known: &CommittedOffset, topic: &str, image: &MetadataImage) -> bo
     }
 }
 
-/// Kafka's rules for classic groups. `None` if the group's offsets cannot expire now.
+/// When retention starts in a classic group: at the commit if the group only has offsets, or is a
+/// stable group of consumers with known subscriptions; for an empty group, when it became empty.
+/// `None` if the group's offsets cannot expire now.
 fn retained_since(group: &ClassicGroup) -> Option<RetainedSince> {
     if group.protocol_type().is_none() {
         return Some(RetainedSince::Commit);

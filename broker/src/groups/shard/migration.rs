@@ -1,5 +1,9 @@
 //! Groups between the two protocols (KIP-848, "migration"): members of the classic protocol in
 //! consumer groups, and groups that change from one protocol to the other.
+//!
+//! To *upgrade* is to turn a classic group into a consumer group; to *downgrade* is the reverse.
+//! `carry_out` and `write` only add to the turn (the current call of the shard): the stored groups
+//! change when its records are replayed.
 
 use std::sync::Arc;
 
@@ -39,6 +43,7 @@ impl GroupShard {
         turn: &mut GroupTurn,
     ) -> Result<HeartbeatResult, GroupError> {
         let id = &request.group_id;
+        // A scratch copy to decide on. Replaying the records creates the group in the shard.
         let mut group = ConsumerGroup::new(id);
         let mut upgraded = Vec::new();
         if request.member_epoch != 0 {
@@ -65,6 +70,7 @@ impl GroupShard {
         }
         let decision = group.heartbeat(request, client, context)?;
         if let Some(Group::Classic(classic)) = self.groups.get_mut(id.as_str()) {
+            // A group that only has offsets was never written, and needs no tombstone.
             let has_record = classic.protocol_type().is_some();
             let (now, image) = (context.now, context.image);
             let classic_context = ClassicContext { now, image, settings: &self.settings };
@@ -76,6 +82,7 @@ impl GroupShard {
         if !upgraded.is_empty() {
             tracing::info!(group = %id, "upgraded a classic group to the consumer protocol");
         }
+        // The members that were taken over need session timers, as after a load.
         let timers = group.loaded(context).timers;
         carry_out(id, ConsumerDecision::new((), upgraded, timers), turn);
         Ok(carry_out(id, decision, turn))
@@ -129,6 +136,7 @@ impl GroupShard {
             error => refuse(error),
         })?;
         let is_dynamic = request.group_instance_id.is_none();
+        // Drops the decision: the member is added when it joins again with this id (KIP-394).
         if is_new && is_dynamic && join.version >= MEMBER_ID_REQUIRED_FROM {
             return Err((request.member_id.clone(), ErrorCode::MemberIdRequired));
         }
@@ -249,6 +257,7 @@ impl GroupShard {
                 carry_out(group_id, consumer_group, turn);
                 write(&classic_group.into(), turn);
                 let id: Arc<str> = group_id.into();
+                // The classic group exists only after the replay, so a timer starts its rebalance.
                 turn.set_timer_in(GroupTimer::Classic(id, ClassicTimer::Rebalance), 0);
             }
             Err(error) => {

@@ -1,4 +1,7 @@
 //! OffsetCommit, TxnOffsetCommit, OffsetDelete and DeleteGroups.
+//!
+//! Handlers call these methods of the shard, the state of one partition of `__consumer_offsets`.
+//! They add records to the turn (the current call); offsets change when those are replayed.
 
 use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::kafka::messages::records::offset_commit::{OffsetCommitKey, OffsetCommitValue};
@@ -72,6 +75,7 @@ impl GroupShard {
         let image = turn.image().clone();
         let checked = self.check_commit(commit, CommitKind::OffsetCommit, &image)?;
         let context = ClassicContext { now: turn.now(), image: &image, settings: &self.settings };
+        // A commit counts as a heartbeat.
         if let Some(Group::Classic(group)) = self.groups.get(commit.group_id)
             && matches!(group.state(), State::Stable | State::PreparingRebalance)
         {

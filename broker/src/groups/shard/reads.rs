@@ -1,4 +1,7 @@
 //! Reads of a shard: lists and descriptions of groups, and their offsets.
+//!
+//! A shard is the state of one partition of `__consumer_offsets`. It includes records that are not
+//! committed yet, so handlers hold their replies back until they are.
 
 use std::sync::Arc;
 

@@ -2,6 +2,10 @@
 //!
 //! First applies the positions that the follower reports, which may commit records. Then it reads
 //! the partitions that have something to send, or waits for them.
+//!
+//! The connection's `FollowerSession` remembers the positions, so a request lists only those that
+//! changed. A partition is *due* if it may have something to send; appends mark it so. A
+//! *successor* is the result of a later election, which a follower may learn of before this broker.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -79,6 +83,8 @@ pub fn serve(
         Ok(epoch) => epoch,
         Err(error) => return top_level_error(&context.answer(), error).map(Reply::Now),
     };
+    // The follower echoes the time of the last response that it received. That proves that it still
+    // followed this leader then, which counts when the coordinators are unreachable.
     if let Some(answered_at_ms) = last_answer(&request) {
         session.had_answer_of(answered_at_ms);
     }
@@ -185,6 +191,7 @@ fn note(
         ends: Ends { log_end_offset: wanted.fetch_offset, flushed_offset: flushed_offset(wanted) },
         now_ms,
     };
+    // True if the follower should join the ISR; the partition is then queued for that change.
     if partition.follower_fetched(position)? {
         context.parts.replicas.candidates().add(partition);
     }
@@ -203,6 +210,7 @@ struct Fetch {
     context: Context,
     follower: BrokerId,
     session: Arc<FollowerSession>,
+    /// The session's epoch as of this fetch. It differs once the follower's next fetch has arrived.
     epoch: i32,
     limits: Limits,
     found: Vec<(Key, PartitionData)>,
@@ -274,7 +282,7 @@ impl Fetch {
         &self.context.parts.replicas.throttles().leader
     }
 
-    /// Returns the size of the records.
+    /// Adds a partition to the response. Returns the size of its records.
     fn take(&mut self, key: Key, data: PartitionData) -> usize {
         let size = data.records.as_ref().map_or(0, Records::len);
         let is_urgent = must_be_sent(&data);
@@ -314,6 +322,7 @@ impl Fetch {
         self.context.parts.metrics.replicated_bytes.add(self.size as u64);
         let session_id = self.session.id();
         let mut response = FetchResponse { session_id, ..FetchResponse::default() };
+        // The follower echoes this time in its next fetch; see `serve`.
         set_answered_at(&mut response, monotonic_ms());
         for ((topic_id, _), data) in self.found {
             match response.responses.last_mut().filter(|topic| topic.topic_id == topic_id) {

@@ -190,6 +190,7 @@ impl ConsumerFetch {
     /// Waits until enough is available or the deadline has passed, and responds with what is
     /// available then.
     pub async fn respond_later(mut self, deadline: Instant) -> Result<EncodedFrame, Close> {
+        // Registers with the partitions before checking them again, so that no append is missed.
         let mut waiter = FetchWaiter::new();
         let mut watched = Vec::with_capacity(self.session.wanted.len());
         for (index, wanted) in self.session.wanted.iter().enumerate() {
@@ -248,6 +249,7 @@ impl ConsumerFetch {
             return self.respond_nothing(&answer);
         }
         self.count_traffic(&read);
+        // The session selects what to send: an incremental response omits unchanged partitions.
         let news: Vec<_> = read.partitions.iter().map(news_of).collect();
         let selection = match self.session.finish(&news) {
             Ok(selection) => selection,

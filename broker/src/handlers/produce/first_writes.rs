@@ -4,6 +4,10 @@
 //!
 //! Older clients have added the partitions to the transaction themselves. For those from version 12
 //! on, the question adds them.
+//!
+//! `produce` calls `find`, then `verify` if necessary, then `take` for each transactional batch. A
+//! *guard* is a token that the partition issues before the question and checks at the append, so
+//! that the append fails if the transaction has ended in between.
 
 use std::collections::BTreeMap;
 
@@ -77,6 +81,8 @@ impl FirstWrites {
         Self { refusal, ..Self::default() }
     }
 
+    /// Notes how a batch may be appended. `is_verified` says whether verification is enabled;
+    /// without it, the coordinator is asked only to add partitions.
     fn add(
         &mut self,
         context: &Context,

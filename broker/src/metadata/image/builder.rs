@@ -1,4 +1,7 @@
 //! Builds the next image from the current one and the changes of the tree.
+//!
+//! An image is an immutable snapshot of the metadata in the coordinator's tree of znodes. The
+//! watcher calls this, and passes on the `Delta`, which names what has changed.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -140,6 +143,8 @@ impl ImageBuilder {
     }
 
     fn set_topic(&mut self, name: &str, assignment: TopicAssignment, stat: &Stat) {
+        // Leaders and ISRs are in nodes of their own. They carry over only if the topic ID is the
+        // same.
         let known = self.image.topics.get(name).filter(|topic| topic.id == assignment.topic_id);
         let name: Arc<str> = known.map_or_else(|| name.into(), |topic| topic.name.clone());
         let before = known.cloned();
@@ -209,6 +214,7 @@ impl ImageBuilder {
         data: &[u8],
         stat: &Stat,
     ) -> Result<(), InvalidValue> {
+        // An unreadable value may have held a denial, so `closed` denies everything instead.
         let (entries, result) = match ResourceAcls::decode(data) {
             Ok(ResourceAcls(entries)) => (entries, Ok(())),
             Err(error) => (ResourceAcls::closed().0, Err(error)),

@@ -1,4 +1,6 @@
 //! Detects that the tree went back to an older state.
+//!
+//! The watcher checks each new snapshot of the coordinator's tree against the last metadata image.
 
 use std::sync::Arc;
 
