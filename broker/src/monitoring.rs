@@ -64,6 +64,7 @@ impl BrokerPages {
 
     /// Whether a broker that has joined its cluster can still serve.
     fn serves(&self) -> Result<(), String> {
+        // `Some` only if the session with the coordinators may have expired.
         let Some(silence) = self.parts.admin.silence() else { return Ok(()) };
         let mut led = self.parts.replicas.all();
         led.retain(|partition| partition.is_leader());
@@ -118,6 +119,8 @@ impl Pages for BrokerPages {
     fn readiness(&self) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async {
             self.health()?;
+            // Checked only until it first succeeds: a broker that loses the coordinators or the
+            // controller later can still serve the partitions that it leads.
             if self.has_joined.load(Ordering::Acquire) {
                 return self.serves();
             }
@@ -316,12 +319,15 @@ fn partitions(parts: &Parts) -> Vec<PartitionFigures> {
             size_bytes: partition.log().size_bytes(),
         })
         .collect();
+    // Every scrape then omits the same partitions if there are too many.
     figures.sort_by(|one, other| one.name.cmp(&other.name));
     figures
 }
 
 fn lags(parts: &Parts) -> Vec<Lag> {
     let mut lags = Vec::new();
+    // A shard is a partition of `__consumer_offsets` that this broker leads; its state machine
+    // holds the groups of that partition.
     for shard in parts.groups.partitions() {
         let committed = parts.groups.read(shard, |machine| machine.committed_offsets());
         let Ok(committed) = committed.and_then(|read| read.ready().map_err(|_| NOT_YET)) else {

@@ -73,7 +73,7 @@ pub fn run(serve: &Serve) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(async {
         let shutdown = Shutdown::new();
-        // It may wait for the coordinator for as long as it is let.
+        // The start waits for the coordinators without a limit, so a signal must end it.
         let broker = tokio::select! {
             started = Broker::start(config, shutdown.clone()) => started?,
             signal = signalled() => {

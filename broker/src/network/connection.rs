@@ -87,6 +87,7 @@ pub async fn run<D: Dispatch>(
             is_stopping = true;
             connection.close(Close::Stopping);
         }
+        // A failed login or a withdrawn credential closes the connection from outside.
         if info.protocol.has_sasl()
             && let Poll::Ready(close) = info.login.poll_ended(context)
         {
@@ -121,6 +122,7 @@ struct Connection {
     transport: Transport,
     info: Arc<ConnectionInfo>,
     reader: FrameReader,
+    /// How the next frame is read. Changes only on SASL listeners, as the login proceeds.
     framing: Framing,
     writer: FrameWriter,
     /// Responses that are not ready, or follow one that is not.
@@ -131,6 +133,7 @@ struct Connection {
     /// The memory of the request that is being dispatched.
     reservation: Reservation,
     rules: ConnectionRules,
+    /// One timer for all deadlines; see `poll_timer`.
     timer: Pin<Box<Sleep>>,
     /// When a request last arrived or a response last became ready.
     active_at: Instant,
@@ -205,6 +208,7 @@ impl Connection {
                     return Poll::Ready(Close::ByClient);
                 }
                 Need::Room | Need::Unmute | Need::Wakeup => {
+                    // The broker is the one that waits, so the request's deadline is suspended.
                     self.reader.pause();
                     let polled = self.poll_timer(context, need);
                     // The throttling may have ended before the timer was set.
@@ -352,7 +356,8 @@ impl Connection {
     }
 
     /// When the client must have accepted more of its responses, and the reason for closing if it
-    /// has not.
+    /// has not. When memory is short, a trickle does not count: `steady_at` moves only with each
+    /// `STEADY_SIZE` bytes, `progress_at` with every byte.
     fn stall_deadline(&self) -> Option<(Instant, Close)> {
         if self.writer.is_empty() {
             return None;
@@ -394,7 +399,7 @@ impl Connection {
     }
 
     /// When to check again how much memory all connections together have left for responses, while
-    /// this one holds some of it or waits for some.
+    /// this one holds some of it or waits for some. No wake-up announces a change.
     fn supply_check_at(&self, need: Need) -> Option<Instant> {
         let waits = need == Need::Room && self.unread.supply() != Supply::Plenty;
         let holds = self.held.size() > 0 && !self.writer.is_empty();
@@ -403,8 +408,8 @@ impl Connection {
 
     /// Closes the connection if a deadline has passed, and resumes reading if the client's
     /// throttling or the wait for memory is over. Otherwise makes sure that the task wakes at the
-    /// next of these times. The timer is only ever moved forward to an earlier time; later
-    /// deadlines are found when it fires.
+    /// next of these times. The timer is reset early only for an earlier time; later deadlines are
+    /// found when it fires.
     fn poll_timer(&mut self, context: &mut Context<'_>, need: Need) -> Poll<Close> {
         let mut deadline = self.deadline();
         let due = deadline.as_ref().map(|(at, _)| *at).into_iter();

@@ -43,6 +43,7 @@ pub struct Frame {
 pub struct FrameReader {
     buffer: BytesMut,
     account: MemoryAccount,
+    /// What the request at the head of `buffer` has taken from the memory budget so far.
     reservation: Reservation,
     sizes: RangeInclusive<usize>,
     /// The size of the largest request completed so far; 0 if none.

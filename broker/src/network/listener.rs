@@ -46,6 +46,7 @@ pub struct ListenerConfig {
     pub own_connections: SharedLimits,
     pub rules: ConnectionRules,
     pub creation_rate: CreationRate,
+    /// In protected mode, refuses clients from other machines.
     pub guard: PeerGuard,
     pub gate: Gate,
     /// The memory of all requests in flight, shared by all listeners.

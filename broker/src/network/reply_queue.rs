@@ -59,7 +59,7 @@ impl ReplyQueue {
     }
 
     /// Returns the first response when it is ready; `None` if the queue is empty. An error clears
-    /// the queue.
+    /// the queue: later responses must not be sent in place of the missing one.
     pub fn poll_next(
         &mut self,
         context: &mut Context<'_>,

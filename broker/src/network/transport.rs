@@ -38,7 +38,7 @@ impl Transport {
         }
     }
 
-    /// Announces the end of the connection. Without that, OpenSSL reports an error.
+    /// Sends TLS's `close_notify`. Without it, OpenSSL reports an error.
     pub fn close(&mut self) {
         if let Self::Tls(session) = self {
             session.close();

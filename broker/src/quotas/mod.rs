@@ -7,7 +7,8 @@
 //!
 //! These are pure; [`Quotas`] combines them behind short locks. The handler of a request records
 //! its usage, tells the client the throttle time and stops reading from it for that long (KIP-219).
-//! Only the creation and deletion of partitions is rejected, and connections are closed.
+//! Only two quotas reject instead: that for creating and deleting partitions, and that for new
+//! connections.
 
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
@@ -62,6 +63,7 @@ type Rates<K> = Mutex<Sensors<K, SampledRate>>;
 pub struct Quotas {
     limits: ArcSwap<ClientLimits>,
     windows: Windows,
+    /// For `mutations`: partitions created and deleted. The other tables use `windows`.
     controller_windows: Windows,
     produced: Rates<QuotaScope>,
     fetched: Rates<QuotaScope>,
@@ -92,7 +94,8 @@ impl Quotas {
         }
     }
 
-    /// Applies the quotas of an image. Usage from before counts towards the new quotas, too.
+    /// Applies the quotas in a snapshot of the cluster's metadata. Usage from before counts towards
+    /// the new quotas, too.
     pub fn apply(&self, image: &MetadataImage) {
         let configs = image.quota_overrides().map(|(entity, overrides)| (entity, &**overrides));
         self.set(ClientLimits::new(configs));

@@ -83,6 +83,7 @@ impl Assignments {
         }
         self.end_pause(key);
         self.throttled.remove(&key);
+        // Kept, because the leader's session still contains the partition.
         let sent = self.followed.remove(&key).and_then(|known| known.sent);
         let followed = Followed {
             partition: Arc::clone(partition),
@@ -98,8 +99,9 @@ impl Assignments {
         true
     }
 
-    /// Stops following a partition. `elected` is the latest election that this broker knows.
-    /// Returns whether the partition was followed.
+    /// Stops following a partition. `elected` is the latest election that this broker knows. If it
+    /// is newer than the followed epoch, the next request reports it, so that the old leader stops
+    /// serving. Returns whether the partition was followed.
     pub fn leave(&mut self, key: Key, elected: Successor) -> bool {
         self.end_pause(key);
         self.throttled.remove(&key);
@@ -172,7 +174,8 @@ impl Assignments {
         }
     }
 
-    /// Starts a new session, in which the leader knows no partitions.
+    /// Starts a new session, in which the leader knows no partitions. The next request names all
+    /// that are not paused.
     pub fn begin_session(&mut self) {
         self.forgotten.clear();
         let is_asked = |followed: &Followed| followed.retry_at.is_none();

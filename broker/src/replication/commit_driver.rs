@@ -1,5 +1,8 @@
 //! The task that drives the commits of one log directory's journal; see
 //! [`journal_committer`](crate::storage::journal_committer).
+//!
+//! It commits on a runtime worker while the disk is fast, which saves waking the committer's
+//! thread.
 
 use std::sync::Arc;
 

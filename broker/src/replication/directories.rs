@@ -1,6 +1,9 @@
 //! Maintains the record of this broker's log directories in the tree, `/brokers/directories/<id>`:
 //! their IDs and a lower bound of each one's generation. At the next start, it shows whether a
 //! directory is missing or was replaced by an older copy (see [`resignation`](super::resignation)).
+//!
+//! The tree is the coordinator's ZooKeeper-like store. A generation is a counter in a file of the
+//! directory, so a restored copy has a lower one than the tree.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -10,6 +10,8 @@
 //! The number of sessions, and of partitions in all sessions together, is limited. A new session
 //! evicts those that have been unused for long; if there are none, the client gets no session. Pure
 //! except for a short lock: times and random numbers are parameters.
+//!
+//! The Fetch handler uses these for consumers. Followers have a `FollowerSession` instead.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -147,6 +149,7 @@ struct Session {
     uses_topic_ids: bool,
     /// By position in the order in which partitions get their share.
     partitions: BTreeMap<u64, Cached>,
+    /// Each partition's key in `partitions`.
     places: HashMap<PartitionKey, u64>,
     next_place: u64,
 }
@@ -198,6 +201,7 @@ impl FetchSessions {
         if session.epoch != request.session_epoch {
             return Err(ErrorCode::InvalidFetchSessionEpoch);
         }
+        // Inserted again below with its new size. An early return thus closes the session.
         table.remove(session.id);
         if !may_be_kept(&request.wanted) {
             return Err(ErrorCode::FetchSessionIdNotFound);

@@ -72,6 +72,7 @@ pub struct Fetcher {
     leader: BrokerId,
     fetching: Arc<Fetching>,
     assignments: Mutex<Assignments>,
+    /// Wakes the task when `assignments` may have something to tell the leader.
     news: Notify,
 }
 
@@ -91,9 +92,11 @@ enum FetchError {
 struct Session {
     connection: Connection,
     broker_epoch: i64,
+    /// The fetch session's ID, `NO_SESSION` until the leader assigns one, and its next epoch.
     id: i32,
     epoch: i32,
-    /// When the leader sent the last response that was processed, by the leader's clock.
+    /// When the leader sent the last response that was processed, by the leader's clock. The next
+    /// request returns it, which proves to the leader that this broker still followed then.
     answered_at_ms: Option<u64>,
     /// Pending requests, each with its number on this connection.
     in_flight: VecDeque<(u64, Pending<FetchRequest>)>,
@@ -110,6 +113,7 @@ impl Fetcher {
         if !self.assignments.lock().follow(key, partition, leader_epoch) {
             return;
         }
+        // The leader may need this replica's flushed offset to commit, so each flush is reported.
         let (fetcher, flushed) = (Arc::downgrade(self), key);
         partition.on_flushed(Some(Arc::new(move || {
             if let Some(fetcher) = fetcher.upgrade() {
@@ -219,6 +223,7 @@ impl Fetcher {
         let (wanted, asks_for_something) = {
             let mut assignments = self.assignments.lock();
             if assignments.has_throttled(now) {
+                // Charging 0 bytes only asks how long the shared throttle is still exceeded.
                 let wait = self.fetching.throttles.follower.count(0);
                 if !wait.is_zero() {
                     assignments.extend_pauses(now + wait, now);
@@ -312,6 +317,8 @@ impl Fetcher {
         let mut assignments = self.assignments.lock();
         let Err(problem) = taken else {
             assignments.succeeded(key);
+            // A replica that has reached the high watermark counts as in sync, and is not
+            // throttled.
             if partition.is_throttled_as_follower() && partition.log_end_offset() < high_watermark {
                 let wait = self.fetching.throttles.follower.count(size);
                 assignments.pause(key, wait, Instant::now());

@@ -75,6 +75,7 @@ struct State {
 struct Entry {
     position: Position,
     partition: Result<Arc<Partition>, ErrorCode>,
+    /// Whether the key is in `State::due`.
     is_due: bool,
 }
 
@@ -125,6 +126,7 @@ impl FollowerSession {
             left.extend(state.entries.remove(key).map(|entry| (*key, entry)));
         }
         for (key, position, partition) in listed {
+            // Kept, so that a key that is in `due` already is not queued twice.
             let is_due = state.entries.get(&key).is_some_and(|entry| entry.is_due);
             state.entries.insert(key, Entry { position, partition, is_due });
             state.make_due(key);
@@ -138,6 +140,7 @@ impl FollowerSession {
         for (key, partition) in watched {
             partition.watch_as_leader(self, key);
         }
+        // Ends the wait of the previous fetch, which is overtaken now.
         self.changed.notify_one();
         Ok(epoch)
     }

@@ -1,11 +1,11 @@
 //! Writes ISR changes of the partitions that this broker leads to the coordinator.
 //!
-//! A change is a compare-and-set of the partition's state. The same multi checks that the topic is
-//! still the same, and that this broker and each broker that joins still have the broker epochs
-//! with which the change was proposed (KIP-903). Many partitions share a multi. If it is refused,
-//! each change is written separately, so that one lost race does not hold up the others. A missing
-//! answer is not a failure: the state is read back before anything else is done with that partition
-//! (KAFKA-2729).
+//! A change is a compare-and-set of the partition's state in a multi (an atomic batch of
+//! operations, as in ZooKeeper). The same multi checks that the topic is still the same, and that
+//! this broker and each broker that joins still have the broker epochs with which the change was
+//! proposed (KIP-903). Many partitions share a multi. If it is refused, each change is written
+//! separately, so that one lost race does not hold up the others. A missing answer is not a
+//! failure: the state is read back before anything else is done with that partition (KAFKA-2729).
 //!
 //! When a log directory fails, this broker leaves the ISRs of the partitions in it and gives up
 //! their leaderships, so that other replicas can lead.
@@ -105,6 +105,7 @@ impl IsrKeeper {
         failed.retain(|name| self.replicas.partition(&name.topic, name.partition).is_err());
         loop {
             match resignation.leave(failed.iter().cloned(), LastMember::Stays).await {
+                // These wait for an eligible replica; the next round tries them again.
                 Ok(waiting) => return self.replicas.failed().put_back(waiting),
                 Err(error) => warn!(%error, "cannot leave the ISRs of a failed log directory yet"),
             }
@@ -162,6 +163,7 @@ impl IsrKeeper {
         let joining = changes.iter().flat_map(|change| change.proposal.joining.iter().copied());
         let mut registrations: BTreeSet<(BrokerId, i64)> = joining.collect();
         registrations.insert((self.broker_id, own_epoch));
+        // A broker epoch is the zxid that created the broker's registration (its czxid).
         let checks = registrations.into_iter().map(|(id, broker_epoch)| Op::Check {
             path: BrokerRegistration::path(id),
             version: None,
@@ -242,7 +244,8 @@ impl IsrKeeper {
     }
 }
 
-/// The number of broker checks before a change's write.
+/// The number of broker checks in the multi of a single change. A failure after them means that the
+/// topic or the partition's state has changed.
 fn guards_of(proposal: &Proposal) -> usize {
     proposal.joining.len() + 1
 }

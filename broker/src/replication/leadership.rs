@@ -1,8 +1,9 @@
 //! A leader's view of its followers: computes the high watermark, and decides which replicas join
 //! or leave the ISR. Pure.
 //!
-//! The partition's state in the tree is called the *record* here. These are the rules and the
-//! invariants that they maintain:
+//! The partition's state in the coordinator's tree is called the *record* here. The *image* is this
+//! broker's copy of the tree, which may lag behind. These are the rules and the invariants that
+//! they maintain:
 //!
 //! - **The record in the tree decides.** Every ISR change is a compare-and-set of the record's
 //!   version. Until its outcome is known, the high watermark counts the members of both the record
@@ -110,9 +111,11 @@ impl Follower {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Record {
     isr: Vec<BrokerId>,
+    /// Eligible leader replicas: outside the ISR, but with all committed records.
     elr: Vec<BrokerId>,
     controller_epoch: i32,
     unclean_epoch: Option<i32>,
+    /// The version of the node, for the compare-and-set.
     version: i32,
 }
 

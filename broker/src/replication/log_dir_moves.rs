@@ -34,6 +34,8 @@ impl Pace {
 #[derive(Default)]
 struct State {
     queue: VecDeque<Weak<Partition>>,
+    /// Whether the thread exists. It clears this under the same lock under which it finds the queue
+    /// empty, so `add` never queues for a thread that is ending.
     is_running: bool,
     is_stopping: bool,
 }

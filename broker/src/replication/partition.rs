@@ -6,6 +6,9 @@
 //! The log's own lock orders appends: when [`Partition::append`] returns, the records have their
 //! offsets. Appends, of leaders and followers alike, hold the role's lock for reading, so that a
 //! role change never happens in the middle of one.
+//!
+//! The *image* is this broker's copy of the cluster's metadata in the coordinator's tree. The
+//! replica manager passes its changes to `Partition::apply`.
 
 mod deleting;
 pub mod following;
@@ -161,6 +164,7 @@ impl Partition {
         partition
     }
 
+    /// Has `log` call `flushed` whenever more of it is on disk.
     fn listen_to(self: &Arc<Self>, log: &Log) {
         let listener: Weak<Self> = Arc::downgrade(self);
         log.on_flush(Arc::new(move |_flushed_offset| {
@@ -218,6 +222,7 @@ impl Partition {
     /// Applies new settings, starting with the next append.
     pub fn configure(&self, settings: PartitionSettings) {
         self.settings.store(Arc::new(settings));
+        // Another `min.insync.replicas` or durability may let the high watermark advance.
         self.advance();
     }
 
@@ -261,6 +266,8 @@ impl Partition {
             }
             _ => None,
         };
+        // A broker epoch is the zxid of the registration, so this asks whether the state was
+        // written after this broker registered.
         let broker_epoch =
             broker_epoch.filter(|epoch| *epoch <= state.state_mzxid.0).or(kept_epoch);
         let Some(broker_epoch) = broker_epoch.filter(|_| is_named) else {
@@ -269,6 +276,7 @@ impl Partition {
             *role = Role::Follower { leader_epoch: state.leader_epoch, leader };
             drop(role);
             if was_leader {
+                // Waiting produces and fetches, of followers too, end with an error.
                 self.waiters.fail(ErrorCode::NotLeaderOrFollower);
                 self.tell_followers(FollowerNews::MoreToSend);
             } else {
@@ -293,11 +301,13 @@ impl Partition {
             }
         }
         drop(role);
+        // Followers that another writer removed from the ISR must report their positions again to
+        // rejoin. A new ISR may also advance the high watermark, or end the wait of a request.
         self.ask_again(&taken_out);
         self.advance();
         self.waiters.look_again();
-        // An empty log needs no flush before its first record. A new topic may have thousands of
-        // them.
+        // With disk durability, records from before can be committed only once they are flushed. An
+        // empty log needs no flush before its first record. A new topic may have thousands of them.
         if self.log().log_end_offset() > 0 {
             self.request_flush();
         }

@@ -1,6 +1,8 @@
 //! Waits until the metadata images of the other brokers include a change, so that a client sees the
 //! change on every broker as soon as its request is answered.
 //!
+//! An image is a broker's copy of the cluster's metadata, as of one zxid of the coordinator.
+//!
 //! This uses DescribeCluster with a tagged field that Kafka does not have: 10003, 8 bytes,
 //! big-endian, the zxid that the broker's image must have reached before it answers. Brokers that
 //! do not know the field answer immediately.

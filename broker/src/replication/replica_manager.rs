@@ -1,5 +1,9 @@
 //! All partitions of this broker. Applies the changes of the metadata image to them (opens,
 //! configures and deletes their logs, assigns their roles) and finds partitions for the handlers.
+//!
+//! The image is this broker's copy of the cluster's metadata in the coordinator's tree. A
+//! *tombstone* in it marks a deleted topic, and names the brokers that still have to delete its
+//! logs. A *stray* is a log on disk that the image does not assign to this broker.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -192,6 +196,7 @@ impl ReplicaManager {
         let placed = image.topic(topic).and_then(|topic| topic.partition(partition));
         match placed.filter(|_| is_held) {
             None => Err(ErrorCode::UnknownTopicOrPartition),
+            // It should be here, so its log could not be opened.
             Some(placed) if placed.replicas.contains(&self.broker_id) => {
                 Err(ErrorCode::KafkaStorageError)
             }
@@ -303,8 +308,9 @@ impl ReplicaManager {
     }
 
     /// Applies the changes between two images. The first image of a cluster also shows which logs
-    /// belong to no topic. Opens, creates and deletes logs, so it may block on the disk. A reminder
-    /// retries what failed: logs that could not be opened or deleted.
+    /// belong to no topic. Opens, creates and deletes logs, so it may block on the disk. A
+    /// reminder, which repeats the last image, retries what failed: logs that could not be opened
+    /// or deleted.
     pub fn apply(&self, image: &MetadataImage, delta: &Delta) {
         self.first_image_zxid.get_or_init(|| image.zxid);
         // Deletions come first: a new topic may have the name of a deleted one.
@@ -481,6 +487,7 @@ impl ReplicaManager {
                     // The caller applies the settings for the real number of replicas.
                     settings: PartitionSettings::of(configs.topic, 1),
                 });
+                // Resumes a move to another log directory that a restart interrupted.
                 if self.logs.future(partition.topic_partition()).is_some() {
                     self.moves.add(&partition);
                 }

@@ -7,6 +7,9 @@
 //! registers. It detects the loss with `/brokers/directories/<id>`, the record of its directories
 //! and their generations (see [`super::directories`]), and with the records that storage finds
 //! missing.
+//!
+//! The ELR lists the eligible leader replicas (KIP-966): outside the ISR, but with all committed
+//! records. Leaving an ISR here means leaving the ELR too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -62,6 +65,7 @@ enum Found {
     Emptied,
     /// The log exists, or may exist, and an operator can restore access to it.
     Unreadable,
+    /// No log of this topic ID is in any directory.
     Nowhere,
 }
 

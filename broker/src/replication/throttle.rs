@@ -49,6 +49,7 @@ impl Throttle {
         Duration::from_micros(wait_micros).min(WAIT_MAX)
     }
 
+    /// Whether earlier bytes are not paid for yet, so that nothing should be sent now.
     pub fn is_exceeded(&self) -> bool {
         self.count(0) > Duration::ZERO
     }

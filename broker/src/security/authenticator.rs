@@ -85,6 +85,7 @@ impl SaslListener {
         image: &MetadataImage,
         wall_ms: i64,
     ) -> Result<Step, LoginFailure> {
+        // Later messages continue an exchange. Only a first one gets past this.
         match std::mem::replace(exchange, Exchange::Opening) {
             Exchange::Opening => {}
             Exchange::Scram(challenge) => return challenge.verify(message),

@@ -1,5 +1,6 @@
-//! The secrets of delegation tokens (KIP-48). The tree holds only a token's ID, owner and times;
-//! its HMAC follows from the ID and `delegation.token.secret.key`, so another key voids all tokens.
+//! The secrets of delegation tokens (KIP-48). The coordinator stores only a token's ID, owner and
+//! times; its HMAC follows from the ID and `delegation.token.secret.key`, so another key voids all
+//! tokens.
 
 use std::sync::Arc;
 
@@ -31,6 +32,7 @@ impl TokenKey {
         STANDARD.encode(self.hmac(id))
     }
 
+    /// The token with this HMAC. Computes the HMAC of every token, since none is stored.
     pub fn find(&self, image: &MetadataImage, hmac: &[u8]) -> Option<Arc<DelegationToken>> {
         let mut tokens = image.delegation_tokens.values().map(|token| &token.value);
         tokens.find(|token| secrets_equal(&self.hmac(&token.id), hmac)).cloned()

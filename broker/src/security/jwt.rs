@@ -152,6 +152,7 @@ fn login(claims: &Value, config: &OauthConfig, now_ms: i64) -> Result<Login, Jwt
     let skew_ms = i64::try_from(config.clock_skew_ms).unwrap_or(i64::MAX);
     let expires_at_ms = time_ms("exp")?;
     let tolerated_until_ms = expires_at_ms.saturating_add(skew_ms);
+    // The claim is required, but its value is not used.
     time_ms("iat")?;
     if tolerated_until_ms <= now_ms {
         return Err(JwtError::Expired);
@@ -174,6 +175,7 @@ fn login(claims: &Value, config: &OauthConfig, now_ms: i64) -> Result<Login, Jwt
     Ok(Login {
         principal: Principal::user(subject.ok_or(JwtError::Claim("of the subject"))?),
         source: LoginSource::Fixed,
+        // A token that is valid only thanks to the clock skew still gets a session with time left.
         expires_at_ms: Some(if expires_at_ms > now_ms {
             expires_at_ms
         } else {

@@ -62,8 +62,9 @@ struct Granted {
 pub enum HandshakeRefusal {
     /// No re-authentication is possible now. The session continues.
     NotNow,
-    /// The connection closes, here and below.
+    /// The mechanism is not offered, or differs from the last login's. The connection closes.
     Mechanism(String),
+    /// An exchange is in progress, or the session has ended. The connection closes.
     OutOfOrder,
 }
 
@@ -176,6 +177,7 @@ impl LoginSession {
         message: &[u8],
         now: Moment,
     ) -> Result<Answered, LoginFailure> {
+        // Every error below leaves the state at `Ended`.
         let State::Exchanging { mechanism, mut exchange } =
             std::mem::replace(&mut self.state, State::Ended)
         else {
@@ -199,6 +201,7 @@ impl LoginSession {
             return Err(LoginFailure::open("re-authentication cannot change the principal"));
         }
         let rest_ms = login.expires_at_ms.map(|at_ms| at_ms.saturating_sub(now.wall_ms));
+        // At least 1, since a lifetime of 0 tells the client that the session never ends.
         let rest_ms = rest_ms.map(|ms| ms.max(1).unsigned_abs());
         let lifetime_ms = rest_ms.into_iter().chain(listener.lifetime_max_ms(mechanism)).min();
         let ends_at_ms = lifetime_ms.map(|ms| now.monotonic_ms.saturating_add(ms));

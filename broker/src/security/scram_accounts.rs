@@ -1,5 +1,6 @@
 //! Finds the credential for the name in a SCRAM exchange: a user's, a delegation token's, or a
-//! decoy for a name that has none.
+//! decoy for a name that has none. A decoy gives the client a plausible salt and iteration count,
+//! so that it cannot tell which users exist; no proof matches it.
 
 use dashmap::DashMap;
 use ottla_common::principal::Principal;

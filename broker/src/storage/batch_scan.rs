@@ -65,6 +65,7 @@ pub struct BatchScan<'a> {
     next: u64,
     end: u64,
     piece_bytes: usize,
+    /// The last read: the file's bytes from `piece_position` on.
     piece: Vec<u8>,
     piece_position: u64,
 }

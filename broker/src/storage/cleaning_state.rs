@@ -18,7 +18,7 @@ struct State {
 }
 
 impl CleaningState {
-    /// Whether a pass may begin.
+    /// Whether a pass, one compaction of the log, may begin.
     pub fn is_available(&self, monotonic_ms: u64) -> bool {
         let state = self.state.lock();
         let is_excluded = state.uncleanable.is_some() || monotonic_ms < state.paused_until_ms;

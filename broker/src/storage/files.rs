@@ -282,6 +282,8 @@ pub struct BegunSync {
 /// closed while it is idle, and is opened again when it is needed.
 #[derive(Debug)]
 pub struct DataFile {
+    /// The entry in `OpenFiles`, which holds the descriptor and counts unsynced writes: a file with
+    /// any is not closed.
     slot: Arc<Slot>,
     path: PathBuf,
     file_system: FileSystem,
@@ -384,6 +386,7 @@ impl DataFile {
             }
         }
         let mut position = position;
+        // Drops leading empty buffers: writing only those would look like `WriteZero`.
         IoSlice::advance_slices(&mut buffers, 0);
         while !buffers.is_empty() {
             let some = buffers.get(..BUFFERS_PER_WRITE_MAX).unwrap_or(buffers);
@@ -439,6 +442,7 @@ impl DataFile {
     /// Syncs the file's data and length. After a failure the data may be lost although the kernel
     /// would report success the next time, so all later calls fail.
     pub fn sync_data(&self) -> io::Result<()> {
+        // It was synced before it was closed, and cannot be opened again.
         if self.slot.is_gone() {
             return Ok(());
         }

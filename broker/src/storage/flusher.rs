@@ -82,6 +82,7 @@ impl Queue {
     /// All logs, if a sync of the volume is better for them.
     fn take_all(&mut self, dir: &LogDir) -> Option<Vec<Arc<Log>>> {
         let waiting = self.logs.len();
+        // `Later` means that the volume can be synced, and that enough logs wait for it to pay.
         let is_possible = dir.syncing(waiting) == Syncing::Later;
         let is_begun = is_possible && self.volume_syncs.begin(waiting, monotonic_ms());
         is_begun.then(|| self.logs.drain(..).collect())
@@ -242,6 +243,7 @@ impl Flusher {
     /// and [`Log::flushed_offset`] tell when it is done. If the disk fails, the directory goes
     /// offline, and the manager calls its failure listener instead.
     pub fn request(&self, log: &Arc<Log>) {
+        // `true` only if the log is neither queued nor being flushed.
         if log.sync().request().request() {
             self.push(log);
         }
@@ -292,6 +294,8 @@ fn end(dir: &DirFlusher, log: &Arc<Log>) {
     }
 }
 
+/// Flushes the logs with one sync of their volume. Those that cannot take part, or all if the sync
+/// fails, are flushed one by one.
 fn run_together(dir: &DirFlusher, logs: &[Arc<Log>]) {
     let queue = &dir.queue;
     logs.iter().for_each(|log| log.sync().request().begin());

@@ -9,7 +9,8 @@ use super::error::StorageError;
 
 /// A deleted log, which waits for its removal.
 pub(super) const DELETE_SUFFIX: &str = "-delete";
-/// The log of another topic of the same name, kept until somebody decides.
+/// A log that belongs to no replica of this broker, such as that of an earlier topic of the same
+/// name. Kept until somebody decides.
 pub(super) const STRAY_SUFFIX: &str = "-stray";
 /// A copy that is to replace a log; see [`movements`](super::log_manager::movements).
 pub(super) const FUTURE_SUFFIX: &str = "-future";

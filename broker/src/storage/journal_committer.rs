@@ -103,6 +103,7 @@ impl JournalCommitter {
     pub fn set_driver(&self, driver: Option<Arc<dyn CommitDriver>>) {
         let mut work = self.work.lock();
         work.driver = driver;
+        // Logs may be waiting for a driver that is gone now.
         self.call_thread(&mut work);
     }
 
@@ -116,6 +117,7 @@ impl JournalCommitter {
             return self.call_thread(&mut work);
         };
         work.driver_steps += 1;
+        // The committer's thread starts to watch for a stall.
         if !std::mem::replace(&mut work.is_watching, true) {
             self.commit_due.notify_one();
         }
@@ -156,7 +158,8 @@ impl JournalCommitter {
         }
     }
 
-    /// The thread that retires laps and prepares files, which takes much longer than a commit.
+    /// The thread that retires laps (syncs the segments with entries in a full journal file, so
+    /// that the file can be reused) and prepares files, which takes much longer than a commit.
     pub(super) fn run_maintenance(&self) {
         loop {
             let mut work = self.work.lock();
@@ -231,6 +234,7 @@ impl JournalCommitter {
         drop(buffer);
         for (log, flushed) in ended {
             log.sync().notify(flushed);
+            // Another flush was requested during this one.
             if log.sync().request().end() {
                 self.push(log.clone());
             }

@@ -34,7 +34,8 @@ impl KnownBatches {
         self.version
     }
 
-    /// A fetch that began at position `start` ended before `next`.
+    /// A fetch that began at position `start` ended before `next`, which replaces that reader's
+    /// earlier entry. Ignored if the segment was truncated since `version` was read.
     pub fn note_read_end(&mut self, start: u64, next: ScannedBatch, version: u64) {
         if version != self.version {
             return;

@@ -1,5 +1,8 @@
 //! Whether a leader still leads while its session with the coordinators cannot be renewed. Pure.
 //!
+//! The *record* is the partition's state in the coordinator's tree, and an *image* is a broker's
+//! copy of that tree.
+//!
 //! While the session is certainly alive, no other leader can have been elected without this
 //! broker's knowledge. After that, the followers provide the proof: the leader serves requests as
 //! long as every replica that could replace it keeps fetching from it in its leader epoch.

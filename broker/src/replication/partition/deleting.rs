@@ -27,6 +27,7 @@ impl Partition {
         }
         match self.with_log(|log| log.advance_log_start_offset(target)) {
             Ok(Some(log_start_offset)) => {
+                // Followers learn the new log start offset from a fetch response.
                 self.tell_followers(FollowerNews::MoreToSend);
                 Ok(log_start_offset)
             }

@@ -74,6 +74,8 @@ impl Partition {
         }
     }
 
+    /// Whether `check_cut` found that the leader of this epoch lacks committed records, and their
+    /// loss is still not permitted.
     fn refuses(&self, leader_epoch: i32) -> bool {
         leader_epoch >= 0
             && self.committed.refused_epoch.load(Ordering::Relaxed) == leader_epoch
@@ -125,6 +127,7 @@ impl Partition {
         *self.flush_signal.lock() = signal;
     }
 
+    /// Runs `act` if this broker follows in `leader_epoch`. The role cannot change meanwhile.
     fn following<T>(
         &self,
         leader_epoch: i32,

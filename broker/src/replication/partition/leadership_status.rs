@@ -22,6 +22,7 @@ impl Partition {
             return LeadershipStatus::Replaced;
         };
         let mut leadership = leadership.lock();
+        // The lease holds while the session is certainly alive.
         if leadership.successor().is_none() && (self.shared.lease)(*broker_epoch) {
             return LeadershipStatus::Certain;
         }

@@ -1,5 +1,8 @@
 //! What a partition does as leader: append records, commit them, track its followers, change its
 //! ISR.
+//!
+//! The *session* here is this broker's with the coordinators. `Shared::lease` says whether it is
+//! certainly alive; if not, another leader may have been elected.
 
 use std::sync::atomic::Ordering;
 
@@ -91,7 +94,9 @@ impl Partition {
         })
     }
 
-    /// Requests a flush if somebody waits for the appended records to be committed.
+    /// Starts to commit appended records. With disk durability that takes a flush, which is
+    /// requested only if a client waits or much is unflushed. `flush_due` (`flush.messages` was
+    /// reached, or a segment closed) forces one with either durability.
     fn ask_for_commit(&self, info: &AppendInfo, durability: Durability, acks: i16) {
         let is_disk_awaited = match durability {
             Durability::PageCache => {
@@ -158,6 +163,7 @@ impl Partition {
             return Ok(());
         }
         let waiter = self.waiters.commit(end_offset);
+        // The commit, or the disk's failure, may have come before the waiter was registered.
         if self.is_committed(end_offset, leader_epoch)? {
             return Ok(());
         }
@@ -198,6 +204,7 @@ impl Partition {
         let (ends, settings) = (self.ends(), self.settings());
         let advanced = match has_session {
             true => leadership.advance(ends, settings),
+            // Waits for every replica that could have been elected, not only for the ISR.
             false => leadership.advance_unconfirmed(ends, settings),
         };
         let Some(offset) = advanced else { return };
@@ -245,6 +252,7 @@ impl Partition {
             (leadership.should_join(broker_id, durability), starts_elsewhere)
         };
         self.advance();
+        // DeleteRecords waits for the followers' log start offsets.
         if starts_elsewhere {
             self.waiters.look_again();
         }
@@ -285,6 +293,7 @@ impl Partition {
                 leadership.resolve(proposal, outcome);
             }
         });
+        // A replica that left no longer holds back the high watermark or DeleteRecords.
         self.advance();
         self.waiters.look_again();
     }

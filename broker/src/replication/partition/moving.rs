@@ -26,6 +26,7 @@ impl Partition {
     /// the log cannot be read.
     pub fn continue_move(self: &Arc<Self>) -> Result<MoveStep, CopyError> {
         let name = self.topic_partition();
+        // The future log, as Kafka calls it, is the copy in the new directory.
         let Some(future) = self.shared.logs.future(name) else { return Ok(MoveStep::CalledOff) };
         let copied = future.catch_up_with(&self.log(), MOVED_SIZE_AT_ONCE, wall_time_ms())?;
         if copied > 0 {
@@ -34,6 +35,7 @@ impl Partition {
         // Leaves little to flush while appends are blocked.
         future.flush()?;
         self.log().retire_journal_entries()?;
+        // Blocks appends, which hold this lock for reading.
         let role = self.role.write();
         let old = self.log();
         let left = old.bytes_between(future.log_end_offset(), old.log_end_offset());
@@ -42,6 +44,7 @@ impl Partition {
         }
         while future.catch_up_with(&old, MOVED_SIZE_AT_ONCE, wall_time_ms())? > 0 {}
         let replaced = self.shared.logs.replace_with_future(name, wall_time_ms());
+        // Even after an error, the copy may be the log that counts now.
         let current = self.shared.logs.any_log(name).filter(|log| !Arc::ptr_eq(log, &old));
         let is_another = current.is_some();
         if let Some(log) = current {

@@ -118,6 +118,7 @@ impl Partition {
         Ok(read)
     }
 
+    /// Puts the records that were found into `read`.
     fn fill(
         &self,
         read: &mut PartitionRead,
@@ -168,6 +169,7 @@ impl Partition {
     /// Wakes `waiter` when consumers can read more, until it is dropped.
     pub fn watch(&self, waiter: &mut FetchWaiter) {
         waiter.register(&self.waiters);
+        // Records that no producer waits for may be uncommitted only for lack of a flush.
         if self.log().log_end_offset() > self.high_watermark() {
             self.request_flush();
         }
@@ -192,6 +194,8 @@ impl Partition {
         self.watching.lock().retain(|(known, at)| !(*at == key && is_it(known)));
     }
 
+    /// Marks this partition in the followers' fetch sessions. Only `MoreToSend` ends the wait of a
+    /// fetch.
     pub(super) fn tell_followers(&self, news: FollowerNews) {
         for (session, key) in self.watching.lock().iter() {
             match (session.upgrade(), news) {

@@ -9,7 +9,7 @@ use ottla_common::kafka::records::{BatchBuilder, BatchOptions, RecordLimits, Rec
 
 use super::key_map::KeyMap;
 
-/// Decides about the batches of a pass.
+/// What one run of the cleaner over a log (a pass) knows about the batch at hand.
 #[derive(Clone, Copy, Debug)]
 pub struct Judge<'a> {
     pub keys: &'a KeyMap,
@@ -38,6 +38,8 @@ impl Judge<'_> {
     /// If the records cannot be read.
     pub fn judge(&self, batch: &RecordBatch) -> Result<Remains, BatchError> {
         let header = &batch.header;
+        // The delete horizon is the time from which the batch's tombstones, or its marker, may be
+        // removed (KIP-534). The first pass that finds them removable sets it.
         let horizon_ms = header.delete_horizon_ms();
         let is_over = horizon_ms.is_some_and(|horizon_ms| horizon_ms <= self.now_ms);
         // Like tombstones, a marker stays for a while so that readers see it.

@@ -149,7 +149,7 @@ fn last_of_producers(log: &Log) -> Result<BTreeMap<i64, LastOfProducer>, CleanEr
     Ok(last.collect())
 }
 
-/// Where leader epochs begin, except the first one.
+/// Where leader epochs begin, except at offset 0. Batches there stay even if they are empty.
 fn epoch_starts(log: &Log) -> BTreeSet<i64> {
     let epochs = log.epochs().epochs();
     epochs.entries().iter().map(|entry| entry.start_offset).filter(|&start| start > 0).collect()
@@ -158,6 +158,7 @@ fn epoch_starts(log: &Log) -> BTreeSet<i64> {
 struct Pass<'a> {
     log: &'a Log,
     config: Arc<LogConfig>,
+    /// How often the log had been truncated when the pass began.
     truncations: u64,
     now_ms: i64,
     spend: Spend<'a>,
@@ -192,6 +193,7 @@ impl Pass<'_> {
             closed.into_iter().filter(|segment| segment.base_offset() < end_offset).collect();
         // Segments are rewritten as a whole, so the last one may end behind `end_offset`.
         let rewritten_to = rewritten.last().map_or(end_offset, |segment| segment.end_offset());
+        // Reading the keys has used up the first tracker, and rewriting starts at the log's start.
         self.transactions = CleanedTransactions::new(aborted_entries(&segments, 0, rewritten_to));
         let limits = MergeLimits {
             segment_bytes: u64::from(self.config.segment_bytes),
@@ -209,6 +211,7 @@ impl Pass<'_> {
         Ok(self.done)
     }
 
+    /// Whether the log was not truncated, closed or set to move since the pass began.
     fn is_current(&self) -> bool {
         let log = self.log;
         let is_truncated = log.offsets().truncations != self.truncations;

@@ -47,6 +47,7 @@ impl CleanedTransactions {
         Self { ahead: ahead.collect(), ..Self::default() }
     }
 
+    /// Opens the aborted transactions that begin at or before `offset`.
     fn pass(&mut self, offset: i64) {
         while let Some(first) = self.ahead.first_entry()
             && first.key().0 <= offset

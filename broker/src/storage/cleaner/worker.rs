@@ -35,6 +35,7 @@ struct Shared {
     choosing: Mutex<()>,
     allowance: Option<Mutex<Allowance>>,
     clock: Clock,
+    /// Says whether the wall clock can be relied on for deleting by age.
     trusted: Arc<TrustedClock>,
 }
 
@@ -145,6 +146,8 @@ impl Shared {
         let pause_ms = took_ms.max(self.config.backoff_ms);
         log.cleaning().end(is_failed.then(|| ended_ms.saturating_add(pause_ms)));
         report(&log, result, took_ms);
+        // Retention had to wait during the pass. Without a trusted clock, it ignores
+        // `retention.ms`.
         let deleted = match self.trusted.is_trusted() {
             true => log.delete_old_segments(wall_time_ms()),
             false => log.delete_excess_segments(wall_time_ms()),

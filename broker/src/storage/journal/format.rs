@@ -18,9 +18,9 @@
 //! | name length, batches length | 2, 4 | |
 //! | name, batches | | the log's folder; whole batches |
 //!
-//! A file is overwritten from its start in each lap, so older commits lie behind the newest one.
-//! The file ends at the first commit that is invalid or belongs to another lap than the first.
-//! Records in older commits cannot pass for a commit, since producers do not know the salt.
+//! A lap is one use of a file, which overwrites it from its start. So older commits lie behind the
+//! newest one. The file ends at the first commit that is invalid or belongs to another lap than the
+//! first. Records in older commits cannot pass for a commit, since producers do not know the salt.
 
 use std::io;
 

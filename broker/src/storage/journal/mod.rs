@@ -54,6 +54,7 @@ struct Lap {
     file: JournalFile,
     /// Where the next commit is written.
     position: u64,
+    /// The lap ended for lack of room, so its file grows when it is retired.
     is_full: bool,
     /// By the address of the segment.
     segments: HashMap<usize, JournaledSegment>,
@@ -150,6 +151,7 @@ impl Journal {
         if let Some(lap) = laps.with_room(size) {
             for journaled in segments {
                 let known = lap.segments.entry(Arc::as_ptr(&journaled.segment).addr());
+                // Retirement marks the log as synced up to the offsets of its latest commit.
                 known.or_insert_with(|| journaled.clone()).before = journaled.before;
             }
             outcome.lap = lap.id.number;

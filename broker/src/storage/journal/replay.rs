@@ -3,7 +3,8 @@
 //! harm: the journal is removed only when the segments are on disk.
 //!
 //! Kafka, or a build without a journal, may have used the directory since the crash. So an entry is
-//! skipped if its place shows that the log has moved on without it.
+//! skipped if it lies before the log's recovery point, or if its segment is gone or conflicts with
+//! it.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -34,6 +35,8 @@ impl Journal {
             let found = LapReader::open(&self.file_system, path);
             laps.extend(found.map_err(StorageError::io("read", path))?);
         }
+        // A lap is the commits in one file. The older goes first: an entry needs all bytes before
+        // it.
         laps.sort_by_key(|lap| lap.id.number);
         let mut replay = Replay { journal: self, recovery_points, segments: BTreeMap::new() };
         for lap in &laps {
