@@ -86,6 +86,7 @@ impl LeaderEpochCache {
         folder: &Path,
         syncing: Syncing,
     ) -> Result<(), StorageError> {
+        // Cleared before the epochs are copied, so that a concurrent change sets it again.
         if !self.is_dirty.swap(false, Ordering::AcqRel) {
             return Ok(());
         }

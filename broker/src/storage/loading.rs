@@ -27,6 +27,7 @@ struct OpenedLog {
 
 pub(super) struct LoadedDir {
     pub dir: Arc<LogDir>,
+    /// The last run closed the directory cleanly.
     pub was_clean: bool,
     /// We know which logs are in the directory, even if not all could be opened.
     pub is_complete: bool,
@@ -35,7 +36,9 @@ pub(super) struct LoadedDir {
     pub futures: Vec<Log>,
     /// Logs that cannot be opened, and why.
     pub damaged: BTreeMap<TopicPartition, String>,
+    /// Folders of logs that no topic owns. They are kept and not served.
     pub stray: Vec<PathBuf>,
+    /// Folders that are still to be removed.
     pub deleted: Vec<PathBuf>,
 }
 
@@ -127,12 +130,15 @@ fn load_logs(
     let checkpoints = dir.checkpoints().load()?;
     loaded.was_clean = dir.take_clean_shutdown()?;
     if !loaded.was_clean {
+        // Before any log is opened: flushed batches may be in the journal alone.
         dir.journal().replay(&checkpoints.recovery_points)?;
     }
     let Folders { mut logs, futures, deleted } = list_folders(&config.file_system, loaded)?;
     let present: BTreeSet<&TopicPartition> =
         logs.iter().chain(futures.iter().map(|folder| &folder.topic_partition)).collect();
     for NamedFolder { topic_partition, path } in &deleted {
+        // The checkpoint files may still name the deleted log. If a log or a copy has the same
+        // name, the entries are its own.
         if !present.contains(topic_partition) {
             dir.checkpoints().forget_deleted(topic_partition, path);
         }
@@ -144,8 +150,10 @@ fn load_logs(
     logs.extend(lost);
     let was_clean = loaded.was_clean;
     let is_same_boot = dir.generation().is_same_boot();
-    // Other programs may leave a recovery point behind the end of a log.
+    // Generation 0 means that only other programs, such as Kafka, have used the directory. They may
+    // leave a recovery point beyond the end of a log.
     let has_known_ends = dir.generation().number() > 0;
+    // After a crash every log needs a sync. For many, one sync of the whole volume is faster.
     let syncing = dir.syncing(if was_clean { 0 } else { logs.len() });
     let options = |topic_partition: &TopicPartition| {
         let options = OpenOptions::new(&checkpoints, topic_partition, now_ms);
@@ -162,6 +170,7 @@ fn load_logs(
     end_syncing(&dir, syncing, &mut opened);
     for OpenedLog { topic_partition, log } in opened {
         if log.is_err() {
+            // The next start must recover this log, even after a clean stop.
             dir.note_unclean();
         }
         match log {
@@ -172,11 +181,13 @@ fn load_logs(
             }
             Err(error) => {
                 error!(log = %topic_partition, %error, "cannot open the log");
+                // Takes the directory offline, unless it only lacks space or file handles.
                 dir.fail_unless_short(&error);
                 loaded.damaged.insert(topic_partition, error.to_string());
             }
         }
     }
+    // Every log has been compared with the list of segments that a clean stop left.
     dir.forget_segments()
 }
 
@@ -216,6 +227,7 @@ fn lost_logs(
 ) -> Result<Vec<TopicPartition>, StorageError> {
     let dir = &loaded.dir;
     if dir.generation().number() == 0 {
+        // The checkpoints are those of another program, and may name logs that it deleted.
         return Ok(Vec::new());
     }
     let found: BTreeSet<&TopicPartition> = found.iter().collect();
@@ -258,6 +270,7 @@ fn end_syncing(dir: &LogDir, syncing: Syncing, opened: &mut [OpenedLog]) {
     }
 }
 
+/// Opens the unfinished copy of a log that is moving to this directory.
 fn load_future(
     config: &LogManagerConfig,
     loaded: &mut LoadedDir,

@@ -11,6 +11,9 @@
 //! | [`LogSync`] | flushes and checkpoints | its own, held during a flush; appends continue |
 //! | [`CleaningState`] | whether compaction may touch the log | for moments |
 //! | [`LogFolder`] | the place on disk; whether the log is closed | for moments |
+//!
+//! Batches are **flushed** once they are on disk, if only in the journal that the logs of a
+//! directory share, and **synced** once they are on disk in their segment files.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -67,11 +70,13 @@ pub struct Log {
     offsets: Arc<OffsetTracker>,
     epochs: Arc<LeaderEpochCache>,
     transactions: Arc<UnstableTransactions>,
+    /// Kept up to date by the writer, and read without its lock.
     producer_count: Arc<AtomicUsize>,
     sync: LogSync,
     cleaning: CleaningState,
     /// The leader decides what retention deletes.
     is_follower: AtomicBool,
+    /// Records that recovery found to be lost, in order. Empty batches stand in for them.
     missing: Mutex<Vec<OffsetRange>>,
 }
 
@@ -560,14 +565,17 @@ impl Log {
     /// With [`Syncing::Later`], the recovery point counts once the caller has synced the volume.
     pub(super) fn close_with(&self, syncing: Syncing) -> Result<i64, StorageError> {
         self.folder.check_usable()?;
+        // Nothing is appended after this, so the indexes and the snapshot below are final.
         self.stop()?;
         let finished = self.writer.lock().finish(syncing == Syncing::Each);
         finished.map_err(|error| self.folder.failed(error))?;
         match syncing {
             Syncing::Each => self.sync.flush_closed()?,
+            // The caller's sync of the volume covers the batches.
             Syncing::Later => drop(self.sync.note_synced(&self.offsets())),
         }
         let recovery_point = self.sync.checkpoint_closed(&self.writer, syncing)?;
+        // All of them, without their delay: a closed log has no new readers.
         self.remove_deleted_files(i64::MAX);
         Ok(recovery_point)
     }
@@ -591,6 +599,8 @@ impl Log {
             self.folder.close();
         }
         self.sync.remove_listeners();
+        // Syncs the batches that are only in the journal, and drops their entries there. A replay
+        // could otherwise write into the files of a later log of this name.
         self.folder.leave_journal().map(drop)
     }
 

@@ -35,7 +35,7 @@ impl Log {
         });
         let region = match read {
             Ok(read) => read.region,
-            // Records were deleted or truncated meanwhile: the next call notices.
+            // Records were deleted or truncated meanwhile. Not 0, so that the caller calls again.
             Err(LogReadError::OffsetOutOfRange { .. }) => return Ok(1),
             Err(LogReadError::Storage(error)) => return Err(error.into()),
         };
@@ -51,6 +51,8 @@ impl Log {
         Ok(size)
     }
 
+    /// Cuts this log where it diverges from `source`, by leader epochs as a follower does
+    /// (KIP-101). Starts over if `source` has deleted the records that would come next.
     fn truncate_to_common(&self, source: &Log) -> Result<(), StorageError> {
         let from = source.offsets();
         if self.log_end_offset() < from.start {
@@ -65,6 +67,7 @@ impl Log {
         };
         let (epoch, end_offset) = source.end_offset_for_leader_epoch(latest);
         let end_offset = match epoch {
+            // The source does not know the epoch, so no record is known to be common.
             ..0 => from.start,
             _ if epoch == latest => end_offset,
             _ => self.end_offset_for_leader_epoch(epoch).1.min(end_offset),

@@ -34,6 +34,7 @@ pub struct LogDir {
     path: PathBuf,
     file_system: FileSystem,
     properties: Mutex<MetaProperties>,
+    /// Set after `offline_reason`, so that `check_online` needs no lock while all is well.
     offline: AtomicBool,
     offline_reason: Mutex<Option<String>>,
     on_failure: OnceLock<FailureHook>,
@@ -47,7 +48,9 @@ pub struct LogDir {
     was_clean: AtomicBool,
     /// Held while the directory is in use.
     lock: Mutex<Option<Arc<File>>>,
+    /// For syncing many logs with one `syncfs`; `None` where that is not reliable.
     volume: Option<Arc<Volume>>,
+    /// Brings the new batches of many logs to disk with one sync.
     journal: Journal,
     space: DiskSpace,
 }
@@ -220,7 +223,8 @@ impl LogDir {
         &self.journal
     }
 
-    /// Retires the journal's laps up to number `lap`.
+    /// Retires the journal's laps up to number `lap`. A lap is one filling of a journal file;
+    /// retiring it syncs the segments that it has batches of, and clears the file.
     ///
     /// # Errors
     /// If the disk fails; the directory is offline then.

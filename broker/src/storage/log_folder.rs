@@ -131,7 +131,9 @@ impl LogFolder {
         &self.journal_guard
     }
 
-    /// To be called before any change but an append; see [`JournalGuard::leave`].
+    /// To be called before any change but an append, which a replay of the directory's journal
+    /// could undo. Syncs the log's batches that are only in the journal, drops their entries, and
+    /// keeps new ones out while the result is held.
     pub fn leave_journal(&self) -> Result<MutexGuard<'_, u64>, StorageError> {
         self.journal_guard.leave(&self.dir)
     }

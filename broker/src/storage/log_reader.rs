@@ -99,6 +99,7 @@ pub(super) fn read(
         }
         read.segment_base_offset = segment.base_offset();
         let invalid = |error: ScanError| error.into_storage_error(segment.file());
+        // Before the search, so that no position is cached across a truncation.
         let version = segment.version();
         let Some(first) = segment.find_batch(offset).map_err(invalid)? else { continue };
         let size = first.header.size_bytes();

@@ -2,6 +2,10 @@
 //! their segments or in the journal. A **checkpoint** also syncs the other files that recovery
 //! needs, and advances the recovery point. The [`super::flusher`] requests flushes, the
 //! [`super::log_manager`] checkpoints. Appends continue meanwhile.
+//!
+//! A flush takes one of three ways: it syncs the log's own files (`flush`), shares one `syncfs` of
+//! the volume with other logs (`begin_flush`), or copies the new batches into a **commit**, one
+//! synced write to the journal that the logs of a directory share (`offer_to_journal`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -39,7 +43,7 @@ const _: () = assert!(2 * JOURNALED_BYTES_MAX <= COMMIT_BYTES_MAX as u64);
 struct FlushedPosition {
     base_offset: i64,
     size: u64,
-    /// It is void after another truncation.
+    /// How often the log had been truncated. The position is void after another truncation.
     truncations: u64,
 }
 
@@ -60,6 +64,7 @@ pub(super) struct LogSync {
     flushing: Mutex<Option<FlushedPosition>>,
     /// Held while a checkpoint is prepared.
     checkpointing: Mutex<()>,
+    /// Keeps the log from being in the flusher's queue twice.
     request: FlushRequest,
     /// Wall time of the last flush that `flush.ms` asked for.
     last_flush_ms: AtomicI64,
@@ -81,6 +86,8 @@ pub(super) struct JournaledFlush<'a> {
     pub journaled: JournaledSegment,
     end: FlushedPosition,
     flushing: MutexGuard<'a, Option<FlushedPosition>>,
+    /// The newest lap (one filling of a journal file) with batches of this log. Holding it keeps
+    /// truncation and deletion out until the commit has ended.
     last_lap: MutexGuard<'a, u64>,
 }
 
@@ -165,6 +172,8 @@ impl LogSync {
             let segments = self.segments.load_full();
             let end = FlushedPosition::end_of(&segments, &before);
             self.sync_files(&segments, before.synced).inspect_err(|error| {
+                // Only a file that could not be opened may be tried again. After a failed sync,
+                // even on a full disk, we do not know what is on disk.
                 if !error.is_too_many_open() {
                     self.folder.dir().fail(error);
                 }
@@ -203,6 +212,7 @@ impl LogSync {
         let unsynced = segments.iter().filter(|segment| segment.needs_sync(before.synced));
         let files = unsynced.map(|segment| (segment.clone(), segment.file().begin_sync()));
         let files = files.collect();
+        // Counts the folder's names as synced from now on; `BegunFlush::abort` takes that back.
         self.folder.begin_volume_sync();
         Some(BegunFlush { log: self, before, files, end, flushing })
     }
@@ -266,6 +276,7 @@ impl LogSync {
         synced.inspect_err(|error| self.folder.dir().fail(error))
     }
 
+    /// Syncs the segments that have records beyond offset `synced`, and their names.
     fn sync_files(&self, segments: &[Arc<Segment>], synced: i64) -> Result<(), StorageError> {
         self.folder.sync_topic_id()?;
         for segment in segments.iter().filter(|segment| segment.needs_sync(synced)) {

@@ -65,6 +65,7 @@ impl OffsetIndex {
         self.before(count)
     }
 
+    /// The last of the first `count` entries, or the start of the segment.
     fn before(&self, count: usize) -> io::Result<OffsetEntry> {
         match count.checked_sub(1) {
             Some(number) => Ok(self.decode(self.entries.get(number)?)),

@@ -36,6 +36,8 @@ pub(super) struct OpenFiles {
 
 #[derive(Debug, Default)]
 struct Queue {
+    /// By a growing number, the file's place: the first one is the next to be considered for
+    /// closing.
     files: BTreeMap<u64, Weak<Slot>>,
     last_place: u64,
 }
@@ -59,7 +61,9 @@ pub(super) struct Slot {
 #[derive(Debug)]
 struct State {
     file: Option<Arc<File>>,
+    /// Used since it was last considered for closing.
     was_used: bool,
+    /// Its path still leads to this file, so it can be opened again.
     has_name: bool,
     /// Writes that have begun.
     begun: u64,

@@ -74,7 +74,7 @@ pub struct Segment {
     file_system: FileSystem,
     file: DataFile,
     state: RwLock<SegmentState>,
-    /// Taken after `state`.
+    /// The positions at which the next fetches probably begin. Locked after `state`.
     known: Mutex<KnownBatches>,
     /// The indexes are on disk. The recovery point may not pass them before.
     indexes_synced: AtomicBool,
@@ -145,8 +145,8 @@ impl Segment {
         Ok(segment)
     }
 
-    /// Uses the files of a closed segment, whose batches end at `end_offset`, as they are. The
-    /// caller has checked that the indexes are plausible.
+    /// Uses the files of a closed segment, whose batches end at `end_offset`, as they are, and
+    /// counts its indexes as synced. The caller rebuilds them if they may be wrong.
     pub fn adopt(&self, end_offset: i64) -> io::Result<()> {
         let mut state = self.state.write();
         state.size = self.file.length()?;
@@ -317,6 +317,7 @@ impl Segment {
             if batch.end() > limit || batch.header.last_offset() >= upper_bound {
                 // Without a batch in the run so far, the run ends where this one begins.
                 next_offset = next_offset.or(Some(batch.header.base_offset));
+                // The reader's next fetch begins with this batch.
                 self.known.lock().note_read_end(first.position, batch, version);
                 break;
             }

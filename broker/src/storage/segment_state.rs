@@ -32,7 +32,10 @@ pub struct SegmentState {
     pub max: TimeEntry,
     /// The largest timestamp of the first batch: time-based rolling counts from it.
     first_timestamp: Option<i64>,
+    /// Wall time at which the segment was created or opened. Rolling counts from it if the first
+    /// batch has no timestamp.
     created_ms: i64,
+    /// Bytes of batches since the last entry of the offset index.
     bytes_since_entry: u64,
 }
 

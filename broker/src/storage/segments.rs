@@ -25,6 +25,7 @@ pub(super) fn segments_from(segments: &[Arc<Segment>], offset: i64) -> &[Arc<Seg
 #[derive(Debug)]
 pub(super) struct SegmentList {
     segments: ArcSwap<Vec<Arc<Segment>>>,
+    /// Files of segments that have left the list and wait for their removal.
     deleted: DeletedFiles,
 }
 
@@ -134,6 +135,7 @@ impl SegmentWriter {
         let kept = segments.partition_point(|segment| segment.base_offset() <= offset).max(1);
         let (kept, removed) = segments.split_at(kept.min(segments.len()));
         self.store(kept.to_vec());
+        // Newest first, so that a crash in between leaves no hole.
         for segment in removed.iter().rev() {
             self.delete(segment, 0)?;
         }

@@ -39,7 +39,8 @@ fn offset_of(name: &str, suffix: &str) -> Option<i64> {
     if is_offset { digits.parse().ok() } else { None }
 }
 
-/// Also removes indexes without a segment.
+/// Cleans up a log's folder as the table above says, also removes indexes without a segment, and
+/// lists what remains.
 pub fn resolve(file_system: &FileSystem, folder: &Path) -> Result<FolderContents, StorageError> {
     let list_files = || -> Result<Vec<FolderEntry>, StorageError> {
         let entries = file_system.list(folder).map_err(StorageError::io("list", folder))?;

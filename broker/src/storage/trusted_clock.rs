@@ -38,12 +38,13 @@ pub struct TrustedClock {
 struct State {
     /// This machine's clock when it was last trusted.
     own_ms: i64,
-    /// The other clocks before this machine's clock last jumped.
+    /// The other clocks that this one is judged by: `heard_ms`, but not updated during a jump.
     others_ms: Vec<i64>,
     /// The other clocks in the latest comparison.
     heard_ms: Vec<i64>,
     /// Nothing is deleted before the first comparison.
     awaits_comparison: bool,
+    /// A jump of this machine's clock that is not accepted yet.
     jump: Option<Jump>,
     warned_at_ms: Option<u64>,
 }

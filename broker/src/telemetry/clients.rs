@@ -35,12 +35,14 @@ pub struct ClientSubscription {
     pub wanted: RequestedMetrics,
 }
 
+/// A metric's name and its labels.
 type SeriesName = (String, Vec<(String, String)>);
 
 #[derive(Clone, Copy, Debug)]
 struct StoredValue {
     kind: MetricKind,
     value: f64,
+    /// The client pushes deltas, and `value` is their total.
     is_summed_up: bool,
 }
 
@@ -51,10 +53,14 @@ pub struct TelemetryClient {
     /// The version of the subscriptions that `subscription` was computed from.
     version: u64,
     subscription: ClientSubscription,
+    /// The client has announced its last push. Later ones are rejected.
     terminating: bool,
+    /// The last GetTelemetrySubscriptions that was not too soon.
     last_get_ms: Option<u64>,
     last_push_ms: Option<u64>,
+    /// Of the last push. Some errors let the client ask for its subscription again at once.
     last_error: ErrorCode,
+    /// The last request of any kind, for expiry.
     seen_ms: u64,
     series: BTreeMap<SeriesName, StoredValue>,
 }
@@ -81,6 +87,7 @@ pub struct TelemetryFigures {
 #[derive(Debug, Default)]
 pub struct Clients {
     clients: HashMap<Uuid, TelemetryClient>,
+    /// Of all clients together; at most `TELEMETRY_SERIES_MAX`.
     series_count: usize,
     left_out: u64,
 }
@@ -163,6 +170,7 @@ impl Clients {
         let others = self.series_count - before.len();
         let room = (TELEMETRY_SERIES_MAX - others).min(TELEMETRY_SERIES_PER_CLIENT_MAX);
         let mut series = BTreeMap::new();
+        // Totals survive a push that has no delta for them.
         let summed_up = before.iter().filter(|(_, held)| held.is_summed_up);
         series.extend(summed_up.map(|(name, held)| (name.clone(), *held)));
         for point in points {
@@ -248,6 +256,7 @@ impl TelemetryClient {
         if self.terminating {
             return Err(ErrorCode::InvalidRequest);
         }
+        // The first push after GetTelemetrySubscriptions may come at any time.
         let is_due = self.last_get_ms > self.last_push_ms
             || self.is_interval_over(self.last_push_ms, now_ms);
         if is_due {

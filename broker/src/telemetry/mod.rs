@@ -5,6 +5,8 @@
 //! keeps the clients and their latest metrics; all of these are pure. [`ClientTelemetry`] combines
 //! them. Clients are not trusted: their metrics are bounded in size before and after decompression
 //! and in the number of series and labels, and expire.
+//!
+//! The subscriptions are configs in the **image**, the broker's snapshot of the cluster metadata.
 
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
@@ -24,7 +26,7 @@ use crate::metadata::image::MetadataImage;
 use clients::{ClientMetadata, ClientSubscription, Clients, TelemetryFigures};
 use subscriptions::Subscriptions;
 
-/// The accepted codecs, by number, in order of preference.
+/// The accepted codecs in order of preference: zstd, lz4, gzip, snappy.
 pub const ACCEPTED_COMPRESSION_TYPES: [i8; 4] = [4, 3, 1, 2];
 
 /// A PushTelemetry request.
@@ -135,7 +137,7 @@ impl ClientTelemetry {
     }
 }
 
-/// IDs that no client may use.
+/// IDs that no client may use: Kafka reserves the UUIDs 0 and 1.
 fn is_reserved(id: Uuid) -> bool {
     let mut one = [0; 16];
     if let Some(last) = one.last_mut() {

@@ -3,6 +3,10 @@
 //!
 //! The bytes come from untrusted clients: no allocation depends on an announced length, there is no
 //! recursion, and the result stays within the bounds in [`limits`](crate::limits).
+//!
+//! The numbers in patterns such as `(1, resource)` are the field numbers of OpenTelemetry's
+//! `metrics.proto` and `common.proto`. A message is read twice where one field is needed for
+//! another, since protobuf fields may come in any order.
 
 use crate::limits::{TELEMETRY_LABELS_MAX, TELEMETRY_TEXT_SIZE_MAX};
 
@@ -206,6 +210,7 @@ fn read_point(bytes: &[u8], common: &Labels) -> Result<Labelled, Malformed> {
             _ => {}
         }
     }
+    // The labels identify the series, in whatever order they were sent.
     labels.0.sort();
     Ok((value, labels.0))
 }

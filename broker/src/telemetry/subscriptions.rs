@@ -35,14 +35,14 @@ pub struct RequestedMetrics {
 
 #[derive(Debug, Default)]
 pub struct Subscriptions {
-    /// The name and node version of each config that was read.
+    /// The name and znode version of each config that `all` was built from, to detect changes.
     read: Vec<(String, i32)>,
     all: Vec<MetricsSubscription>,
     version: u64,
 }
 
 impl Subscriptions {
-    /// Reads the subscriptions of an image unless they are unchanged.
+    /// Reads the subscriptions from a snapshot of the cluster metadata, unless they are unchanged.
     pub fn refresh(&mut self, image: &MetadataImage) {
         let first = (ConfigKind::ClientMetrics, String::new());
         let configs = image.other_configs.range(first..);

@@ -10,6 +10,10 @@
 //! - Markers for partitions that this broker leads are appended here. The others go out in
 //!   WriteTxnMarkers requests, each with the markers of many transactions.
 //! - A shard that has run out of producer ids gets one from `ProducerIds`.
+//!
+//! A **shard** is the transaction coordinator's state machine for one partition of
+//! `__transaction_state`, and a **turn** is one call of it. A **parked** request waits in the shard
+//! until a later turn answers it. The **image** is the broker's snapshot of the cluster metadata.
 
 mod local;
 mod messages;
@@ -235,6 +239,7 @@ impl EventLoop {
     fn image_changed(&mut self) {
         let image = self.parts.image.load();
         self.led = led_partitions(&image, self.parts.broker_id);
+        // Drops the markers of shards that have moved, and routes those that lacked a leader.
         self.queues.keep_shards(&self.led);
         self.queues.image_changed(&image);
         let new: Vec<i32> = self.led.difference(&self.requested).copied().collect();

@@ -21,6 +21,9 @@
 //! - `verification`: how the leader of a partition asks whether a transaction is ongoing.
 //! - `requests`, `reads`: what goes into a shard, and what can be seen of it.
 //! - `records`: the formats in the log.
+//!
+//! A **shard** is the state machine of one partition, on the broker that leads it. A **parked**
+//! request waits in the shard until it has an answer.
 
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 

@@ -1,4 +1,6 @@
-//! Reads of a shard: lists and descriptions of transactions.
+//! Reads of a shard, the transaction coordinator's state for one partition of
+//! `__transaction_state`: for ListTransactions, DescribeTransactions and the verification of first
+//! writes. They append no records.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -19,7 +19,7 @@ pub struct TransactionSettings {
 
 impl TransactionSettings {
     pub fn new(config: &TransactionsConfig) -> Self {
-        // An interval of 0 would keep the shard busy.
+        // With an interval of 0, the timer would fire without a pause.
         let interval_ms = |ms: i64| u64::try_from(ms).unwrap_or(0).max(1);
         Self {
             max_timeout_ms: config.max_timeout_ms,

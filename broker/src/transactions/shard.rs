@@ -1,5 +1,10 @@
 //! The state machine over one partition of `__transaction_state`: all transactional ids of the
 //! partition. Its public methods find the transaction of a request and carry out its decision.
+//!
+//! The runtime of `internal_topics` calls it in **turns**. A turn collects records, answers and
+//! timers; when the call returns, the runtime appends the records and applies them with `replay`,
+//! and sends the answers once they are committed. The **marker sender** writes the markers of
+//! decided transactions. Its request is **parked** here, as a `Ticket`, until there is work.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -40,7 +45,6 @@ const UNTRUSTED_CLOCK_RETRY_MS: u64 = 10_000;
 /// for one no longer needs it on its next attempt.
 const SPARE_PRODUCER_IDS_MAX: usize = 100;
 
-/// A turn of the shard.
 pub type TransactionTurn = Turn<TransactionTimer, MarkerWork>;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -57,6 +61,7 @@ pub enum TransactionTimer {
 
 pub struct TransactionShard {
     settings: Arc<TransactionSettings>,
+    /// By transactional id. Only `replay` changes them.
     pub(super) transactions: BTreeMap<Arc<str>, Transaction>,
     pub(super) markers: PendingMarkers,
     /// When open transactions time out, in milliseconds of the monotonic clock.
@@ -131,6 +136,7 @@ impl TransactionShard {
         let known = self.transactions.get_key_value(change.transactional_id);
         let (id, transaction) = known.ok_or(ErrorCode::InvalidProducerIdMapping)?;
         let decision = transaction.add_partitions(change.producer, partitions, context);
+        // The first partition begins the transaction, and its timeout.
         if let Some(next) = &decision.next
             && transaction.state != TransactionState::Ongoing
             && let Some(left_ms) = next.time_left_ms(context.now_ms)
@@ -208,6 +214,7 @@ impl TransactionShard {
     }
 
     fn write(&mut self, id: &str, next: &Transaction, turn: &mut TransactionTurn) {
+        // A spare id is used up even if the append fails, so that no two producers get it.
         self.spare_producer_ids.retain(|spare| !next.uses_producer_id(*spare));
         write_transaction(id, next, turn);
         if !next.state.is_prepared() {
@@ -217,7 +224,7 @@ impl TransactionShard {
             // There is no marker to wait for.
             write_transaction(id, &next.complete(turn.now().wall_time_ms), turn);
         } else if self.marker_sender.is_some() {
-            // In a turn of its own, which can rely on these records.
+            // In a turn of its own: `markers` has the transaction only once the record is replayed.
             turn.set_timer_in(TransactionTimer::Markers, 0);
         }
     }
@@ -226,7 +233,8 @@ impl TransactionShard {
     fn complete(&mut self, id: &str, turn: &mut TransactionTurn) {
         let Some(transaction) = self.transactions.get(id) else { return };
         write_transaction(id, &transaction.complete(turn.now().wall_time_ms), turn);
-        // If the append fails, the timer stays set, and tries again.
+        // A turn sets timers in any case, but cancels them only if its append succeeds. So the
+        // timer stays set after a failure, and tries again.
         let timer = TransactionTimer::Completion(id.into());
         turn.set_timer_in(timer.clone(), COMPLETION_RETRY_MS);
         turn.change_timer(TimerChange::Cancel(timer));

@@ -142,6 +142,7 @@ impl Transaction {
         };
         let Producer { id, epoch } = self.producer;
         match request.current.map(|current| current.epoch) {
+            // No epoch is left: a new producer id.
             given if is_exhausted(epoch) && given.is_none_or(|given| given == epoch) => {
                 let Some(new_id) = context.spare_producer_id else {
                     return TransactionDecision::refuse(TransactionRefusal::NeedsProducerId);
@@ -150,10 +151,12 @@ impl Transaction {
                 next.previous_producer_id = Some(id);
                 next.last_epoch = given;
             }
+            // A new client. No request of the old one may pass for a retry.
             None => {
                 next.producer.epoch = epoch + 1;
                 next.last_epoch = None;
             }
+            // The current client asks for its next epoch (KIP-360).
             Some(given) if epoch == NO_EPOCH || given == epoch => {
                 next.producer.epoch = epoch + 1;
                 next.last_epoch = (epoch != NO_EPOCH).then_some(epoch);
@@ -290,6 +293,7 @@ impl Transaction {
             return TransactionDecision::refuse(ErrorCode::ConcurrentTransactions);
         }
         let Producer { id, epoch } = self.producer;
+        // The last transaction used up the epochs of the id that the client still names.
         let ended_with_previous_id = self.previous_producer_id == Some(producer.id)
             && producer.epoch == LAST_CLIENT_EPOCH
             && epoch == 0;
@@ -347,6 +351,8 @@ impl Transaction {
         })
     }
 
+    /// Decides the outcome in the next epoch. If the epochs for clients are used up, also reserves
+    /// the producer id of the next transaction.
     fn prepare_with_bump(
         &self,
         is_committed: bool,

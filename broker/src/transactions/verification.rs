@@ -44,6 +44,7 @@ const PRODUCE_ADDS_FROM: i16 = 12;
 const OFFSET_COMMIT_ABORTABLE_FROM: i16 = 4;
 
 pub struct Verifier {
+    /// The broker's current snapshot of the cluster metadata.
     image: ImageHandle,
     transactions: Transactions,
     peers: Arc<BrokerPeers>,
@@ -145,6 +146,8 @@ impl Verifier {
         partition.and_then(|found| found.leader).ok_or(ErrorCode::CoordinatorNotAvailable)
     }
 
+    /// Asks this broker's own state machine (shard) for the partition of `__transaction_state`.
+    /// `wait` holds the answer back until the state behind it is committed.
     async fn ask_here(
         &self,
         state_partition: i32,

@@ -98,6 +98,7 @@ impl Admin {
     }
 }
 
+/// Turns an error code of a response into an error about `subject`.
 fn check(subject: &str, code: i16, message: Option<&KafkaString>) -> Result<(), ClientError> {
     let message = message.map(|message| message.as_str());
     ClientError::check(|| subject.to_owned(), ErrorCode::from_code(code), message)

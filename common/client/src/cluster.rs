@@ -141,6 +141,7 @@ impl Cluster {
         self.ask(self.any_connection(), None).await
     }
 
+    /// Requests metadata for `topics`, or for all if `None`, and merges it into the cache.
     async fn ask(
         &self,
         connection: impl Future<Output = Result<Connection, ClientError>>,
@@ -246,6 +247,7 @@ impl Cluster {
                 let ended = under_way.next();
                 if is_last { Some(ended.await) } else { timeout(STAGGER, ended).await.ok() }
             };
+            // `None`: the attempts are slow, so start another. `Some(None)`: none is running.
             match ended.await {
                 Some(Some(Ok(connection))) => return Ok(connection),
                 Some(Some(Err(error @ ClientError::InvalidAddress { .. }))) => return Err(error),
@@ -259,7 +261,7 @@ impl Cluster {
                 Some(None) | None => {}
             }
         }
-        // Of a cluster that was reached before, another broker may return.
+        // A TLS failure is final only on first contact. Later, another broker may come back.
         let tls_failure = tls_failure.filter(|_| metadata.brokers.is_empty());
         Err(tls_failure.unwrap_or(ClientError::NoBootstrapServer { reason }))
     }

@@ -30,8 +30,10 @@ impl LogManager {
     fn checkpoint_dir(&self, dir: &Arc<LogDir>) -> Result<(), StorageError> {
         // Recovery points never pass records that are only in the journal.
         dir.empty_journal()?;
+        // A write error pauses the journal. Each checkpoint gives it another try.
         dir.journal().resume();
         let logs = self.logs_in(dir);
+        // `many` are the logs with a leader epoch file to write, which may share one sync.
         let (many, few): (Vec<_>, Vec<_>) =
             logs.into_iter().partition(|log| log.epochs().is_dirty());
         let syncing = dir.syncing(many.len());
@@ -60,6 +62,7 @@ impl LogManager {
             }
         }
         dir.checkpoints().update(|checkpoints| {
+            // A log that was deleted or moved meanwhile must not be entered again.
             let open = prepared.iter().filter(|(log, _)| !log.is_closed());
             open.for_each(|(log, recovery_point)| note(checkpoints, log, *recovery_point));
         })
@@ -114,6 +117,7 @@ impl LogManager {
                 .map(|(log, _)| (log.topic_partition().clone(), segments(log)))
                 .collect();
             let file_system = &self.config.file_system;
+            // The mark of a clean stop comes last: the next start trusts all that precedes it.
             let marked = write()
                 .and_then(|()| inventory::write(file_system, dir.path(), broker_epoch, &segments))
                 .and_then(|()| dir.write_clean_shutdown(broker_epoch));
@@ -133,7 +137,7 @@ fn segments(log: &Log) -> Vec<KnownSegment> {
     segments.iter().map(known).collect()
 }
 
-/// Enters a log into its directory's checkpoints.
+/// Enters a log into its directory's checkpoints, in memory.
 pub(super) fn note(checkpoints: &mut DirCheckpoints, log: &Log, recovery_point: i64) {
     let key = log.topic_partition().clone();
     // The log may have been truncated since the checkpoint was prepared.

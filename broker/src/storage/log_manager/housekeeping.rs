@@ -26,6 +26,7 @@ impl LogManager {
         };
         let retention = is_due(&self.last_retention_ms, self.config.retention_check_interval_ms);
         let interval_ms = self.config.producer_id_expiration_check_interval_ms;
+        // A clock that has jumped, or disagrees with the cluster, must not delete anything by age.
         let is_clock_trusted = self.config.clock.is_trusted();
         let expiry = is_clock_trusted && is_due(&self.last_expiry_ms, interval_ms);
         // Files with unsynced data cannot be closed, so when too many are open, flushes are due.
@@ -69,11 +70,14 @@ impl LogManager {
             }
         }
         for dir in self.dirs.iter().filter(|dir| dir.check_online().is_ok()) {
+            // First drop the logs from the checkpoint files: after a crash, a log that they name
+            // and that has no folder would seem to be lost.
             if let Err(error) = dir.checkpoints().write_deletions(&due) {
                 warn!(directory = %dir.path().display(), %error, "deleted logs are removed later");
                 return dir.fail_unless_short(&error);
             }
         }
+        // Keeps those that were removed. The others are tried again next time.
         due.retain(|path| match self.config.file_system.remove_folder(path) {
             Ok(()) => true,
             Err(error) => {

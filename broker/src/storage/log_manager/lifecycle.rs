@@ -1,4 +1,7 @@
 //! Which logs a broker has: creates them, deletes them, and sets aside those that no topic owns.
+//!
+//! A **stray** log is one that no topic owns: it is kept on disk and not served. A **future** log
+//! is the unfinished copy of a log that is moving to another directory.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -77,6 +80,7 @@ impl LogManager {
                 let what = format!("{topic_partition}: it may be in a directory that is offline");
                 return Err(StorageError::NoDirectory { what });
             }
+            // The new log must not inherit the offsets of an earlier one of this name.
             dir.checkpoints()
                 .forget(topic_partition)
                 .inspect_err(|error| dir.fail_unless_short(error))?;
@@ -125,6 +129,7 @@ impl LogManager {
         let _changing = self.changing.lock();
         self.drop_future(topic_partition)?;
         let Some(log) = self.logs.write().online.remove(topic_partition) else { return Ok(false) };
+        // Closes the log and waits for its flushes, so that nothing uses the old paths.
         log.withdraw()?;
         let renamed = self.rename_folder(&log, DELETE_SUFFIX)?;
         info!(log = %topic_partition, folder = %renamed.display(), "deleted the log");
@@ -177,6 +182,8 @@ impl LogManager {
         Ok(true)
     }
 
+    /// Closes a log and renames its folder to `*-stray`, which frees the name for a new log. The
+    /// caller holds `changing`.
     fn set_aside(&self, log: &Arc<Log>) -> Result<(), StorageError> {
         self.drop_future(log.topic_partition())?;
         self.logs.write().online.remove(log.topic_partition());
@@ -192,6 +199,7 @@ impl LogManager {
     pub(super) fn rename_folder(&self, log: &Log, suffix: &str) -> Result<PathBuf, StorageError> {
         let dir = log.dir();
         let renamed = unique_folder(dir.path(), &log.topic_partition().to_string(), suffix)?;
+        // Readers must not reopen files by their old paths, which another log may get.
         log.forget_names();
         let rename = || {
             self.config.file_system.rename(log.folder(), &renamed)?;

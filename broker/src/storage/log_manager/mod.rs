@@ -32,6 +32,7 @@ pub type FailureListener = Arc<dyn Fn(&Arc<LogDir>, Vec<TopicPartition>) + Send 
 
 #[derive(Default)]
 struct Logs {
+    /// The logs in service. They stay here when their directory goes offline.
     online: BTreeMap<TopicPartition, Arc<Log>>,
     /// Copies that are to replace logs; see [`movements`].
     future: BTreeMap<TopicPartition, Arc<Log>>,
@@ -39,6 +40,7 @@ struct Logs {
     preferred: BTreeMap<TopicPartition, PathBuf>,
     /// Logs that could not be opened, and why.
     damaged: BTreeMap<TopicPartition, String>,
+    /// Folders of logs that no topic owns. They are kept and not served.
     stray: Vec<PathBuf>,
     deleted: Vec<DeletedFolder>,
 }
@@ -67,7 +69,9 @@ pub struct LogManager {
     was_clean_start: bool,
     /// A directory could not be opened, so we do not know which logs are in it.
     lacks_directory: bool,
+    /// Wall time at which housekeeping last applied retention.
     last_retention_ms: AtomicI64,
+    /// Wall time at which housekeeping last expired producers.
     last_expiry_ms: AtomicI64,
 }
 
@@ -88,6 +92,7 @@ impl LogManager {
                 Err(error) => return Err(error),
             }
         }
+        // Before any log is opened: a crash in a move between directories may have left two copies.
         completed_moves::finish_all(&config.file_system, &opened)?;
         let load = |dir| loading::load(&config, dir, now_ms);
         let loaded: Vec<LoadedDir> = opened.into_iter().map(load).collect();
@@ -118,6 +123,7 @@ impl LogManager {
             last_expiry_ms: AtomicI64::new(now_ms),
         });
         for dir in &manager.dirs {
+            // Weak, since the manager owns the directory, which owns this hook.
             let (weak, failed) = (Arc::downgrade(&manager), Arc::downgrade(dir));
             dir.on_failure(Box::new(move || {
                 if let (Some(manager), Some(dir)) = (weak.upgrade(), failed.upgrade()) {
@@ -246,7 +252,8 @@ impl LogManager {
     }
 
     /// Moves the directories to generations above the `known` ones, and returns all generations.
-    /// That of a directory that cannot be written to stays.
+    /// That of a directory that cannot be written to stays. A generation is a growing number that
+    /// tells a directory from an older copy of itself, such as a restored backup.
     pub fn advance_generations(&self, known: &BTreeMap<Uuid, i64>) -> BTreeMap<Uuid, i64> {
         let mut generations = known.clone();
         for dir in &self.dirs {
@@ -264,6 +271,7 @@ impl LogManager {
     }
 }
 
+/// Merges the logs of all directories. Fails if a log is in two of them.
 fn join(loaded: Vec<LoadedDir>) -> Result<Logs, StorageError> {
     let mut logs = Logs::default();
     for dir in loaded {
@@ -286,6 +294,7 @@ fn join(loaded: Vec<LoadedDir>) -> Result<Logs, StorageError> {
         let left = dir.deleted.into_iter();
         logs.deleted.extend(left.map(|path| DeletedFolder { path, delay_ms: 0, due_ms: None }));
     }
+    // Their moves continue, and a log is not compacted while it is being copied.
     for log in logs.future.keys().filter_map(|name| logs.online.get(name)) {
         log.set_moving(true);
     }

@@ -90,6 +90,7 @@ impl LogManager {
 
     fn create_future(&self, log: &Log, to: &Arc<LogDir>, now_ms: i64) -> Result<Log, StorageError> {
         let topic_partition = log.topic_partition();
+        // The copy must not inherit the offsets of an earlier log of this name there.
         to.checkpoints().forget(topic_partition)?;
         let folder = unique_folder(to.path(), &topic_partition.to_string(), FUTURE_SUFFIX)?;
         let options = to.open_options(topic_partition, now_ms);
@@ -136,6 +137,7 @@ impl LogManager {
         // From here on the copy counts, whatever fails.
         let synced = self.config.file_system.sync_folder(future.folder());
         {
+            // The closed copy stands for the log until it is reopened under the log's name.
             let mut logs = self.logs.write();
             logs.future.remove(topic_partition);
             logs.online.insert(topic_partition.clone(), future.clone());
@@ -169,7 +171,8 @@ impl LogManager {
         Ok(log)
     }
 
-    /// `old_is_renamed`: the next start would find only this log.
+    /// Gives the closed copy the log's folder name and opens it there. Unless `old_is_renamed`, the
+    /// mark of a complete copy stays, so that the next start deletes the old log.
     fn reopen(&self, future: &Log, old_is_renamed: bool, now_ms: i64) -> Result<Log, StorageError> {
         let (dir, topic_partition) = (future.dir(), future.topic_partition());
         let folder = dir.path().join(topic_partition.to_string());

@@ -201,6 +201,8 @@ impl ProducerEntry {
         if base_sequence == expected {
             return Ok(());
         }
+        // A batch older than those remembered is a duplicate only if this log saw the sequence pass
+        // it. Otherwise the client would take a batch for written that never was.
         let known = match self.unknown_before {
             Some(start) => !is_before(base_sequence, start),
             None => true,

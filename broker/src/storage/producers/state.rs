@@ -1,5 +1,8 @@
 //! All producers of a log at one offset: what appends are checked against, and what recovery works
 //! out again from the batches.
+//!
+//! A **guard** lets a producer append the first batch of a transaction once the transaction
+//! coordinator has confirmed it (KIP-890, see `verification`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -145,11 +148,13 @@ impl ProducerState {
     ) -> Result<Option<BatchMetadata>, ProducerError> {
         let unknown = ProducerEntry::default();
         let known = |producer_id| self.producers.entries.get(&producer_id).unwrap_or(&unknown);
+        // The usual case, which needs no copy of the entry.
         if batches.len() == 1
             && let Some(batch) = batches.next()
         {
             return self.check_batch(known(batch.header.producer_id), batch, checks);
         }
+        // Each batch is checked against the effect of those before it, on copies of the entries.
         let mut entries: BTreeMap<i64, ProducerEntry> = BTreeMap::new();
         for batch in batches {
             let producer_id = batch.header.producer_id;

@@ -60,6 +60,8 @@ impl Recovery<'_> {
         let next = find_intact(segment.file(), behind, end_offset..next_base);
         let next = next.map_err(segment.error("read"))?;
         let is_followed = next.is_some() || !later.is_empty();
+        // The bytes were once complete if they lie before the recovery point, or if something
+        // follows them and no power cut can have left a hole.
         let was_whole = end_offset < self.options.recovery_point
             || is_followed && (self.options.was_clean || self.options.is_same_boot);
         let (file, position) = (segment.file().path().display(), failure.position);
@@ -202,6 +204,7 @@ impl Recovery<'_> {
             keep_damaged(&self.file_system, self.folder, segment.file(), end..length, end_offset)?;
             segment.file().set_length(end).map_err(segment.error("truncate"))?;
         }
+        // Takes the file as it is now; the indexes may still describe the lost end.
         segment.adopt(end_offset).map_err(segment.error("open"))?;
         self.rebuild_indexes(segment, end_offset)?;
         self.fill(segment, next_offset, epochs)?;

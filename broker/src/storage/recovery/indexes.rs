@@ -110,7 +110,7 @@ impl Recovery<'_> {
         segment: &Segment,
         end_offset: i64,
     ) -> Result<(), StorageError> {
-        // An adopted segment counts as synced.
+        // An adopted segment counts as synced: without this, `sync_indexes` would do nothing.
         segment.activate().map_err(segment.error("load the indexes of"))?;
         {
             let mut state = segment.state().write();
@@ -123,6 +123,7 @@ impl Recovery<'_> {
                 let added = state.add_batch(&batch.header, batch.position, interval);
                 added.map_err(segment.error("index"))?;
             }
+            // Compaction may have left a gap after the last batch.
             state.end_offset = end_offset;
         }
         segment.seal().and_then(|()| segment.sync_indexes()).map_err(segment.error("index"))

@@ -123,6 +123,8 @@ impl Recovery<'_> {
         let mut snapshots = SnapshotFiles::new(file_system, folder, contents.snapshots);
         let stored_epochs = self.load_epochs(&segments)?;
         let mut epochs = stored_epochs.epochs.clone();
+        // Three passes: repair segments that differ from what a clean stop left, take those before
+        // the recovery point as they are, and read the rest.
         self.compare_with_known(&segments, &epochs)?;
         let first_unchecked = self.adopt_checked(&segments, &mut snapshots)?;
         let mut producers =
@@ -142,6 +144,7 @@ impl Recovery<'_> {
         epochs.truncate_from_end(end);
         epochs.truncate_from_start(start);
         let mut offsets = LogOffsets::opened(start, self.options.high_watermark, end);
+        // The rebuilt side files are not synced yet; the next checkpoint advances this.
         offsets.recovery_point = start.max(end.min(self.options.recovery_point));
         let mut producers = ProducerStateManager::new(producers, snapshots);
         producers.find_unreplicated(&segments, offsets.high_watermark)?;
@@ -227,6 +230,7 @@ impl Recovery<'_> {
     fn forget_missing_before(&self, start: i64) -> Result<Vec<OffsetRange>, StorageError> {
         let mut missing = self.missing.take();
         let count = missing.len();
+        // A range that ends right at the start stays: it marks a log that has lost all its records.
         missing.retain(|range| range.next >= start);
         if missing.len() < count {
             write_missing_offsets(&self.file_system, self.folder, &missing)?;

@@ -32,6 +32,7 @@ impl Recovery<'_> {
             true => first_segment.end_offset(),
             false => first_segment.base_offset(),
         };
+        // Later snapshots may describe batches that are about to be cut.
         snapshots.remove_if(|offset| offset > known_end)?;
         let replayed =
             if resumed { segments.as_slice() } else { segments.get(..first).unwrap_or(&[]) };
@@ -43,6 +44,8 @@ impl Recovery<'_> {
             }
             let failure = self.rescan(&segment, &mut producers, epochs)?;
             let is_cut = failure.is_some();
+            // Whether missing bytes were once complete. If so, this is damage: what follows is
+            // kept, and `fill` puts an empty batch in the gap. If not, the log ends here.
             let mut was_whole = self.options.is_same_boot;
             if let Some(failure) = failure {
                 let later = segments.get(number + 1..).unwrap_or_default();
@@ -155,6 +158,7 @@ impl Recovery<'_> {
             return false;
         }
         let gap = next.base_offset().saturating_sub(end_offset);
+        // A larger gap is one that the segment's indexes could not span, so the log rolled there.
         let is_hole = gap != 0 && gap <= i64::from(i32::MAX);
         if is_hole {
             let (file, next) = (segment.file().path().display(), next.base_offset());

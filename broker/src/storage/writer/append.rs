@@ -25,6 +25,7 @@ pub struct LeaderAppend {
     pub origin: AppendOrigin,
     /// Wall time, for `LogAppendTime`, timestamp checks and rolling.
     pub now_ms: i64,
+    /// For a batch that opens a transaction: the proof that its coordinator has confirmed it.
     pub verification: Verification,
 }
 
@@ -251,10 +252,12 @@ impl LogWriter {
             self.folder.note_changed_names();
             self.folder.failed(error)
         })?;
+        // Helps to tell when a full disk has room again.
         self.folder.dir().space().written();
         for batch in placed {
             self.record(&segment, batch)?;
         }
+        // Last, since readers see the batches from here on.
         let offsets = self.offsets.advance_end(last.header.next_offset());
         let set_by_broker = first.header.timestamp_type() == TimestampType::LogAppendTime;
         let has_rolled = !Arc::ptr_eq(&active, &segment);

@@ -1,4 +1,7 @@
 //! Cutting off a log's end, as a follower does whose leader has another history, and starting over.
+//!
+//! `leave_journal` drops the log's entries from the directory's journal and keeps new ones out
+//! while its result is held. Otherwise a replay after a crash would bring the cut batches back.
 
 use std::sync::Arc;
 
@@ -136,6 +139,7 @@ impl LogWriter {
         let (dir, log) = (folder.dir(), folder.topic_partition());
         let _outside_journal = folder.leave_journal()?;
         info!(%log, offset, "deleting all records of the log and starting over");
+        // Before the checkpoints are cleared, so that none vouches for the deleted records again.
         self.offsets.begin_reset();
         dir.checkpoints().forget(log).map_err(|error| folder.failed(error))?;
         self.segments

@@ -1,4 +1,7 @@
 //! Builds WriteTxnMarkers requests from deliveries, and reads the responses. Pure.
+//!
+//! A **delivery** is one transaction's marker for some of its partitions. The marker sender sends a
+//! batch of them to the broker that leads these partitions.
 
 use std::collections::BTreeMap;
 

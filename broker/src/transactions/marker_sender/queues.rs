@@ -13,6 +13,8 @@
 //!
 //! Each partition of a transaction is in exactly one queue or request. A partition that no longer
 //! exists is reported as if it had its marker.
+//!
+//! The image is the broker's snapshot of the cluster metadata.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -31,7 +33,7 @@ const MARKERS_PER_REQUEST_MAX: usize = 1000;
 /// Requests in flight to one broker. Markers that arrive meanwhile share the next one.
 const REQUESTS_PER_BROKER_MAX: usize = 4;
 
-/// Deliveries that are reported to a shard in one turn.
+/// Deliveries in one report, which holds the shard's lock while it is applied.
 const REPORTS_PER_TURN_MAX: usize = 1000;
 
 /// Delay before a report to a shard is repeated.
@@ -56,6 +58,7 @@ impl Delivery {
         Self { state_partition, job_id, transactional_id, marker, partitions, attempts: 0 }
     }
 
+    /// The same marker for other partitions.
     fn to(&self, partitions: Vec<TopicPartition>) -> Self {
         Self { transactional_id: self.transactional_id.clone(), partitions, ..*self }
     }

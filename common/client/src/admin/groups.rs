@@ -158,10 +158,13 @@ impl Admin {
             } else {
                 (request.group_id, request.topics) = (group.into(), None);
             }
+            // Sends at most this version. The first `await` sends, the second gets the response.
             let response = connection.dispatch(TOPIC_NAMES_UNTIL, &request).await?.await?;
             let subject = format!("offsets of group {group}");
             check(&subject, response.error_code, None)?;
             let mut offsets = BTreeMap::new();
+            // Up to version 7 the offsets are in `topics`, later in `groups`; the other one is
+            // empty.
             for topic in response.topics {
                 for at in topic.partitions {
                     let name = TopicPartition::new(topic.name.as_str(), at.partition_index);
@@ -318,6 +321,7 @@ async fn describe_consumer_group(
         assignment: topic_partitions(&member.assignment.topic_partitions),
         target: topic_partitions(&member.target_assignment.topic_partitions),
         epoch: Some(member.member_epoch),
+        // -1: unknown, 0: classic, 1: consumer.
         is_upgraded: (member.member_type >= 0).then_some(member.member_type == 1),
     });
     Ok(Some(GroupDescription {

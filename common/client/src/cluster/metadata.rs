@@ -152,6 +152,8 @@ impl ClusterMetadata {
         next
     }
 
+    /// Stores a topic of a response. Leader epochs are compared only under the same topic id: a
+    /// topic that was created again starts over.
     fn put(&mut self, before: &Self, name: &str, answer: &MetadataResponseTopic) {
         let known = before.topics.get(name).filter(|known| known.id == answer.topic_id);
         let mut partitions: Vec<_> = answer
@@ -168,6 +170,7 @@ impl ClusterMetadata {
                 }
             })
             .collect();
+        // `TopicMetadata::partition` uses a binary search.
         partitions.sort_by_key(|partition| partition.partition);
         partitions.dedup_by_key(|partition| partition.partition);
         let name: Arc<str> = known.map_or_else(|| name.into(), |known| Arc::clone(&known.name));

@@ -14,6 +14,7 @@ pub struct FetchedPartition {
     pub partition: TopicPartition,
     /// The position of the fetch. The first batch may begin with earlier records.
     pub start_offset: i64,
+    /// The position of the next fetch: after all batches, including those that were left out.
     pub next_offset: i64,
     /// All in-sync replicas have the records before this offset.
     pub high_watermark: i64,
@@ -72,6 +73,7 @@ pub(super) fn visible(
         if check_crcs {
             batch.validate()?;
         }
+        // Before a batch is skipped: the filter has to see every marker.
         let aborted = filter.is_aborted(&batch)?;
         // A response may begin with batches before the position, if they were appended together.
         if batch.header.last_offset() < position {
@@ -90,6 +92,7 @@ pub(super) fn visible(
 struct AbortedFilter {
     /// First offset and producer id, in descending order of offsets.
     upcoming: Vec<(i64, i64)>,
+    /// The producers whose aborted transaction has begun and whose marker has not come yet.
     aborting: BTreeSet<i64>,
 }
 
