@@ -5,6 +5,10 @@
 //! connect to the coordinator, make sure that no other process has this broker's ID, agree on the
 //! cluster ID, open and recover the logs, follow the tree, register, campaign for the controller,
 //! and only then accept clients. A client that can connect finds a broker that knows the cluster.
+//!
+//! The coordinator is the ensemble that takes ZooKeeper's place, and the tree is its znodes. An
+//! image is a snapshot of the tree at one zxid; to follow the tree is to build a new image after
+//! each change.
 
 mod listeners;
 mod live;
@@ -107,8 +111,11 @@ pub struct RunningBroker {
     pub http_address: Option<SocketAddr>,
     parts: Arc<Parts>,
     client: Client,
+    /// Keeps a counter (generation) for each log directory, in the directory and in the tree. A
+    /// directory that is behind the tree at startup was replaced by an older copy.
     directories: DirectoryRecord,
     broker_epoch: watch::Receiver<Option<i64>>,
+    /// Stops listeners and connections. Fires before `background`, whose tasks requests need.
     serving: Shutdown,
     background: Shutdown,
 }
@@ -158,8 +165,11 @@ impl Broker {
         let protected_mode = listeners::guard(&config, &mut listeners);
         let logs = open_logs(&stored, cluster_id).await?;
         let previous = previous_registration(&config, &client);
+        // We now hold the locks of the log directories, so an earlier process that used them is
+        // dead. Delete its registration instead of waiting for its session to expire.
         let other = coordinator.until_answered(async || previous.end().await).await?;
         other.map_or(Ok(()), |holder| Err(id_in_use(&holder)))?;
+        // Before `build_parts`, which creates an empty log for each replica that has none.
         let kept = KeptLogs::of(&logs);
         commit_driver::start(&logs, &background);
         let (registered, lease) = RegistrationLease::new(&client);
@@ -169,6 +179,8 @@ impl Broker {
         logins::start(&parts, &background).await?;
         let addresses: BTreeMap<String, SocketAddr> =
             listeners.iter().map(|bound| (bound.name.clone(), bound.address)).collect();
+        // Leave the ISRs of logs that lost records before registering, or this broker could be
+        // elected and the other replicas would truncate to its logs.
         let resignation = Resignation { client: client.clone(), broker_id: config.broker_id };
         let image = parts.image.load();
         let topic_config = topic_config_source(config.clone());
@@ -212,6 +224,7 @@ impl Broker {
             metrics: parts.metrics.clone(),
         };
         background.spawn(campaign.run(background.clone()));
+        // Only logs when contact with the coordinator is lost or regained.
         background.spawn(contact::watch(client.clone(), background.clone()));
         let producer_ids = parts.producer_ids.clone();
         background.spawn(async move { producer_ids.prepare().await });
@@ -364,7 +377,8 @@ fn id_in_use(holder: &IdHolder) -> Error {
     ))
 }
 
-/// Protects the tree, and creates its parent nodes and the cluster ID unless another broker has.
+/// Sets the ACLs of the cluster's znodes, and creates the parent nodes and the cluster ID unless
+/// another broker has.
 async fn agree_on_cluster(client: &Client) -> Result<Uuid, CoordinationClientError> {
     access::protect(client).await?;
     for path in PARENT_PATHS {
@@ -449,6 +463,8 @@ struct Built {
     parts: Arc<Parts>,
     limits: ListenerLimits,
     /// The newest state of the tree, whether or not this broker has applied it.
+    /// For the controller and the registrar; everything else reads `parts.image`, which shows a
+    /// change only after the replicas have applied it.
     seen: ImageHandle,
 }
 
@@ -628,6 +644,7 @@ async fn until_ready(
     let wait = async || match tokio::time::timeout(timeout, ready()).await.ok().flatten() {
         Some(_) => Some(true),
         // A reachable coordinator would have accepted the registration.
+        // Without a session, `None` keeps waiting; with one, `false` fails the start.
         None => coordinator.client.session_id().map(|_| false),
     };
     if !coordinator.until_shown("this broker's registration", wait).await? {
@@ -655,7 +672,8 @@ fn leads_from_before_restart(image: &MetadataImage, broker_id: BrokerId) -> bool
     partitions.any(|p| p.leader == Some(broker_id) && p.state_mzxid.0 < own.broker_epoch)
 }
 
-/// Removes this broker from the tombstones of deleted topics whose logs it has deleted.
+/// Removes this broker from the tombstones of deleted topics whose logs it has deleted. A tombstone
+/// is a znode that lists the brokers that still have to. Failures are retried with the next image.
 async fn confirm_deletions(parts: Arc<Parts>, shutdown: Shutdown) {
     let mut changed = parts.image.changed();
     let mut seen = Arc::new(MetadataImage::default());
@@ -677,7 +695,8 @@ async fn confirm_deletions(parts: Arc<Parts>, shutdown: Shutdown) {
     }
 }
 
-/// Compares this machine's clock with those of the coordinators and other brokers.
+/// Compares this machine's clock with those of the coordinators and other brokers. Data is deleted
+/// by age only while it agrees with most of them.
 async fn compare_clocks(client: Client, clock: Arc<TrustedClock>, shutdown: Shutdown) {
     let mut rounds = tokio::time::interval(CLOCK_COMPARISON_INTERVAL);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -712,8 +731,10 @@ async fn keep_house(parts: Arc<Parts>, shutdown: Shutdown) {
             checkpointed_at = tokio::time::Instant::now();
         }
         let round = tasks::spawn_blocking(move || {
+            // Only leaders apply retention; followers delete what their leader has deleted.
             replicas.all().iter().for_each(|partition| partition.take_retention_role());
             replicas.logs().housekeeping(wall_time_ms());
+            // Flushes records that no client waits for, so that the high watermark can pass them.
             replicas.all().iter().for_each(|partition| partition.flush_tail());
             if is_checkpoint_due {
                 replicas.logs().checkpoint();

@@ -32,6 +32,7 @@ pub struct Bound {
     pub name: String,
     protocol: SecurityProtocol,
     tls: Option<Arc<ListenerTls>>,
+    /// Decides which peers are served: all, until `guard` has run.
     guard: PeerGuard,
     listener: TcpListener,
     pub address: SocketAddr,
@@ -59,8 +60,9 @@ pub async fn bind(config: &BrokerConfig) -> Result<Vec<Bound>, Error> {
     Ok(bound)
 }
 
-/// Applies protected mode to the listeners. It must run before the logs are opened, while new log
-/// directories can still be told from those of an earlier build.
+/// Applies protected mode: a listener without a login serves only its own machine, unless
+/// `insecure.listeners` names it. Brokers with data from a build without that mode stay open, so
+/// this must run before the logs are opened, while new log directories are still recognizable.
 pub fn guard(config: &BrokerConfig, listeners: &mut [Bound]) -> Arc<ProtectedMode> {
     let insecure = &config.access.insecure_listeners;
     for name in insecure.iter().flatten() {
@@ -88,7 +90,8 @@ fn tls_error(listener: &str, error: &TlsError) -> Error {
     Error::Config(format!("TLS of the listener {listener}: {error}"))
 }
 
-/// Connects to other brokers, with the stores of the inter-broker listener if that uses TLS.
+/// Builds the connector to other brokers, with the key and trust stores of the inter-broker
+/// listener if that uses TLS.
 pub fn dialler(config: &BrokerConfig, bound: &[Bound], secret: Secret) -> Result<Dialler, Error> {
     let rules = &config.replication;
     let response_max = usize::try_from(rules.replica_fetch_response_max_bytes).unwrap_or(0);
@@ -122,6 +125,8 @@ pub fn serve_all(
     };
     let handlers = Arc::new(Handlers::new(parts.clone()));
     let acceptors = listeners.iter().filter_map(|bound| Some(bound.tls.as_ref()?.acceptor.clone()));
+    // The metrics report when the certificates expire; `watch` reloads them when their files
+    // change.
     for acceptor in parts.metrics.acceptors.get_or_init(|| acceptors.collect()) {
         serving.spawn(acceptor.clone().watch(serving.clone()));
     }
@@ -142,7 +147,7 @@ pub fn serve_all(
     }
 }
 
-/// Applies the connection quotas of addresses.
+/// Applies the `connection_creation_rate` quota of each IP address. Its error is the throttle time.
 fn gate(parts: &Arc<Parts>) -> Gate {
     let parts = parts.clone();
     Arc::new(move |ip| {

@@ -2,8 +2,8 @@
 //! the log cleaner, fetchers, the expiry of producer IDs and client quotas.
 //! [`ReplicaManager::apply`] handles topic configs.
 //!
-//! Changes are applied before the image that contains them is published. So once this broker has
-//! answered an AlterConfigs request, the new config is in effect.
+//! Changes are applied before the metadata image that contains them is published to handlers. So
+//! once this broker has answered an AlterConfigs request, the new config is in effect.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -47,6 +47,7 @@ pub struct ListenerLimits {
     pub connections: SharedLimits,
     /// By listener name in lower case.
     pub each: Arc<BTreeMap<String, OwnLimits>>,
+    /// Limits the memory of responses that clients have not read yet.
     pub unread: UnreadReplies,
 }
 
@@ -83,7 +84,8 @@ pub struct LiveConfig {
     replicas: Arc<ReplicaManager>,
     quotas: Arc<Quotas>,
     listeners: ListenerLimits,
-    /// The config whose host names are being resolved. Detects that a newer config has replaced it.
+    /// The network config that was applied last. A DNS lookup that finishes late compares with it,
+    /// so that it does not overwrite newer limits.
     network: Arc<Mutex<Option<NetworkConfig>>>,
     runtime: tokio::runtime::Handle,
     background: Shutdown,
@@ -176,6 +178,7 @@ fn limit(configured: u32) -> usize {
     usize::try_from(configured).unwrap_or(usize::MAX)
 }
 
+/// The overrides that name an IP address, and so need no DNS lookup.
 fn known_addresses(overrides: &BTreeMap<String, u32>) -> BTreeMap<IpAddr, usize> {
     let known = overrides.iter().filter_map(|(host, most)| Some((host.parse().ok()?, *most)));
     known.map(|(ip, most)| (ip, limit(most))).collect()

@@ -33,7 +33,8 @@ pub async fn start(parts: &Arc<Parts>, background: &Shutdown) -> Result<(), Erro
     Ok(())
 }
 
-/// Logins and ACLs are only as safe as the tree that holds them and the inter-broker secret.
+/// Logins and ACLs are only as safe as the coordinator's znodes, which hold them and the
+/// inter-broker secret.
 fn warn_of_open_tree(parts: &Parts) {
     let restricts = parts.authorizer.is_some() || !parts.config.sasl.listeners.is_empty();
     let has_identity = parts.admin.coordinator_login().has_identity();
@@ -46,8 +47,9 @@ fn warn_of_open_tree(parts: &Parts) {
     }
 }
 
-/// While the cluster has any SCRAM user, the list is ignored: a restart resets no password, and
-/// brings a deleted user back only if no other is left.
+/// Creates the users in `sasl.scram.initial.users`. While the cluster has any SCRAM user, the list
+/// is ignored: a restart resets no password, and brings a deleted user back only if no other is
+/// left.
 async fn create_initial_users(parts: &Parts) -> Result<(), Error> {
     let image = parts.image.load();
     let is_credential = |key: &String| ScramMechanism::from_name(key).is_some();
@@ -68,6 +70,7 @@ async fn create_initial_users(parts: &Parts) -> Result<(), Error> {
     Ok(())
 }
 
+/// Closes connections whose user or token is gone, or that take too long to log in.
 async fn review_sessions(parts: Arc<Parts>, shutdown: Shutdown) {
     loop {
         tokio::select! {
@@ -77,7 +80,7 @@ async fn review_sessions(parts: Arc<Parts>, shutdown: Shutdown) {
     }
 }
 
-/// The controller does it for all.
+/// Runs on every broker, but only the current controller deletes.
 async fn delete_expired_tokens(parts: Arc<Parts>, shutdown: Shutdown) {
     let interval = Duration::from_millis(parts.config.sasl.tokens.expiry_check_interval_ms);
     let deleting = async {

@@ -24,6 +24,7 @@ pub struct CoordinatorWait<'a> {
     pub shutdown: &'a Shutdown,
 }
 
+/// The schedule of the warnings that a waiting broker logs.
 struct Reminders {
     next: Instant,
     pause: Duration,
@@ -88,7 +89,7 @@ impl CoordinatorWait<'_> {
         }
     }
 
-    /// Repeats `wait` until it returns something.
+    /// Repeats `wait` until it returns something. There is no pause: `wait` must block by itself.
     ///
     /// # Errors
     /// If the broker stops.

@@ -196,9 +196,10 @@ pub struct TopicsConfig {
 
 impl BrokerConfig {
     /// Reads and checks the settings with which a broker is started. The error names all mistakes
-    /// and their places, so that they can be fixed together.
+    /// and their places (file and line, variable or flag), so that they can be fixed together.
     pub fn from_settings(settings: &Settings) -> Result<Self, ConfigError> {
         let mut settings = settings.clone();
+        // A flag overrides a file even if they use different names for one setting.
         nearest::keep_nearest(&mut settings);
         let mut no_effect = NoEffect::default();
         let mut warnings = older_keys::translate(&mut settings, &mut no_effect);
@@ -240,7 +241,8 @@ impl BrokerConfig {
         Self::from_settings(&settings)
     }
 
-    /// Combines the broker's own settings with dynamic configs.
+    /// Combines the broker's own settings with the dynamic configs for this broker (`own`) and for
+    /// all brokers (`all`).
     pub fn layers<'a>(&'a self, own: &'a Overrides, all: &'a Overrides) -> BrokerLayers<'a> {
         BrokerLayers { own, all, file: &self.properties }
     }
@@ -364,6 +366,7 @@ impl Problem {
         Self { key, reason: reason.into() }
     }
 
+    /// Adds the place where the key is set, or the key's name if it is not set.
     fn at(self, settings: &Settings) -> ConfigError {
         match settings.get(self.key) {
             Some(setting) => ConfigError::Malformed {

@@ -132,6 +132,7 @@ pub fn describe_all_brokers(layers: &BrokerLayers<'_>) -> Vec<ConfigEntry> {
 fn describe_broker_key(name: &str, value: Option<String>, synonyms: Vec<Synonym>) -> ConfigEntry {
     let exact = keys::broker_key(name);
     let key = exact.or_else(|| keys::listener_key(name));
+    // An unknown key may hold a secret.
     let sensitive = key.is_none_or(ConfigKey::is_sensitive);
     ConfigEntry {
         name: name.to_owned(),

@@ -19,9 +19,7 @@ pub use reconfiguration::check_reconfiguration;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AlterOp {
-    /// Sets the value.
     Set = 0,
-    /// Removes the setting.
     Delete = 1,
     /// Adds items to a list, except those that it contains already.
     Append = 2,
@@ -198,6 +196,8 @@ fn refuse_nulls(names: &[&str]) -> Result<(), Refusal> {
     Err(Refusal::InvalidRequest(format!("Null value not supported for : {}", names.join(","))))
 }
 
+/// Applies `changes` without validating the values. APPEND and SUBTRACT need a key that `find`
+/// knows as a list, and start from its default if it is not set.
 fn apply(
     current: &Overrides,
     changes: &[Alteration],

@@ -1,6 +1,5 @@
 //! Why a change of configs is refused.
 
-/// The reason why a change is refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
     /// Returned to clients as INVALID_CONFIG.

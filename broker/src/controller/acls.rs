@@ -2,6 +2,9 @@
 //!
 //! All entries of a resource pattern are one node, which is read and written back with a
 //! compare-and-set. So no broker ever sees a pattern with only some of the entries that stay.
+//!
+//! The tree is the coordinator's znode tree; the image is this broker's snapshot of it, which may
+//! lag.
 
 use futures_util::StreamExt as _;
 use ottla_common::acl::{AclEntry, AclFilter, ResourcePattern};
@@ -27,6 +30,7 @@ pub enum AclChange<'a> {
 impl AclChange<'_> {
     /// Returns the entries that it has added or removed.
     fn apply(&self, entries: &mut Vec<AclEntry>) -> Vec<AclEntry> {
+        // For the binary search below.
         entries.sort();
         entries.dedup();
         match self {
@@ -77,12 +81,15 @@ impl ClusterAdmin {
             let found = self.client.get(&path).await.map_err(failed)?;
             let stat = found.as_ref().map(|(_, stat)| *stat);
             let mut acls = found.map_or_else(ResourceAcls::default, |(data, _)| {
+                // An unreadable node may have held a denial, so it counts as denying everything.
                 ResourceAcls::decode(&data).unwrap_or_else(|_| ResourceAcls::closed())
             });
             let changed = change.apply(&mut acls.0);
             if changed.is_empty() {
                 return Ok((stat.map(|stat| stat.mzxid).unwrap_or_default(), changed));
             }
+            // The last attempt may have failed for lack of a parent node. Parents usually exist, so
+            // the first attempt saves these round trips.
             if has_lost && stat.is_none() {
                 for parent in ResourceAcls::parents(pattern) {
                     self.client.ensure(&parent).await.map_err(failed)?;

@@ -4,6 +4,9 @@
 //! Any broker writes to the tree itself; nothing is forwarded to the controller. Each request is
 //! one multi, so it applies completely or not at all. Each method returns once this broker's image
 //! shows the change, so that the client's next request to this broker sees it.
+//!
+//! The tree is the coordinator's znode tree; the image is this broker's snapshot of it, which may
+//! lag.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -78,7 +81,7 @@ impl ClusterAdmin {
         self.client.since_renewal()
     }
 
-    /// The same time, if it is so long that this broker's metadata may be stale.
+    /// `since_contact`, if it is so long that this broker's metadata may be stale.
     pub fn silence(&self) -> Option<Duration> {
         self.client.silence()
     }
@@ -136,9 +139,9 @@ impl ClusterAdmin {
         Ok(created)
     }
 
-    /// Places replicas on live brokers. If there are too few, known brokers that are down count as
-    /// well, as in Kafka: a topic can be created while a broker restarts, and its replica catches
-    /// up later.
+    /// Places replicas on live brokers. If there are too few, brokers that are down but still have
+    /// a record of their log directories count as well, like fenced brokers in Kafka: a topic can
+    /// be created while a broker restarts, and its replica catches up later.
     async fn on_known_brokers(
         &self,
         image: &MetadataImage,
@@ -266,6 +269,8 @@ impl ClusterAdmin {
         Ok(Race::Won)
     }
 
+    /// Grows a topic to `total` partitions. `placed` has the replicas of the new ones, if the
+    /// client chose them.
     pub async fn create_partitions(
         &self,
         topic: &TopicImage,
@@ -358,6 +363,7 @@ impl ClusterAdmin {
         }
     }
 
+    /// Waits until the image satisfies `condition`. A timeout is no error: the write has succeeded.
     pub(super) async fn shown(&self, condition: impl Fn(&MetadataImage) -> bool) {
         if self.image.wait_until(IMAGE_TIMEOUT, condition).await.is_none() {
             warn!(
@@ -367,6 +373,7 @@ impl ClusterAdmin {
         }
     }
 
+    /// Waits until the image includes the write at `zxid`, or `IMAGE_TIMEOUT` has passed.
     pub(super) async fn shown_at(&self, zxid: Zxid) {
         self.image.reached(zxid, IMAGE_TIMEOUT).await;
     }
@@ -421,6 +428,7 @@ impl ClusterAdmin {
             )));
         }
         check_partition_count(wanted)?;
+        // During a reassignment, only its target replicas count.
         let factor = topic.partitions.first().map_or(1, |partition| target(partition).len());
         let Some(placed) = placed else {
             return known.place(present, wanted - present, factor);
@@ -545,6 +553,8 @@ fn placed_at(replicas: Vec<BrokerId>) -> PartitionAssignment {
     PartitionAssignment { replicas, ..PartitionAssignment::default() }
 }
 
+/// The state of a new partition. If no replica is live, all are in the ISR, so that the first to
+/// return can lead.
 fn first_state(replicas: &[BrokerId], image: &MetadataImage) -> PartitionState {
     let live: Vec<BrokerId> =
         replicas.iter().copied().filter(|broker| image.is_electable(*broker)).collect();

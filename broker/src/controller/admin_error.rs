@@ -17,6 +17,7 @@ impl AdminError {
         Self { code, message: message.into() }
     }
 
+    /// Logs a failed request to the coordinator, and reports it as a timeout whatever its cause.
     pub(super) fn from_client(error: &CoordinationClientError) -> Self {
         warn!(%error, "write to the coordinator failed");
         Self::new(

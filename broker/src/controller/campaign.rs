@@ -1,5 +1,8 @@
 //! Campaigns for `/controller` and, once elected, runs the controller's loop: elect leaders,
 //! complete reassignments, restore preferred leaders.
+//!
+//! Every broker runs one `Campaign`. The tree is the coordinator's znode tree; the image is this
+//! broker's snapshot of it, which may lag.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -39,6 +42,7 @@ pub struct Campaign {
 #[derive(Clone, Copy, Debug)]
 struct ControllerTerm {
     controller_epoch: i32,
+    /// The version of `/controller_epoch` after this election. The next election changes it.
     node_version: i32,
     /// The zxid of the election. An older image shows another controller, or none.
     since: Zxid,
@@ -69,7 +73,8 @@ struct ControllerState {
     expired_sessions: u64,
     /// The last image that was processed.
     previous: Option<Arc<MetadataImage>>,
-    /// Partitions whose change lost a race.
+    /// Partitions whose write failed because another writer was first. The next round decides them
+    /// again.
     retry: BTreeSet<PartitionName>,
 }
 
@@ -89,8 +94,9 @@ impl Campaign {
         let mut is_balance_due = false;
         loop {
             let image = self.image.load();
-            // If the tree was restored from an older copy, repair comes first; until then the image
-            // is stale.
+            // `rewinds` counts how often the tree was found restored from an older copy. An image
+            // with a lower count than the client's shows the lost history: wait for the repair.
+            // After it, wait for the other brokers, which may know newer ISRs.
             let is_current = image.rewinds >= self.client.rewinds();
             let is_settled = is_current
                 && !returning.are_awaited(&image)
@@ -171,6 +177,7 @@ impl Campaign {
         Ok(())
     }
 
+    /// Counts the elections that were written in the metrics.
     fn count(&self, elections: &[Election], lost: &BTreeSet<PartitionName>) {
         let is_made = |e: &&Election| !lost.contains(&(e.topic.clone(), e.partition));
         for election in elections.iter().filter(is_made) {
@@ -200,6 +207,7 @@ impl Campaign {
         };
         let mut elections = scan.elections();
         if is_balance_due {
+            // One write per partition: a second would fail on the node's version.
             let others = |back: &Election| {
                 let name = (&back.topic, back.partition);
                 elections.iter().all(|election| (&election.topic, election.partition) != name)

@@ -1,5 +1,8 @@
 //! Writes dynamic configs of topics, brokers, groups and client metrics to the tree, for
 //! AlterConfigs and IncrementalAlterConfigs.
+//!
+//! The tree is the coordinator's znode tree; the image is this broker's snapshot of it, which may
+//! lag.
 
 use ottla_common::cluster_tree::{ConfigKind, ConfigOverrides, DEFAULT_ENTITY};
 use ottla_common::coordination::client::CoordinationClientError;
@@ -114,6 +117,7 @@ impl ClusterAdmin {
         self.change_config(ConfigKind::ClientMetrics, name, next, validate_only).await
     }
 
+    /// Calls `use_layers` with this broker's current configs, the defaults for topics and groups.
     fn with_layers<T>(&self, use_layers: impl FnOnce(&BrokerLayers<'_>) -> T) -> T {
         let image = self.image.load();
         let own = image.broker_overrides(self.config.broker_id);

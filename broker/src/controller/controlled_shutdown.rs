@@ -51,6 +51,7 @@ impl ClusterAdmin {
 fn can_move_anything(image: &MetadataImage, config: &BrokerConfig) -> bool {
     let broker_id = config.broker_id;
     let Some(registered) = image.brokers.get(&broker_id) else { return false };
+    // A copy of the metadata as it will be once the shutdown is announced.
     let mut leaving = image.clone();
     let mut broker = (**registered).clone();
     broker.shutting_down = true;

@@ -1,4 +1,7 @@
 //! Writes SCRAM credentials and delegation tokens to the tree.
+//!
+//! The tree is the coordinator's znode tree; the image is this broker's snapshot of it, which may
+//! lag.
 
 use ottla_common::cluster_tree::{ConfigKind, ConfigOverrides, DelegationToken};
 use ottla_common::coordination::client::CoordinationClientError;
@@ -21,8 +24,8 @@ enum Edit {
 }
 
 impl ClusterAdmin {
-    /// Sets a user's credential of one mechanism, or deletes it if there is none. The user's other
-    /// credential and quotas stay.
+    /// Sets a user's credential of one mechanism, or deletes it if `credential` is `None`. The
+    /// user's other credential and quotas stay.
     ///
     /// # Errors
     /// `RESOURCE_NOT_FOUND` if there is nothing to delete.

@@ -32,6 +32,7 @@ pub struct ElectionRules {
 /// The registration of a live broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Presence {
+    /// The zxid that created the registration, so it can be compared with the zxids of writes.
     pub broker_epoch: i64,
     /// Whether it is in controlled shutdown.
     pub is_leaving: bool,
@@ -68,6 +69,7 @@ pub struct ElectionDecision {
 /// A partition and the brokers that may lead it.
 pub struct PartitionElection<'a, P> {
     partition: &'a PartitionImage,
+    /// Looks up a broker's registration; `None` if it is gone.
     presence: P,
     controller_epoch: i32,
 }
@@ -156,6 +158,7 @@ impl<'a, P: Fn(BrokerId) -> Option<Presence>> PartitionElection<'a, P> {
                 Vec::new(),
             ));
         }
+        // Nothing to write if the partition already has no leader.
         self.partition.leader?;
         Some(self.decision(ElectionKind::Nobody, None, self.partition.isr.clone(), elr.clone()))
     }

@@ -1,4 +1,7 @@
 //! Writes feature levels to the tree, for UpdateFeatures.
+//!
+//! The tree is the coordinator's znode tree; the image is this broker's snapshot of it, which may
+//! lag.
 
 use ottla_common::cluster_tree::FinalizedFeatures;
 use ottla_common::coordination::protocol::CreateMode;

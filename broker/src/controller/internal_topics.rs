@@ -97,7 +97,7 @@ impl ClusterAdmin {
 ///
 /// Returns `None` while replicas are being reassigned: the reassignment may be an operator's and
 /// has to complete first. Partitions without a leader are skipped, since there is no replica to
-/// copy from. To keep a broker from getting replicas, cordon it.
+/// copy from. To keep a broker from getting replicas, set its `cordoned.log.dirs` to `*`.
 pub fn missing_replicas(
     image: &MetadataImage,
     name: &str,

@@ -12,7 +12,7 @@ use crate::metadata::image::MetadataImage;
 
 pub struct KnownBrokers<'a> {
     pub image: &'a MetadataImage,
-    /// Known brokers that are not live.
+    /// Brokers that have been part of the cluster, but are down or shutting down.
     pub away: Vec<BrokerId>,
 }
 
@@ -55,6 +55,7 @@ impl KnownBrokers<'_> {
                 format!("Unable to replicate the partition {replication_factor} time(s): {reason}");
             AdminError::new(ErrorCode::InvalidReplicationFactor, text)
         })?;
+        // Fills up with brokers that are away, starting at another one for each partition.
         for (number, replicas) in placed.iter_mut().enumerate() {
             let others = away.iter().cycle().skip(number % away.len().max(1));
             replicas.extend(others.take(replication_factor - on_live));

@@ -4,6 +4,8 @@
 //! The controller checks all partitions when it is elected and when brokers or cluster-wide default
 //! configs have changed. Otherwise it checks only topics that changed since the last image, and
 //! partitions whose last write lost a race.
+//!
+//! An image is a snapshot of the cluster's metadata in the coordinator's znodes.
 
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
@@ -45,6 +47,7 @@ impl PartitionScan<'_> {
     pub fn elections(&self) -> Vec<Election> {
         let mut elections = Vec::new();
         for topic in self.topics() {
+            // Computing a topic's configs is costly, and most topics need no election.
             let rules = OnceCell::new();
             let rules = || *rules.get_or_init(|| (self.rules)(&topic.name));
             for number in (0_i32..).take(topic.partitions.len()) {
@@ -161,6 +164,7 @@ fn rules_for_all_changed(seen: &MetadataImage, image: &MetadataImage) -> bool {
 /// The effective election configs of a topic.
 pub fn rules_of(config: &BrokerConfig, image: &MetadataImage, topic: &str) -> ElectionRules {
     let all = image.default_broker_overrides();
+    // Without this broker's own dynamic configs: they must not decide for the whole cluster.
     let own = Overrides::new();
     let config = TopicConfig::effective(&image.topic_overrides(topic), &config.layers(&own, &all));
     ElectionRules {

@@ -8,6 +8,9 @@
 //! from the change stream.
 //!
 //! If the tree itself is restored from an older copy, the brokers [`repair`] it.
+//!
+//! The coordinator takes ZooKeeper's place, and the tree is its znodes. Each broker reads them from
+//! its image, a snapshot at one zxid that it updates from the coordinator's stream of changes.
 
 pub mod acls;
 pub mod admin;

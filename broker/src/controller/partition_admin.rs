@@ -5,6 +5,9 @@
 //! the newest state or fails, and by the broker epochs of this broker and of the leader that it
 //! names. A check of `/controller_epoch` would add nothing: it keeps a deposed controller from
 //! acting on an old image, and no write here can be based on an old state.
+//!
+//! The tree is the coordinator's znode tree; the image is this broker's snapshot of it, which may
+//! lag.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -139,6 +142,7 @@ impl ClusterAdmin {
         decided
     }
 
+    /// A partition's new assignment, and its new state if that removes a replica.
     fn placed(
         &self,
         image: &MetadataImage,
@@ -182,6 +186,7 @@ impl ClusterAdmin {
     ) -> Outcomes {
         let mut outcomes = Outcomes::new();
         for _ in 0..ATTEMPTS {
+            // Subscribe before loading, so that the wait below misses no newer image.
             let mut news = self.image.changed();
             let image = self.image.load();
             let mut changes = Vec::new();

@@ -65,6 +65,7 @@ pub fn extend(
     replicas
 }
 
+/// A broker and its rack.
 type RingPlace = (BrokerId, String);
 
 /// All brokers, taking one from each rack in turn.
@@ -73,6 +74,7 @@ fn ring_across_racks(candidates: &[ReplicaCandidate]) -> Vec<RingPlace> {
     for candidate in candidates {
         let rack = match &candidate.rack {
             Some(rack) => format!("rack {rack}"),
+            // Padded, so that these names sort by broker ID.
             None => format!("alone {:011}", candidate.broker_id.0),
         };
         by_rack.entry(rack).or_default().insert(candidate.broker_id);
@@ -89,7 +91,8 @@ fn ring_across_racks(candidates: &[ReplicaCandidate]) -> Vec<RingPlace> {
     ring
 }
 
-/// The ring in the order in which a partition uses it.
+/// The ring in the order in which a partition uses it: its preferred leader, then the whole ring
+/// from its first follower on. So the leader appears twice.
 fn walk(ring: &[RingPlace], start: usize, partition: usize) -> Vec<&RingPlace> {
     let size = ring.len().max(1);
     let lead = (start % size + partition) % size;
@@ -98,6 +101,7 @@ fn walk(ring: &[RingPlace], start: usize, partition: usize) -> Vec<&RingPlace> {
     walk.filter_map(|place| ring.get(place % size)).collect()
 }
 
+/// Extends `present` from `places` in order: first by brokers in unused racks, then by any.
 fn pick_replicas(
     places: &[&RingPlace],
     present: &[BrokerId],

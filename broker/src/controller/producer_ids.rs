@@ -1,5 +1,5 @@
-//! Allocates producer IDs for InitProducerId, unique in the cluster: takes blocks from the tree and
-//! hands out single IDs.
+//! Allocates producer IDs for InitProducerId, unique in the cluster: takes blocks from the
+//! coordinator's znode tree and hands out single IDs.
 //!
 //! The node `/latest_producer_id_block` names the last block and the broker that took it; a
 //! compare-and-set of that node takes the next block. The rest of a block is lost when its broker

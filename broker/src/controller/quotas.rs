@@ -1,4 +1,7 @@
 //! Writes client quotas to the tree, for AlterClientQuotas.
+//!
+//! The tree is the coordinator's znode tree; the image is this broker's snapshot of it, which may
+//! lag.
 
 use ottla_common::cluster_tree::{ConfigOverrides, QuotaEntity};
 use ottla_common::coordination::client::CoordinationClientError;
@@ -61,6 +64,7 @@ impl ClusterAdmin {
         if version.is_some() {
             return self.client.set(&path, data, version).await;
         }
+        // The node of a user and client ID lies below the user's own config node.
         if let Some([user, clients]) = entity.parents() {
             let none = ConfigOverrides::new(Overrides::new()).encode();
             match self.client.create(&user, none, CreateMode::Persistent).await {

@@ -7,6 +7,9 @@
 //! raises the controller epoch: after that everything is elected again, based on the repaired
 //! states. `/cluster/history` records how far the tree was repaired, so that another broker only
 //! adds to it if it has seen more.
+//!
+//! An image is a broker's snapshot of the tree. Here `known` is the last one from the lost history,
+//! and `tree` is one of the restored tree.
 
 mod plan;
 
@@ -94,7 +97,7 @@ impl Progress {
 }
 
 impl TreeRepair {
-    /// The callback for the watcher.
+    /// The callback that the metadata watcher calls when it finds that the tree has gone back.
     pub fn into_callback(self) -> RepairTree {
         let repair = Arc::new(self);
         Arc::new(move |known| {
@@ -125,7 +128,7 @@ impl TreeRepair {
 
     async fn attempt(&self, known: &MetadataImage) -> Result<(), RepairError> {
         self.check_cluster(known).await?;
-        // The older tree may be from before the brokers had an identity.
+        // Sets the znode ACLs again: the copy may be from before the brokers logged in.
         ottla_common::cluster_tree::access::protect(&self.client).await?;
         for path in PARENT_PATHS {
             self.client.ensure(path).await?;
@@ -226,6 +229,7 @@ impl TreeRepair {
         let gone = gone.into_iter().map(|path| Op::Delete { path, version: None });
         let epoch = known.controller_epoch.value.max(tree.controller_epoch.value);
         let (path, data) = (ControllerEpoch::PATH.to_owned(), ControllerEpoch(epoch).encode());
+        // Even with the same value, the write changes the node's version, which controllers check.
         let raise = match self.client.exists(&path).await? {
             Some(stat) => Op::SetData { path, data, version: Some(stat.version) },
             None => create_node(path, data),

@@ -17,9 +17,10 @@ use crate::metadata::image::MetadataImage;
 #[derive(Debug)]
 pub struct ReturningBrokers {
     timeout: Duration,
-    /// The last image.
+    /// The last metadata image. When the tree goes back, its brokers are the ones to wait for.
     seen: Arc<MetadataImage>,
     missing: BTreeSet<BrokerId>,
+    /// `Some` while elections wait.
     deadline: Option<Instant>,
 }
 
@@ -31,6 +32,7 @@ impl ReturningBrokers {
 
     /// Whether elections have to wait. Call this with every new image, and again after a pause.
     pub fn are_awaited(&mut self, image: &Arc<MetadataImage>) -> bool {
+        // `rewinds` counts how often the coordinator's tree was found restored from an older copy.
         if image.rewinds > self.seen.rewinds {
             self.missing = self.seen.brokers.keys().copied().collect();
             self.deadline = Some(Instant::now() + self.timeout);

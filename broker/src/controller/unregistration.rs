@@ -1,4 +1,7 @@
 //! Removes the records of a broker that will not return, for UnregisterBroker.
+//!
+//! The tree is the coordinator's znode tree; the image is this broker's snapshot of it, which may
+//! lag.
 
 use ottla_common::cluster_tree::{BrokerDirectories, BrokerRegistration};
 use ottla_common::coordination::protocol::CoordinationError;

@@ -1,4 +1,7 @@
 //! The configs with which a broker logs in to the coordinators, and those of protected mode.
+//!
+//! In protected mode, a listener without a login serves only its own machine, unless
+//! `insecure.listeners` names it.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +19,8 @@ pub struct AccessConfig {
     pub coordinator_login: BTreeMap<String, Secret>,
     pub coordinator_set_acl: bool,
     pub http_token: Option<Secret>,
-    /// `None` if the key is not set, which differs from an empty list.
+    /// `None` if the key is not set. Unlike an empty list, that leaves a broker open whose data is
+    /// from a build without protected mode.
     pub insecure_listeners: Option<Vec<String>>,
 }
 

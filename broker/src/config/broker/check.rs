@@ -1,4 +1,5 @@
-//! Checks the settings with which a broker is started.
+//! Checks the settings with which a broker is started, and parses those that need more than a type
+//! check. Called by `BrokerConfig`. A place is where a key is set, such as a file and line.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -82,6 +83,7 @@ pub(super) fn endpoints(read: &Read<'_>) -> Result<Endpoints, Problem> {
     let controllers = read.list("controller.listener.names");
     let is_controllers =
         |end: &Endpoint| controllers.iter().any(|name| name.eq_ignore_ascii_case(&end.listener));
+    // Controller listeners are dropped below, but must parse even if the map omits them.
     for name in &controllers {
         protocols.entry(name.to_ascii_uppercase()).or_insert_with(|| "PLAINTEXT".to_owned());
     }

@@ -23,6 +23,7 @@ pub struct NoEffect {
 #[derive(Debug)]
 struct Named {
     key: String,
+    /// Where the key is set, such as `broker.properties line 3`.
     place: String,
 }
 
@@ -96,6 +97,7 @@ fn reason(name: &str, setting: &Setting, listeners: &[Endpoint]) -> Option<Strin
             _ => None,
         };
     };
+    // `name` is `listener.name.<listener>.…`.
     let listener = name.split('.').nth(2).unwrap_or_default();
     if !listeners.iter().any(|end| end.listener.eq_ignore_ascii_case(listener)) {
         return Some(format!("there is no listener {}", listener.to_ascii_uppercase()));

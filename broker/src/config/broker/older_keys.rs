@@ -34,7 +34,9 @@ pub fn translate(settings: &mut Settings, no_effect: &mut NoEffect) -> Vec<Strin
 struct Translation<'a> {
     settings: &'a mut Settings,
     no_effect: &'a mut NoEffect,
+    /// One text for each translated key; together they form one message.
     taken: Vec<String>,
+    /// Further messages for the operator.
     notes: Vec<String>,
 }
 

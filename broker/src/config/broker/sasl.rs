@@ -98,7 +98,7 @@ impl MechanismKind {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct OauthConfig {
     pub jwks_url: String,
-    /// The options of the JAAS text, whose `ssl.*` apply to an https URL, as in Kafka.
+    /// The options in `sasl.jaas.config`. Its `ssl.*` options set up TLS for an https `jwks_url`.
     pub jwks_options: BTreeMap<String, Secret>,
     pub refresh_ms: u64,
     pub retry_backoff_ms: u64,

@@ -74,8 +74,8 @@ impl Check<'_> {
         }
     }
 
-    /// Setting a store's location to what it is, which makes Kafka reload it, is accepted: replaced
-    /// files are noticed anyway.
+    /// Refuses changes of a listener's TLS configs. Operators make Kafka reload a key store by
+    /// setting its location to the same value; that passes, and replaced files are reloaded anyway.
     fn tls(&self) -> Result<(), Refusal> {
         if BrokerConfig::differ_in_tls(&self.before, &self.after) {
             let message = "The ssl.* configs of a TLS listener cannot be updated dynamically. To \

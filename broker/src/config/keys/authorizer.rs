@@ -1,4 +1,5 @@
-//! The configs of Kafka's authorizer, which its brokers only pass on, and that of the audit log.
+//! The configs of the authorizer and of the audit log. In Kafka the former belong to the authorizer
+//! plug-in, not the broker, so DescribeConfigs includes them only if they are set.
 
 use super::Valid::*;
 use super::config_keys;

@@ -210,6 +210,7 @@ pub fn group_key(name: &str) -> Option<&'static ConfigKey> {
 pub fn listener_key(name: &str) -> Option<&'static ConfigKey> {
     let rest = name.strip_prefix("listener.name.")?;
     let (_, mut key) = rest.split_once('.')?;
+    // Drops leading segments, such as the mechanism, until the rest is a known key.
     loop {
         if let Some(found) = broker_key(key) {
             return Some(found);

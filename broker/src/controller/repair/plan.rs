@@ -8,6 +8,9 @@
 //!
 //! Partition states are written back without a leader: the old leader may have lost the end of its
 //! log since, so the controller elects again among the same in-sync replicas.
+//!
+//! The tree is the coordinator's znodes, and an image a snapshot of it. `known` is what the broker
+//! saw last, `held` what the restored tree holds.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -108,6 +111,7 @@ impl Plan {
                 }
             }
         }
+        // The first operation is only a check.
         if ops.len() > 1 {
             self.add(topic, numbers, ops);
         }
@@ -181,6 +185,8 @@ impl Plan {
         }
     }
 
+    /// Restores the tombstones of deleted topics, the feature levels and the last producer ID
+    /// block.
     fn restore_others(&mut self, known: &MetadataImage, tree: &MetadataImage) {
         for (id, deleted) in &known.deleted_topics {
             if !tree.deleted_topics.contains_key(id) {

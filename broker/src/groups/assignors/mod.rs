@@ -65,6 +65,6 @@ pub struct Subscriber<'a> {
     pub instance_id: Option<&'a str>,
     /// May contain topics that do not exist.
     pub topics: &'a BTreeSet<TopicId>,
-    /// Its last target.
+    /// What the last run of an assignor gave it, whether or not it owns that yet.
     pub assigned: &'a Assignment,
 }

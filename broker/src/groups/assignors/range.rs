@@ -13,7 +13,7 @@ use super::{Assignment, PartitionCounts, Subscriber};
 /// See [`Assignor::assign`](super::Assignor::assign).
 pub fn assign(members: &[Subscriber<'_>], topics: &PartitionCounts) -> Vec<Assignment> {
     let mut order: Vec<usize> = (0..members.len()).collect();
-    // Static members come first.
+    // `false` sorts first, which puts static members first.
     order.sort_by_key(|index| {
         members.get(*index).map(|m| (m.instance_id.is_none(), m.instance_id, m.member_id))
     });

@@ -38,7 +38,7 @@ pub fn assign(members: &[Subscriber<'_>], topics: &PartitionCounts) -> Vec<Assig
 /// An unfinished assignment. Members are indexes, in the order of their ids.
 struct Draft {
     assignments: Vec<Assignment>,
-    /// How many partitions each member has.
+    /// How many partitions each member has. `level`, which is a last step, does not update it.
     loads: Vec<usize>,
     /// The members that subscribe to each topic.
     subscribers: BTreeMap<TopicId, Vec<usize>>,

@@ -1,4 +1,8 @@
 //! Collects the decision of a classic group while one of its methods runs.
+//!
+//! A group does no I/O. A decision lists the records to append, the responses to send once they are
+//! committed, and the timer changes; the caller carries it out. A request that waits for its
+//! response is parked, and a `Ticket` identifies it.
 
 use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::kafka::messages::join_group::JoinGroupResponse;

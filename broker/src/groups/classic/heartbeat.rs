@@ -1,4 +1,7 @@
 //! Heartbeats of members, and their session timeouts.
+//!
+//! A decision collects the records, responses and timer changes that the caller then carries out. A
+//! parked request is a JoinGroup or SyncGroup that waits for its response.
 
 use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::kafka::messages::heartbeat::HeartbeatRequest;

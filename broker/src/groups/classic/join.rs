@@ -1,4 +1,6 @@
 //! JoinGroup: clients join a group, or join again in a rebalance.
+//!
+//! A decision collects the records, responses and timer changes that the caller then carries out.
 
 use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::kafka::messages::join_group::response::JoinGroupResponseMember;
@@ -192,6 +194,7 @@ impl ClassicGroup {
         join: &JoinRequest,
         decision: &mut DecisionBuilder<'_>,
     ) {
+        // Taken out of the map so that `self` can be borrowed; it is put back below.
         let Some(mut member) = self.members.remove(id) else { return };
         // The client has given up an earlier attempt that is still parked.
         let earlier = join_error(id, ErrorCode::RebalanceInProgress);

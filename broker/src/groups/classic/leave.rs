@@ -1,4 +1,6 @@
 //! LeaveGroup: from members themselves, or from an operator who removes them.
+//!
+//! A decision collects the records, responses and timer changes that the caller then carries out.
 
 use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::kafka::messages::leave_group::request::MemberIdentity;

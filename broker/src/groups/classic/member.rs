@@ -1,4 +1,6 @@
 //! A member of a classic group.
+//!
+//! A parked request waits for its response, and a `Ticket` identifies it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -136,7 +138,8 @@ impl ClassicMember {
         self.joining.is_some()
     }
 
-    /// Whether no heartbeats are due: a client with a parked request is alive.
+    /// Whether no heartbeats are due: a client with a parked request is alive. New members still
+    /// time out, since a client that gives up retries under another id.
     pub fn is_excused(&self) -> bool {
         !self.is_new && (self.joining.is_some() || self.syncing.is_some())
     }

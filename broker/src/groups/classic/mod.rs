@@ -15,7 +15,10 @@
 //! last member has left. No record says who is joining: after a change of leadership the members
 //! get errors, and join again.
 //!
-//! The shard calls the public methods, each of which returns a [`ClassicDecision`].
+//! The shard, the group coordinator's state machine for one partition of `__consumer_offsets`,
+//! calls the public methods. Each returns a [`ClassicDecision`]: the records, responses and timer
+//! changes for the shard to carry out. A JoinGroup or SyncGroup that waits for its response is
+//! called parked.
 
 mod decision;
 mod heartbeat;
@@ -94,6 +97,7 @@ pub struct ClassicGroup {
     protocol_counts: BTreeMap<String, usize>,
     /// How many members have a parked JoinGroup.
     joining_count: usize,
+    /// `Some` while the first rebalance of an empty group waits for more members.
     initial_delay: Option<InitialDelay>,
     /// The topics that members consume; `None` if the broker cannot read their subscriptions.
     subscribed_topics: Option<BTreeSet<String>>,

@@ -1,4 +1,6 @@
 //! A rebalance from its start, when all members have to send JoinGroup, to the next generation.
+//!
+//! A decision collects the records, responses and timer changes that the caller then carries out.
 
 use std::collections::BTreeMap;
 
@@ -174,7 +176,8 @@ impl ClassicGroup {
         }
         let since_ms = self.state_since_ms.unwrap_or(decision.now().wall_time_ms);
         decision.write(self.to_record(since_ms, |member| member.assignment.clone()));
-        // If the append fails, the timer is set but not cancelled, and so repeats the write.
+        // A cancellation takes effect only if the records are appended. So after a failed append
+        // the timer stays set, and repeats the write.
         decision.set_timer(ClassicTimer::WriteEmpty, APPEND_RETRY_MS);
         decision.cancel_timer(ClassicTimer::WriteEmpty);
     }

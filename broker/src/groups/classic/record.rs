@@ -71,6 +71,8 @@ impl ClassicGroup {
         for member in &value.members {
             group.add_member(ClassicMember::from_record(member, &protocol));
         }
+        // Replaces the leader that `add_member` chose: a record without one must lead to a
+        // rebalance.
         group.leader = value.leader.as_ref().map(|leader| leader.as_str().into());
         group.leader = group.leader.filter(|leader| group.members.contains_key(leader));
         if !group.members.is_empty() {
@@ -82,6 +84,7 @@ impl ClassicGroup {
 
     /// Applies a record that this group has just written: its assignments take effect.
     pub fn replay(&mut self, value: &GroupMetadataValue) {
+        // A record with members but no leader is from the middle of a rebalance.
         let is_assigned = value.leader.is_some() || value.members.is_empty();
         if value.generation != self.generation || !is_assigned {
             return;

@@ -1,4 +1,6 @@
 //! Static members (KIP-345): a client that restarts takes over the membership of its instance id.
+//!
+//! A decision collects the records, responses and timer changes that the caller then carries out.
 
 use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::kafka::messages::records::group_metadata::GroupMetadataValue;
@@ -45,6 +47,7 @@ impl ClassicGroup {
             State::Stable if self.elect_protocol() == self.protocol => {
                 return self.keep_assignments(&id, join, old_leader, decision);
             }
+            // The leader may be assigning partitions to the old id.
             State::CompletingRebalance => self.prepare_rebalance(decision),
             _ => self.rebalance_or_complete_join(decision),
         }

@@ -1,4 +1,7 @@
 //! SyncGroup: the leader sends the assignments, and every member gets its own.
+//!
+//! A decision collects the records, responses and timer changes that the caller then carries out. A
+//! parked request waits for its response, and a `Ticket` identifies it.
 
 use std::collections::BTreeMap;
 

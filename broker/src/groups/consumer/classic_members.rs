@@ -79,6 +79,8 @@ impl ConsumerGroup {
         updated.client_id = client.id.as_str().into();
         updated.client_host = client.host.as_str().into();
         updated.classic = Some(classic_metadata(request));
+        // As for a ConsumerGroupHeartbeat: updates the group's epoch and target assignment if due,
+        // and moves the member one step towards its target.
         let (next, records) = self.advance(&found, &updated, Some(&owned), context);
         let id = || next.id.clone();
         let session_deadline_ms = context.deadline(request.session_timeout_ms);

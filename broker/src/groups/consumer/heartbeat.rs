@@ -1,5 +1,8 @@
 //! ConsumerGroupHeartbeat of members that join or stay: updates the member's subscription, the
 //! group's target assignment if it is due, and moves the member towards its part of it.
+//!
+//! Nothing here changes the group: the caller appends the decision's records and replays them.
+//! Until then, an `Overlay` shows the group with the member's change applied.
 
 use std::collections::BTreeSet;
 
@@ -64,6 +67,8 @@ impl ConsumerGroup {
         let found = self.find(request, context)?;
         let mut updated = with_request(&found.member, request, client)?;
         updated.hidden_topics = self.hidden_topics(&updated.topic_regex, client, context);
+        // A member that missed the last response does not know all that it was given, so its report
+        // cannot confirm a revocation.
         let owned = owned_partitions(request).filter(|_| !found.is_behind);
         let (next, records) = self.advance(&found, &updated, owned.as_ref(), context);
         let timers = timers(&found, &next, context);
@@ -132,6 +137,7 @@ impl ConsumerGroup {
         let next = reconcile(updated, &goal, |topic, partition| {
             !self.holders.contains_key(&(topic, partition))
         });
+        // The progress record holds the member's epoch and partitions; write it if they are new.
         let is_known = found.stored.is_some() || found.replaced.is_some();
         if !is_known || !next.has_same_progress(updated) {
             builder.progress(&next);

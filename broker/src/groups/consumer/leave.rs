@@ -82,6 +82,8 @@ impl ConsumerGroup {
     /// Keeps the partitions of a static member for its return, until its session expires.
     fn pause(&self, member: &ConsumerMember) -> ConsumerDecision {
         let mut assigned = member.assigned.clone();
+        // The member returns with epoch 0, and may commit only partitions assigned at or before the
+        // epoch that it sends.
         for since in assigned.values_mut().flat_map(|partitions| partitions.values_mut()) {
             *since = 0;
         }
@@ -105,6 +107,7 @@ impl ConsumerGroup {
     ) -> ConsumerDecision {
         let mut builder = RecordBuilder::new(&self.id);
         builder.remove_member(&member.id);
+        // The group as it will be without the member.
         let overlay = Overlay { group: self, member: None, gone: Some(&member.id) };
         let resolved = self.resolve_regexes(overlay, context, &mut builder);
         let regexes = resolved.as_ref().unwrap_or(&self.regexes);

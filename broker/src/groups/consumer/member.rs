@@ -1,4 +1,7 @@
 //! A member of a consumer group: its subscription, its epoch and the partitions that it owns.
+//!
+//! It is stored as two records: its metadata (client and subscription), and its progress (epochs,
+//! state and partitions). Its target is its part of the group's target assignment.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +22,8 @@ pub const LEAVE_GROUP_STATIC_MEMBER_EPOCH: i32 = -2;
 /// The epoch in the heartbeat of a member that leaves permanently.
 pub const LEAVE_GROUP_MEMBER_EPOCH: i32 = -1;
 
-/// Partitions by topic, each with the epoch in which it was assigned.
+/// Partitions by topic, each with the epoch in which it was assigned. An offset commit with an
+/// older epoch is refused for that partition.
 pub type OwnedPartitions = BTreeMap<TopicId, BTreeMap<i32, i32>>;
 
 /// How far a member is on its way to its target. The numbers are those of the record.

@@ -40,6 +40,8 @@ pub fn upgrade(
     }
     let mut builder = RecordBuilder::new(&(&**group.id()).into());
     members.iter().for_each(|member| builder.member(member));
+    // A metadata hash of 0 matches no existing topics, so the next check of the topics starts a new
+    // epoch.
     builder.epoch(group.generation(), 0);
     members.iter().for_each(|member| builder.target(&member.id, &member.assignment()));
     builder.assignment_epoch(group.generation(), 0);

@@ -22,8 +22,8 @@
 //! group. A new group is `ConsumerGroup::new`, and exists once its first record is written.
 //!
 //! Differences from Kafka: assignments are made and regular expressions resolved within the
-//! request, not in the background; regular expressions also match topics that the member may not
-//! describe.
+//! request, not in the background; a regular expression is resolved against all topics, and those
+//! that a member may not describe are then hidden from that member.
 
 pub mod classic_members;
 pub mod heartbeat;
@@ -190,6 +190,8 @@ pub struct ConsumerGroup {
     /// When the record of the epoch was written, in wall time. For a group without members, that is
     /// when the last one left.
     epoch_since_ms: i64,
+    /// A hash of the subscribed topics as of `epoch`. It changes when one of them is created,
+    /// deleted or gets partitions.
     metadata_hash: i64,
     /// The group epoch that the targets were made for.
     assignment_epoch: i32,
@@ -197,10 +199,13 @@ pub struct ConsumerGroup {
     /// the assignment interval.
     assigned_at_ms: i64,
     members: BTreeMap<KafkaString, ConsumerMember>,
+    /// How many of `members` ask for each topic name, regular expression and assignor.
     counts: SubscriptionCounts,
     /// Member ids by instance id.
     static_members: BTreeMap<KafkaString, KafkaString>,
+    /// The target assignment, by member id.
     targets: BTreeMap<KafkaString, Assignment>,
+    /// The topics that each subscribed regular expression matches.
     regexes: Regexes,
     /// The member that holds each partition.
     holders: HashMap<(TopicId, i32), KafkaString>,
@@ -215,7 +220,7 @@ impl ConsumerGroup {
     pub fn new(id: &KafkaString) -> Self {
         Self {
             id: id.detached(),
-            // As in Kafka, whose first recorded epoch is 2.
+            // The first member raises it to 2, which is also the first epoch that Kafka records.
             epoch: 1,
             epoch_since_ms: 0,
             metadata_hash: 0,

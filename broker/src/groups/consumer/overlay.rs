@@ -38,7 +38,7 @@ impl<'a> Overlay<'a> {
         self.members().next().is_none()
     }
 
-    /// The members that the group still counts in their old state.
+    /// The changed and removed members in their old state, which `group.counts` still includes.
     fn outdated(self) -> Vec<&'a ConsumerMember> {
         let changed = self.member.map(|member| &member.id).filter(|id| Some(*id) != self.gone);
         let ids = self.gone.into_iter().chain(changed);

@@ -39,7 +39,8 @@ pub fn reconcile(
     }
 }
 
-/// The next step of a member that has nothing left to revoke from the last one.
+/// The next step of a member that has nothing left to revoke from the last one. It is in `epoch` if
+/// it has to revoke more, and otherwise reaches the goal's epoch.
 fn step(
     member: &ConsumerMember,
     epoch: i32,

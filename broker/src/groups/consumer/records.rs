@@ -1,5 +1,9 @@
 //! The records of consumer groups in `__consumer_offsets`: their formats, how decisions build them,
 //! and how a group replays them.
+//!
+//! A decision is a group's reaction to a request or timer. The shard, the group coordinator's state
+//! machine for one partition of `__consumer_offsets`, appends its records and has the group replay
+//! them.
 
 use ottla_common::kafka::messages::records::consumer_group_current_member_assignment::{
     ConsumerGroupCurrentMemberAssignmentKey as ProgressKey,
@@ -34,7 +38,7 @@ use super::subscription::ResolvedRegex;
 use crate::groups::assignors::Assignment;
 use crate::internal_topics::Record;
 
-/// Of all values.
+/// The version in which all values are written.
 const VERSION: i16 = 0;
 
 /// A decoded record. Without a value it is a tombstone.
