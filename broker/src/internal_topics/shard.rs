@@ -87,16 +87,14 @@ impl<M: StateMachine> Shard<M> {
     pub fn activate(&self, machine: M, end_offset: i64, context: &TurnContext<'_>) {
         let mut state = self.state.lock();
         if matches!(&*state, State::Loading) {
-            *state = State::Active(Box::new(Active {
-                machine,
-                timers: Timers::default(),
-                parked: HashMap::new(),
-                next_ticket: 0,
-                end_offset,
-            }));
-            drop(state);
-            // If the append fails, the machine's timers repeat it: they are set in any case.
-            let _ = self.turn(context, |machine, turn| machine.loaded(turn));
+            let (timers, parked) = (Timers::default(), HashMap::new());
+            let mut active =
+                Box::new(Active { machine, timers, parked, next_ticket: 0, end_offset });
+            // Under the same lock, so that no request comes first. If the append fails, the
+            // machine's timers repeat it: they are set in any case.
+            let _ = active.turn(self, context, |machine, turn| machine.loaded(turn));
+            *state = State::Active(active);
+            self.changed.notify_one();
         }
     }
 
