@@ -103,6 +103,10 @@ impl Registrar {
             }
             // The change stream reports the deletion; the timeout covers a stream that lags.
             let is_free = |image: &MetadataImage| !image.brokers.contains_key(broker_id);
+            if is_free(&self.image.load()) {
+                // The image does not show the other process, so it cannot show its end.
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
             self.image.wait_until(RETRY_PAUSE, is_free).await;
         }
     }
