@@ -307,7 +307,20 @@ impl Cluster {
     /// Repeats `attempt` until it succeeds, fails with an error that is not retriable, or
     /// `api_timeout_ms` has passed; then returns the last error. Before each retry it pauses and
     /// refreshes the list of brokers.
-    pub async fn retry<T, F, A>(&self, mut attempt: F) -> Result<T, ClientError>
+    pub fn retry<T, F, A>(&self, attempt: F) -> impl Future<Output = Result<T, ClientError>>
+    where
+        F: FnMut() -> A,
+        A: Future<Output = Result<T, ClientError>>,
+    {
+        self.retry_refreshing(&[], attempt)
+    }
+
+    /// `retry` for attempts that go to leaders of `topics`, which may have changed.
+    pub async fn retry_refreshing<T, F, A>(
+        &self,
+        topics: &[&str],
+        mut attempt: F,
+    ) -> Result<T, ClientError>
     where
         F: FnMut() -> A,
         A: Future<Output = Result<T, ClientError>>,
@@ -325,7 +338,7 @@ impl Cluster {
             }
             tracing::debug!(%error, pause_ms = pause.as_millis(), "retrying");
             tokio::time::sleep(pause).await;
-            if let Err(error) = self.refresh(&[]).await {
+            if let Err(error) = self.refresh(topics).await {
                 tracing::debug!(%error, "cannot refresh the metadata");
             }
         }

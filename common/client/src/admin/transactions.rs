@@ -202,7 +202,7 @@ impl Admin {
         let request = DescribeProducersRequest { topics: vec![topic], ..Default::default() };
         let subject = format!("producers of {partition}");
         self.cluster
-            .retry(|| async {
+            .retry_refreshing(&[&*partition.topic], || async {
                 let broker = match broker {
                     Some(broker) => broker,
                     None => self.cluster.leader(&partition.topic, partition.partition).await?,
@@ -300,7 +300,7 @@ impl Admin {
             WriteTxnMarkersRequest { markers: vec![marker], ..WriteTxnMarkersRequest::default() };
         let subject = format!("aborting the transaction of producer {producer_id} in {partition}");
         self.cluster
-            .retry(|| async {
+            .retry_refreshing(&[&*partition.topic], || async {
                 let leader = self.cluster.leader(&partition.topic, partition.partition).await?;
                 let answer = self.cluster.connection(leader).await?.send(&request).await?;
                 let topics = answer.markers.iter().flat_map(|marker| &marker.topics);
@@ -308,11 +308,7 @@ impl Admin {
                 let Some(found) = partitions.next() else {
                     return Err(missing(&subject));
                 };
-                let result = check(&subject, found.error_code, None);
-                if matches!(&result, Err(error) if error.is_retriable()) {
-                    self.cluster.refresh(&[&*partition.topic]).await?;
-                }
-                result
+                check(&subject, found.error_code, None)
             })
             .await
     }
