@@ -103,7 +103,7 @@ fn queued_bytes(layers: &BrokerLayers<'_>) -> Option<Violation> {
     let (bytes, most) = (number(layers, queued)?, number(layers, largest)?);
     (bytes > 0 && bytes < most).then(|| Violation {
         keys,
-        message: format!("{queued}={bytes} must be -1 (no limit) or at least {largest}={most}"),
+        message: format!("{queued}={bytes} must be -1 (the default) or at least {largest}={most}"),
     })
 }
 

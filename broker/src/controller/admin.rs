@@ -18,7 +18,7 @@ use ottla_common::cluster_tree::{
 };
 use ottla_common::coordination::client::{Client, CoordinationClientError};
 use ottla_common::coordination::login::CoordinatorLogin;
-use ottla_common::coordination::protocol::{Acl, CoordinationError, CreateMode, Op};
+use ottla_common::coordination::protocol::{Acl, CoordinationError, CreateMode, Op, Stat};
 use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::types::{BrokerId, TopicId, Uuid, Zxid};
 use tracing::{info, warn};
@@ -376,6 +376,14 @@ impl ClusterAdmin {
     /// Waits until the image includes the write at `zxid`, or `IMAGE_TIMEOUT` has passed.
     pub(super) async fn shown_at(&self, zxid: Zxid) {
         self.image.reached(zxid, IMAGE_TIMEOUT).await;
+    }
+
+    /// `shown_at` for a node that has the wanted content already: an earlier attempt, whose outcome
+    /// was unknown, may have just written it.
+    pub(super) async fn shown_as_found(&self, found: Option<&Stat>) {
+        if let Some(stat) = found {
+            self.shown_at(stat.mzxid).await;
+        }
     }
 
     fn replicas_of(

@@ -152,7 +152,11 @@ impl ClusterAdmin {
                 None => Overrides::new(),
             };
             let changed = next(&current).map_err(refusal)?;
-            if validate_only || changed == current {
+            if validate_only {
+                return Ok(());
+            }
+            if changed == current {
+                self.shown_as_found(found.as_ref().map(|(_, stat)| stat)).await;
                 return Ok(());
             }
             let data = ConfigOverrides::new(changed.clone()).encode();

@@ -39,7 +39,11 @@ impl ClusterAdmin {
                     levels.set.insert(update.name.clone(), update.level);
                 }
             }
-            if validate_only || levels.set == set {
+            if validate_only {
+                return Ok(());
+            }
+            if levels.set == set {
+                self.shown_as_found(found.as_ref().map(|(_, stat)| stat)).await;
                 return Ok(());
             }
             let data = FinalizedFeatures::new(levels.set.clone()).encode();

@@ -39,7 +39,11 @@ impl ClusterAdmin {
             };
             let next = alter(entity, &current.config, ops);
             let next = next.map_err(|text| AdminError::new(ErrorCode::InvalidRequest, text))?;
-            if validate_only || next == current.config {
+            if validate_only {
+                return Ok(());
+            }
+            if next == current.config {
+                self.shown_as_found(found.as_ref().map(|(_, stat)| stat)).await;
                 return Ok(());
             }
             match self.write_quotas(entity, next, found.map(|(_, stat)| stat.version)).await {

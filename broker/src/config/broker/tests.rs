@@ -138,7 +138,7 @@ fn mistakes_are_named_with_their_place() {
         ("default.replication.factor=0", "0 replicas cannot be"),
         (
             "queued.max.request.bytes=5",
-            "line 3: queued.max.request.bytes=5 must be -1 (no limit) or at least \
+            "line 3: queued.max.request.bytes=5 must be -1 (the default) or at least \
              socket.request.max.bytes=104857600",
         ),
         (
