@@ -45,6 +45,7 @@ pub fn read(path: &Path, zxid: i64) -> Result<DataTree, Fault> {
 struct Input {
     reader: Box<dyn Read>,
     checksum: adler2::Adler32,
+    /// The bytes read so far, after decompression. Errors name it.
     position: u64,
 }
 
@@ -69,6 +70,7 @@ impl Input {
         let acls = self.acls()?;
         loop {
             let path = self.string()?;
+            // ZooKeeper ends the list of nodes with this path.
             if path == "/" {
                 break;
             }
@@ -76,6 +78,7 @@ impl Input {
             // In the file, the root's path is empty.
             tree.nodes.insert(if path.is_empty() { "/".to_owned() } else { path }, node);
         }
+        // Taken first, because reading the stored checksum adds to ours.
         let expected = i64::from(self.checksum.checksum());
         if self.long()? != expected {
             return Err(invalid("the checksum is wrong"));
@@ -180,6 +183,7 @@ impl<R: Read> SnappyBlocks<R> {
     /// Reads the next block. Returns false at the end.
     fn next(&mut self) -> io::Result<bool> {
         let mut length = [0; 4];
+        // One byte first, to tell the end of the file from a truncated length.
         if self.reader.by_ref().take(1).read(&mut length)? == 0 {
             return Ok(false);
         }

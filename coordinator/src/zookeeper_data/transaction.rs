@@ -147,6 +147,8 @@ fn created(kind: i32, session_id: i64, reader: &mut Reader<'_>) -> Result<Create
     let is_ephemeral = matches!(kind, kind::CREATE | kind::CREATE2) && reader.read()?;
     // Versions before 3.4 end here.
     let siblings_created = if reader.left().is_empty() { -1 } else { reader.read()? };
+    // ZooKeeper marks containers and nodes with a TTL by special owners; the low bits of the latter
+    // hold the TTL.
     let owner = match kind {
         kind::CREATE_CONTAINER => i64::MIN,
         kind::CREATE_TTL => (0xff << 56) | reader.read::<i64>()?,

@@ -1,4 +1,5 @@
-//! The global flags, the connection to the cluster, and the runtime of each command.
+//! The global flags, the connection to the cluster, and the runtime of each command. The profile is
+//! the file of client properties that applies without --command-config.
 
 use std::future::Future;
 use std::path::PathBuf;

@@ -103,6 +103,7 @@ pub async fn chosen(admin: &Admin, groups: Vec<String>) -> anyhow::Result<Vec<St
     }
     let listed = admin.list_groups().await?;
     let readers = listed.into_iter().filter(|group| {
+        // A group that only commits offsets, without members, has no protocol type.
         matches!(group.protocol_type.as_str(), "consumer" | "") || group.kind == "consumer"
     });
     Ok(readers.map(|group| group.id).collect())

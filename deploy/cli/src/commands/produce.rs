@@ -96,6 +96,7 @@ fn parse_size(text: &str) -> Result<usize, String> {
 
 /// Replaces the escapes `\t`, `\n`, `\0` and `\\`.
 fn unescaped(text: &str) -> Result<String, String> {
+    // U+0001 stands in for an escaped backslash, so that it does not begin another escape.
     let plain = text.replace("\\\\", "\u{1}").replace("\\t", "\t").replace("\\n", "\n");
     let plain = plain.replace("\\0", "\0").replace('\u{1}', "\\");
     if plain.is_empty() { Err("must not be empty".to_owned()) } else { Ok(plain) }
@@ -122,6 +123,7 @@ pub async fn run(context: &Context, arguments: &ProduceArguments) -> anyhow::Res
     let headers = headers(&arguments.header)?;
     let options = arguments.transactions.apply(arguments.sending.options())?;
     let topic = &arguments.topic;
+    // Asked on a connection that creates no topics, so that we can report a creation below.
     let exists = context.cluster().await?.refresh(&[topic]).await?.topic(topic).is_some();
     let cluster = context.cluster_for_producer().await?;
     if !exists {
@@ -323,6 +325,8 @@ pub fn options_from_properties(
             _ => {}
         }
     }
+    // Idempotence needs acks=all and at most 5 requests in flight. Unless it was asked for, it
+    // yields to other settings, as in Kafka's producer.
     if !idempotence_set && (options.acks != Acks::All || options.in_flight_max > 5) {
         options.idempotent = false;
     }

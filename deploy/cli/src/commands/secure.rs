@@ -137,6 +137,7 @@ fn renew(flags: &CommonFlags, hosts: &[Host]) -> anyhow::Result<Vec<(PathBuf, Is
         let issued = authority.issue(Holder::Server(&server_names(&path)?), flags.days)?;
         renewed.push((path, issued));
     }
+    // Only after all are issued, so that a key store that cannot be read changes nothing.
     renewed.iter().try_for_each(|(path, issued)| replace(path, &issued.key_store))?;
     Ok(renewed)
 }

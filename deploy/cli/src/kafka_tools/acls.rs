@@ -79,6 +79,7 @@ fn pattern_filter(text: &str) -> Result<PatternFilter, String> {
 /// The ACLs that the flags name for one resource.
 struct Change {
     resource: AclFilter,
+    /// Empty if no principal is named: --remove then deletes all ACLs of the resource.
     entries: Vec<AclEntry>,
 }
 

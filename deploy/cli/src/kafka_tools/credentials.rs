@@ -39,6 +39,7 @@ pub async fn alter(admin: &Admin, user: &str, changes: &[ConfigChange]) -> anyho
 /// Parses `[iterations=N,]password=TEXT`. Errors do not repeat the text, which holds a password.
 fn parse(text: &str) -> anyhow::Result<(Secret, u32)> {
     let split = text.strip_prefix("iterations=").and_then(|rest| rest.split_once(','));
+    // -1, or no number, means the minimum.
     let (iterations, rest) = match split {
         Some(("-1", rest)) => (*ITERATIONS.start(), rest),
         Some((number, rest)) => (users::iterations(number).map_err(misuse)?, rest),

@@ -139,6 +139,7 @@ impl Reader {
             let records = self.take(response)?;
             if records > 0 {
                 latency.add(sent.elapsed(), 1);
+                // Counted after the fetch, so a run may read more than --records.
                 budget.take(records);
                 last_record = Instant::now();
             }
@@ -194,6 +195,7 @@ impl Reader {
             }
             batch.validate()?;
             for view in batch.record_buffer(RecordLimits::default())?.views() {
+                // The first batch may begin before the fetch offset.
                 count += u64::from(view?.offset >= from);
             }
         }

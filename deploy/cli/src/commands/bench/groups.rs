@@ -121,9 +121,11 @@ struct Report {
 
 struct Group {
     options: MembershipOptions,
+    /// The address of the group coordinator.
     address: String,
     tracker: Arc<GroupTracker>,
     intervals: watch::Sender<Intervals>,
+    /// Cancelling a token makes that member leave. The index is the member's number in `tracker`.
     members: Vec<tokio_util::sync::CancellationToken>,
 }
 
@@ -192,6 +194,7 @@ pub async fn run(context: &Context, arguments: &GroupsArguments) -> anyhow::Resu
 impl Bench {
     /// Creates the groups, without members.
     async fn groups(&self, arguments: &GroupsArguments) -> anyhow::Result<Vec<Group>> {
+        // Each run has new groups, so that it does not wait for members of an earlier one.
         let run = fastrand::u32(..);
         let admin = Admin::new(self.cluster.clone());
         let intervals = Intervals {
@@ -216,7 +219,8 @@ impl Bench {
         Ok(groups)
     }
 
-    /// Opens all connections, then lets all members join. Returns when each group was stable.
+    /// Opens all connections, then lets all members join. Returns how long each group took to
+    /// become stable.
     async fn start(
         &mut self,
         groups: &mut [Group],
@@ -304,7 +308,7 @@ impl Bench {
             member.cancel();
         }
         let all = async { while self.tasks.join_next().await.is_some() {} };
-        // The sessions of the others expire.
+        // Members that have not left by then are removed when their sessions expire.
         let _ = tokio::time::timeout(Duration::from_secs(20), all).await;
     }
 }

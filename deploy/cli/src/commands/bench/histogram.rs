@@ -1,14 +1,14 @@
-//! A latency histogram with exponential buckets: bounded memory, percentiles exact to about 1.5 %.
+//! A latency histogram with exponential buckets: bounded memory, percentiles at most 3.2 % high.
 
 use std::time::Duration;
 
 use serde::Serialize;
 
-/// Buckets for each power of two.
+/// Times below this many microseconds are exact. Each power of two above has half as many buckets.
 const STEPS: usize = 64;
-/// Bits of a bucket's number within its power of two.
+/// The leading bits of a time that choose its bucket.
 const STEP_BITS: u32 = STEPS.trailing_zeros();
-/// The number of powers of two: up to 2^40 µs, twelve days.
+/// Sizes the table of buckets, which covers every `u64`.
 const DOUBLINGS: usize = 34;
 
 /// Times in microseconds.
@@ -90,13 +90,13 @@ impl Histogram {
     }
 }
 
-/// Times below [`STEPS`] have a bucket each; then each power of two has that many.
+/// Times below `STEPS` have a bucket each; then each power of two has `STEPS / 2`.
 fn bucket_of(time_us: u64) -> usize {
     let doubling = (64 - time_us.leading_zeros()).saturating_sub(STEP_BITS);
     if doubling == 0 {
         return time_us as usize;
     }
-    // The highest bit is the doubling; the bits below it choose the step, two of which are one.
+    // The leading `STEP_BITS` bits of the time, so in `STEPS / 2..STEPS`.
     let step = (time_us >> doubling) as usize;
     doubling as usize * (STEPS / 2) + step
 }

@@ -124,6 +124,7 @@ async fn end_offset(connection: &Connection, run: &Run) -> anyhow::Result<i64> {
     }
 }
 
+/// A fetch that does not wait only asks for the high watermark, so it takes as little as it can.
 fn fetch_request(run: &Run, fetch_offset: i64, max_wait_ms: i32) -> FetchRequest {
     FetchRequest {
         max_wait_ms,
@@ -144,6 +145,7 @@ fn fetch_request(run: &Run, fetch_offset: i64, max_wait_ms: i32) -> FetchRequest
     }
 }
 
+/// Sends the records when they are due. Returns the latencies of their acknowledgements.
 async fn send(
     run: Arc<Run>,
     arguments: Arc<LatencyArguments>,
@@ -180,10 +182,12 @@ async fn send(
         builder.append(clock::wall_time_ms(), None, Some(&value), &[])?;
         let request = produce_request(&run, arguments.acks, builder.build()?);
         let pending = connection.dispatch(i16::MAX, &request).await?;
+        // The task that reads the responses has failed; its error is returned below.
         if answers.send((pending, due)).await.is_err() {
             break;
         }
     }
+    // Ends that task once it has all responses.
     drop(answers);
     acknowledged.await.context("the sender ended")?
 }

@@ -24,7 +24,8 @@ pub fn options(cluster: &Cluster) -> ClientOptions {
 }
 
 /// Opens `connections` to each leader and distributes its partitions over them. With fewer
-/// partitions than connections, producers share them, and consumers open fewer.
+/// partitions than connections, they share partitions if `shared` (producers); otherwise fewer are
+/// opened (consumers).
 pub async fn open(
     cluster: &Cluster,
     topic: &TopicMetadata,

@@ -47,7 +47,8 @@ impl Load {
         self.options.batch_records
     }
 
-    /// The batch of a turn. Its bytes are shared, unless it is not full or needs an `identity`.
+    /// The batch for a sender's request number `turn`. Its bytes are shared, unless it is not full
+    /// or needs an `identity`: a producer and the batch's base sequence.
     pub fn batch(
         &self,
         turn: usize,

@@ -74,6 +74,8 @@ pub async fn run(
     })
 }
 
+/// Fills batches up to --batch-size; with a rate, only with the records that are due on one
+/// connection within --linger-ms.
 fn load_options(send: &SendArguments, connections: usize) -> LoadOptions {
     let fitting = (send.batch_size / (send.record_size + 12)).max(1);
     let gathered =
@@ -160,6 +162,7 @@ struct Sender {
     counters: Arc<Counters>,
     /// The time between two requests, if there is a rate.
     pause: Option<Duration>,
+    /// The number of requests sent. Chooses the partition and the batch, round robin.
     turn: usize,
 }
 

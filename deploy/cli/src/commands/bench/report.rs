@@ -62,7 +62,7 @@ impl Counters {
     }
 }
 
-/// Shows the rate of the last second on standard error, if that is a terminal.
+/// Shows the current rate on standard error, if that is a terminal.
 pub struct ProgressDisplay {
     task: tokio::task::JoinHandle<()>,
     bar: ProgressBar,

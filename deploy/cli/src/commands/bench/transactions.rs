@@ -261,6 +261,7 @@ impl TransactionWriter {
         let record = ProducerRecord { topic: &self.topic, value, ..ProducerRecord::default() };
         let delivery = self.producer.send(record).await?;
         self.waiting.push_back(Unacknowledged { delivery, due });
+        // Counts what is acknowledged by now: a latency ends when it is counted.
         while let Some(delivered) =
             self.waiting.front_mut().and_then(|oldest| (&mut oldest.delivery).now_or_never())
         {

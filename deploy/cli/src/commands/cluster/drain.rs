@@ -59,6 +59,7 @@ async fn move_replicas(
         match begin(admin, broker).await {
             Ok(held) => held,
             Err(error) => {
+                // The drain could not start, so undo the cordon.
                 let restored = configs::alter(admin, ConfigResource::broker(broker), vec![before]);
                 let stays = || format!("{error:#}; broker {broker} stays closed to new replicas");
                 restored.await.with_context(stays)?;
@@ -66,6 +67,7 @@ async fn move_replicas(
             }
         }
     } else {
+        // A broker that is down is not cordoned.
         BrokerReplicas::read(admin, broker).await?.can_be_copied(broker)?;
         begin(admin, broker).await?
     };

@@ -1,4 +1,5 @@
-//! `ottla cluster status`.
+//! `ottla cluster status`: the load of each broker and the health of the partitions. `ottla top`
+//! shares `survey`.
 
 use std::collections::BTreeMap;
 
@@ -26,6 +27,7 @@ pub struct Health {
     pub partitions: usize,
     pub under_replicated: Vec<String>,
     pub offline: Vec<String>,
+    /// The number of partitions that have a leader other than their first replica.
     not_preferred: usize,
 }
 
@@ -33,6 +35,7 @@ pub async fn print(output: Output, admin: &Admin) -> anyhow::Result<()> {
     let cluster = admin.describe_cluster(true).await?;
     let described = topics::describe(admin, &[]).await?;
     let moving = admin.list_partition_reassignments().await?;
+    // Present only if the answering broker has lost the coordinators.
     let metadata_age = metadata_age::get(&cluster);
     let (loads, health) = survey(&described);
     let mut rows: Vec<[Value; 8]> = Vec::new();
@@ -54,6 +57,7 @@ pub async fn print(output: Output, admin: &Admin) -> anyhow::Result<()> {
             disk(output, admin, id).await,
         ]);
     }
+    // A broker that has replicas but is not in the response is down.
     for (id, load) in &loads {
         if cluster.brokers.iter().all(|broker| broker.broker_id != *id) {
             let unknown = Value::Null;
@@ -64,6 +68,7 @@ pub async fn print(output: Output, admin: &Admin) -> anyhow::Result<()> {
             rows.push([(*id).into(), none.clone(), none, role, state, leaders, replicas, unknown]);
         }
     }
+    // The listeners that accept anyone without a login.
     let open = cluster.brokers.iter().map(|broker| (broker.broker_id, open_listeners::get(broker)));
     let open: BTreeMap<i32, Vec<String>> = open.filter(|(_, names)| !names.is_empty()).collect();
     let head = ["broker", "address", "rack", "role", "state", "leaders", "replicas", "disk"];

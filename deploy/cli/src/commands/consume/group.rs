@@ -35,9 +35,10 @@ struct Reader {
     start: Position,
     /// Set if reading stops at the ends of partitions.
     until: Option<Until>,
-    /// The next offset to read in each partition.
+    /// The offset to commit for each partition: all records before it are printed. A partition has
+    /// none until its first fetch.
     next: BTreeMap<TopicPartition, i64>,
-    /// The offsets that the group has committed.
+    /// The offsets that this member has committed, so that unchanged ones are not sent again.
     committed: BTreeMap<TopicPartition, i64>,
     committed_at: Instant,
     heartbeat_at: Instant,
@@ -158,10 +159,12 @@ impl Reader {
                     self.until.as_ref().and_then(|until| until.ends.get(&partition.partition));
                 let end = end.copied();
                 let (printed, next) = print(partition, end, left, &mut to, &mut write)?;
+                // Records past the end were fetched but not printed: do not commit them.
                 let next = end.map_or(next, |end| next.min(end));
                 finished.records += printed;
                 self.next.insert(partition.partition.clone(), next);
             }
+            // Before any commit, so that a committed record is never only in the buffer.
             to.flush()?;
             if !fetched.is_empty() {
                 last_record = Instant::now();
@@ -176,6 +179,7 @@ impl Reader {
         Ok(())
     }
 
+    /// Gives up all partitions, joins the group, and starts to read the new assignment.
     async fn join(&mut self) -> anyhow::Result<()> {
         self.release(&BTreeSet::new());
         while let Err(error) = self.member.join().await {
@@ -205,7 +209,8 @@ impl Reader {
         self.heartbeat_at = Instant::now() + interval;
     }
 
-    /// Switches to the current assignment of the member.
+    /// Switches to the current assignment of the member. Commits first, because `release` forgets
+    /// the offsets of revoked partitions.
     async fn take(&mut self) -> anyhow::Result<()> {
         self.commit().await?;
         let assigned: BTreeSet<TopicPartition> = self.member.assignment().iter().cloned().collect();
@@ -221,6 +226,7 @@ impl Reader {
                 assigned.iter().filter(|name| !self.is_read(name)).collect();
             let fresh = news.iter().filter(|name| !committed.contains_key(**name));
             let fresh: Vec<TopicPartition> = fresh.map(|name| (*name).clone()).collect();
+            // `is_at_end` needs an offset even for a partition that never returns a record.
             let begun = match &self.until {
                 Some(until) => starts(&self.cluster, &until.reading, &fresh, &until.ends).await?,
                 None => BTreeMap::new(),

@@ -79,6 +79,7 @@ impl BackupFile {
             // Wakes the writer, so that it sees the flag.
             let _ = records.send(Vec::new()).await;
         }
+        // Ends the writer's input. Unless it was cancelled, it then completes the file.
         drop(records);
         let written =
             writing.await?.with_context(|| format!("cannot write {}", self.path.display()))?;

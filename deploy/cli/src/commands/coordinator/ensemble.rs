@@ -1,4 +1,5 @@
-//! The commands of `ottla coordinator` for the ensemble and its members.
+//! The commands of `ottla coordinator` for the ensemble and its members. A digest is a hash of a
+//! member's tree at one zxid; each member keeps its recent ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::IsTerminal;
@@ -202,6 +203,7 @@ pub async fn members(context: &Context) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// A rejoining member is a learner only until it has caught up.
 fn role_of(member: &MemberInfo) -> &'static str {
     match (member.is_learner, member.rejoining) {
         (false, _) => "voter",

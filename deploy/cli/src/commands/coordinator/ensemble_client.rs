@@ -109,6 +109,7 @@ impl EnsembleClient {
         self.sort(answers)
     }
 
+    /// Returns the successful answers, and moves the members that failed to `missing`.
     fn sort<T>(
         &mut self,
         answers: Vec<(MemberId, Result<T, AdminError>)>,
@@ -129,6 +130,7 @@ impl EnsembleClient {
     }
 
     /// Sends a request to the leader, and waits for one if there is none or it is not ready yet.
+    /// Returns the leader that answered.
     pub async fn send_to_leader(&mut self, request: AdminRequest) -> anyhow::Result<MemberId> {
         let began = Instant::now();
         let mut may_be_done = false;
@@ -173,6 +175,7 @@ impl EnsembleClient {
         }
     }
 
+    /// The leader according to the member with the highest term that knows one.
     async fn leader(&mut self) -> Option<MemberId> {
         let statuses = self.statuses().await;
         let newest = statuses.iter().filter(|status| status.leader_id.is_some());

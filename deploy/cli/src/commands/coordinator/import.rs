@@ -153,7 +153,9 @@ async fn check_members(context: &Context, members: &[String]) -> anyhow::Result<
 
 struct Import<'a> {
     source: ZooKeeperClient,
+    /// Writes to the copy, with the native protocol, which can set versions and times.
     copy: Client,
+    /// Reads the copy with ZooKeeper's protocol, so that the same code reads both trees.
     read_copy: ZooKeeperClient,
     arguments: &'a ImportArguments,
 }

@@ -13,6 +13,7 @@ use crate::output::{Output, misuse};
 
 /// Prints the partitions of `topics`, or of all topics if it is empty.
 pub async fn run(output: Output, client: &Client, topics: &[String]) -> anyhow::Result<()> {
+    // A subscription begins with a snapshot of the whole subtree, at one zxid.
     let mut subscription = Subscription::open(client, TopicAssignment::PARENT);
     let first = tokio::time::timeout(REQUEST_TIMEOUT, subscription.next()).await;
     let Some(SubscriptionEvent::Snapshot { nodes, .. }) = first.context("read the topics")? else {

@@ -75,12 +75,13 @@ pub async fn new_ensemble(
     if !yes {
         confirm(&format!("Create a new ensemble from member {id}?"))?;
     }
+    // `found` writes the new ensemble's data into the folder, and moves the old data aside.
     let founding = move || origin.found(id, member, now_ms());
     let new = tasks::spawn_blocking(founding).await??;
     print_created(context, &new, id, &dir, &members)
 }
 
-/// The member that the folder belongs to.
+/// The member that the folder belongs to, as a voter: it will be the only member.
 fn survivor_of(members: &Membership, id: Option<MemberId>) -> anyhow::Result<(MemberId, Member)> {
     let ids: Vec<String> = members.members.keys().map(ToString::to_string).collect();
     let ids = ids.join(", ");
@@ -163,6 +164,7 @@ pub async fn backup(context: &Context, arguments: BackupArguments) -> anyhow::Re
     let mut ensemble = auth.open(context).await?;
     let statuses = ensemble.statuses().await;
     let leads = |id| statuses.iter().any(|status| status.leader_id == Some(id));
+    // Prefers the leader, then the member with the newest changes.
     let best = statuses.iter().max_by_key(|status| (leads(status.member_id), status.zxid));
     let Some(id) = best.map(|status| status.member_id) else {
         bail!("lost the connection to all members")

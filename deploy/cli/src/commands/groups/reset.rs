@@ -1,4 +1,5 @@
-//! `ottla groups reset`.
+//! `ottla groups reset`: computes and commits new offsets for a group without members.
+//! `kafka-consumer-groups` shares the computation.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -41,6 +41,7 @@ impl Entries {
         let base_offset = offset_in_name(file)?;
         let bytes = std::fs::read(file)?;
         let entries = bytes.chunks_exact(entry_size).map(parse).enumerate();
+        // Only the first entry can have the relative offset 0; a later one is padding.
         let used = entries.take_while(|(index, (_, relative))| *index == 0 || *relative > 0);
         let entries = used.map(|(_, (key, relative))| (key, base_offset + i64::from(relative)));
         Ok(Self { entries: entries.collect(), rest: bytes.len() % entry_size })

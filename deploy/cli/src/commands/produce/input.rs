@@ -1,4 +1,5 @@
-//! Splits the input into records, on its own thread.
+//! Splits the input into records, on its own thread, because reads block. A chunk holds the
+//! complete records of one read; `ottla produce` and `kafka-console-producer` send them.
 
 use std::fs::File;
 use std::io::Read;

@@ -20,6 +20,7 @@ const DELIVERIES_MAX: usize = 1 << 16;
 /// Sends records without waiting for their delivery, which it tracks.
 pub struct Sender {
     producer: Producer,
+    /// The records whose result is not counted yet, oldest first.
     deliveries: VecDeque<Delivery>,
     /// Acknowledged records of each partition; in transactions, committed records.
     delivered: BTreeMap<i32, u64>,

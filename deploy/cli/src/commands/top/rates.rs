@@ -1,4 +1,5 @@
-//! Reads the traffic counters of all brokers, and turns two readings into rates.
+//! Reads the traffic counters of all brokers, and turns two readings into rates. A broker's
+//! counters are its report: an extension of Ottla, in a tagged field of DescribeCluster.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -108,6 +108,7 @@ async fn execute(
              partitions); --additional starts this one too"
         );
     }
+    // Printed before anything changes: it is the plan for a rollback.
     let present = present(admin, plan).await?;
     output.line(present.json()?)?;
     if let Some(bytes_per_second) = arguments.throttle {

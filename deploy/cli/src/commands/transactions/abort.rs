@@ -75,6 +75,7 @@ async fn abort_open(output: Output, admin: &Admin, id: &str, yes: bool) -> anyho
     if !yes {
         confirm("Abort it?")?;
     }
+    // Fencing makes the coordinator abort the transaction; the call waits for that.
     admin.fence_producer(id).await?;
     output.done(format_args!("Aborted the transaction of {id} and fenced its producer"))
 }

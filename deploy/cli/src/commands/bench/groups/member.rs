@@ -134,6 +134,7 @@ impl Task {
         self.intervals.borrow().heartbeat.unwrap_or(usual)
     }
 
+    /// When to commit next: after `share` of the interval, from 0 to 1.
     fn next_commit(&self, share: f64) -> Option<Instant> {
         let interval = self.intervals.borrow().commit;
         interval.map(|interval| Instant::now() + interval.mul_f64(share))

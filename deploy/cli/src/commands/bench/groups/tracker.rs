@@ -103,6 +103,7 @@ impl GroupTracker {
     pub async fn settled(&self, timeout: Duration) -> anyhow::Result<Instant> {
         let wait = async {
             loop {
+                // Created before the check, so that a notification in between is not lost.
                 let notified = self.settled.notified();
                 if let Some(at) = self.state.lock().settled_at {
                     return at;

@@ -1,4 +1,5 @@
-//! Finds the differences between the source and the copy by walking both trees.
+//! Finds the differences between the source and the copy by walking both trees. The `ImportRecord`
+//! tells which changes on the copy came from earlier imports; undoing any other is a conflict.
 
 use std::collections::{HashSet, VecDeque};
 
@@ -114,8 +115,10 @@ impl Trees<'_> {
         Ok(comparison)
     }
 
+    /// Adds the result for one path to `comparison`.
     fn judge(&self, source: Found, copy: Found, comparison: &mut Comparison) {
         let (source, copy) = (node_of(source), node_of(copy));
+        // An ephemeral znode has no mode, and counts as missing at the source.
         let source = source.filter(|node| {
             let stays = node.mode().is_some();
             if !stays {
@@ -143,6 +146,7 @@ impl Trees<'_> {
                 if copy.mode().is_none() {
                     return comparison.own_ephemerals.push(copy.path);
                 }
+                // Only a znode that an import created is deleted along with its source.
                 if !self.record.holds(copy.stat.czxid) || copy.path == "/" {
                     return comparison.only_on_copy.push(copy.path);
                 }
@@ -178,6 +182,7 @@ impl Comparison {
         is_none && *equal == 0 && differences.is_empty() && unreadable.is_empty()
     }
 
+    /// Lists a znode as unreadable, with the flag that supplies credentials.
     fn hide(&mut self, path: String, whose: &str, why: &str) {
         let flag = if whose == "the copy" { "--auth" } else { "--zookeeper-auth" };
         self.unreadable.push(Named { path, what: format!("at {whose} {why}; see {flag}") });

@@ -120,6 +120,7 @@ impl Node {
     /// How many children were ever created, which numbers the next sequential one. `cversion`
     /// counts creations and deletions, and wraps.
     pub fn children_created(&self) -> i32 {
+        // (created + deleted) + (created - deleted)
         let doubled = self.stat.cversion.wrapping_add(self.stat.num_children).cast_unsigned();
         (doubled >> 1).cast_signed()
     }

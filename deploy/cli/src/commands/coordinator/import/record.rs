@@ -67,7 +67,8 @@ impl ImportRecord {
         zxid == 0 || self.content.zxids.get(before).is_some_and(|(from, _)| *from <= zxid)
     }
 
-    /// Whether an earlier run copied a znode that was created at the source at `czxid`.
+    /// Whether an earlier run copied this znode of the source: it existed when a run that includes
+    /// its path started, and that run did not miss it.
     pub fn covers(&self, node: &Node) -> bool {
         let is_within = |top: &str| is_within(&node.path, top);
         self.content.runs.iter().any(|run| {
@@ -101,6 +102,8 @@ impl ImportRecord {
                 _ => return Err(CoordinationClientError::WrongAnswer),
             },
             Err(CoordinationClientError::Unknown) => {
+                // The response was lost. The record's version shows whether the transaction was
+                // applied, and keeps it from being applied twice.
                 let stat = copy.exists(RECORD).await?.unwrap_or_default();
                 if stat.version == self.version {
                     return Box::pin(self.write(copy, ops)).await;

@@ -73,7 +73,8 @@ impl Writer<'_> {
         self.change(ops).await
     }
 
-    /// The child counters of the parents at the source.
+    /// For each path, how many children its parent has ever had at the source. The copy raises the
+    /// parent's counter to that, so that it reuses no sequential name.
     async fn siblings_created(&mut self, paths: &[String]) -> anyhow::Result<Vec<i32>> {
         let parents: Vec<String> = paths.iter().map(|path| parent_of(path).to_owned()).collect();
         let mut distinct = parents.clone();
@@ -90,7 +91,8 @@ impl Writer<'_> {
         Ok(parents.iter().map(|parent| created.get(parent).copied().unwrap_or(0)).collect())
     }
 
-    /// Carries out all operations that succeed.
+    /// Applies the operations in one transaction. If one is refused, lists it as failed and tries
+    /// again without it and its descendants.
     async fn change(&mut self, mut ops: Vec<Op>) -> anyhow::Result<()> {
         loop {
             ops.retain(|op| !self.is_blocked(path_of(op)));
