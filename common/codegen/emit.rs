@@ -1,5 +1,6 @@
 //! Generates the Rust code of the whole schema: one module per API and per file of records, the API
-//! keys and the error codes. The output is plain text, since only the compiler reads it.
+//! keys and the error codes. `build.rs` calls it. The output is not formatted, since only the
+//! compiler reads it.
 
 use std::fmt::Write;
 
@@ -142,6 +143,7 @@ fn emit_api_key(out: &mut String, schema: &Schema) {
     put(out, "_ => return Err(WireError::UnknownApiKey(key)), }) } }");
 }
 
+/// Generates a method of `ApiKey` that returns `value` for each API.
 fn table(
     out: &mut String,
     schema: &Schema,

@@ -176,6 +176,8 @@ fn emit_encode_field(out: &mut String, names: &Names, name: &str, field: &Field)
     }
 }
 
+/// Tagged fields are only written if they differ from their default. Tags must ascend, so the
+/// unknown fields are merged in between the known ones.
 fn emit_encode_tagged(out: &mut String, names: &Names, body: &Body) {
     if names.message.flexible_from.is_none() {
         return;

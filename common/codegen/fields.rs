@@ -1,5 +1,6 @@
 //! Generates the code for single fields of a message: types, defaults, the versions in which they
-//! exist, and the expressions that read and write them.
+//! exist, and the expressions that read and write them. In that code, which `emit_struct`
+//! assembles, `r` is the `Reader`, `w` the `Writer` and `version` the version of the message.
 
 use crate::emit::put;
 use crate::model::{Field, Message, Type, Versions};
@@ -25,6 +26,7 @@ impl Names<'_> {
         versions.intersect(self.message.versions)
     }
 
+    /// The versions in which the field exists untagged. Once tagged, a field is taken to stay so.
     pub fn plain_versions(&self, field: &Field) -> Versions {
         let present = self.in_message(field.versions);
         let tagged = self.in_message(field.tagged_versions());
@@ -74,6 +76,7 @@ impl Names<'_> {
         }
     }
 
+    /// Declares the variable `flexible`, if only some versions of the message are flexible.
     pub fn let_flexible(&self, out: &mut String) {
         if let (Some(from), "flexible") = (self.message.flexible_from, self.flexible()) {
             put(out, &format!("let flexible = version >= {from};"));
@@ -227,7 +230,8 @@ impl Names<'_> {
         }
     }
 
-    /// An expression for the minimum size of an element of `field` in bytes.
+    /// An expression for the minimum size of an element of `field` in bytes, with which the reader
+    /// checks an array's count against the remaining bytes.
     fn min_element_size(&self, field: &Field, versions: Versions) -> String {
         let least = |flexible: bool| {
             (versions.low..=versions.high)
@@ -270,6 +274,7 @@ impl Names<'_> {
         match &field.ty {
             Type::Bool => format!("w.bool({value});"),
             Type::I8 => format!("w.i8({value});"),
+            // The writer also collects error codes, for the broker's metrics.
             Type::I16 if field.name.ends_with("error_code") => format!("w.error_code({value});"),
             Type::I16 => format!("w.i16({value});"),
             Type::U16 => format!("w.u16({value});"),

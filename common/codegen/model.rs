@@ -78,6 +78,7 @@ pub struct Field {
     pub nullable: Versions,
     /// The text after `=`.
     pub default: Option<String>,
+    /// Whether versions without the field drop its value silently, instead of failing to encode.
     pub ignorable: bool,
     pub tag: Option<Tag>,
     /// `flexible none`: never in the compact form.
@@ -144,6 +145,7 @@ impl Message {
                 self.min_type_size(&field.ty, nullable, field.never_compact, version)
             })
             .sum();
+        // Flexible versions end with the count of tagged fields.
         plain + usize::from(self.is_flexible(version))
     }
 

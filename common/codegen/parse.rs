@@ -176,6 +176,7 @@ impl<'a> Parser<'a> {
             fields: Vec::new(),
             structs: Vec::new(),
         };
+        // The head of a record repeats its name; that of a request or response does not.
         words.next_if_eq(&name);
         while let Some(word) = words.next() {
             match word {
@@ -261,6 +262,7 @@ impl<'a> Parser<'a> {
         let mut range_given = false;
         while let Some(word) = words.next() {
             match word {
+                // `key` and `entity` do not affect the generated code.
                 "key" => {}
                 "ignorable" => field.ignorable = true,
                 "entity" => drop(words.next()),

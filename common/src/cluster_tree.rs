@@ -158,7 +158,8 @@ impl InterBrokerSecret {
 pub struct TreeHistory {
     version: i32,
     pub repairs: u32,
-    /// The newest zxid, in the lost history, of an image that a broker has repaired the tree from.
+    /// The newest zxid, in the lost history, of an image (a broker's in-memory copy of the
+    /// metadata) that the tree was repaired from.
     pub repaired_from: Zxid,
 }
 

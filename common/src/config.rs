@@ -197,6 +197,7 @@ impl Settings {
                 let reason = "the value is not UTF-8".to_owned();
                 return Err(ConfigError::Malformed { place, reason });
             };
+            // NUL stands in for an underscore while the single ones become dots.
             let key = rest.replace("___", "-").replace("__", "\u{0}").replace('_', ".");
             let key = key.replace('\u{0}', "_").to_ascii_lowercase();
             self.set(key, value.trim().to_owned(), Source::Environment, place);
@@ -378,8 +379,8 @@ fn scale(number: &str, factor: u64) -> Option<u64> {
 /// A key and its value, or the reason why the line is malformed.
 type Entry = Result<(String, String), String>;
 
-/// Parses a `.properties` text like Java's `Properties.load`. Returns each entry with the number of
-/// its first line.
+/// Parses a `.properties` text like Java's `Properties.load`, but trims the ends of values too.
+/// Returns each entry with the number of its first line.
 fn parse_properties(whole: &str) -> Vec<(usize, Entry)> {
     let mut entries = Vec::new();
     let mut lines = (1..).zip(text::lines(whole));

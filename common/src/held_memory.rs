@@ -1,4 +1,5 @@
-//! Counts the memory that all connections of a server hold together.
+//! Counts the memory that all connections of a server hold together. Brokers and coordinator
+//! members use it for the replies and events that their clients have not read yet.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

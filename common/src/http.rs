@@ -10,8 +10,9 @@
 //! Everyone gets the status codes of `/health` and `/ready`, so that probes need no secret. The
 //! metrics, warnings and reasons are for trusted clients: with `http.auth.token` those that send
 //! it, as a bearer token or as the password of basic authentication; without it those that
-//! protected mode admits. Only the socket's address counts, never a header such as
-//! `X-Forwarded-For`. No request changes anything.
+//! protected mode admits (peers on this machine, or all if `insecure.listeners` names HTTP). Only
+//! the socket's address counts, never a header such as `X-Forwarded-For`. No request changes
+//! anything.
 
 use std::convert::Infallible;
 use std::fmt;
@@ -157,6 +158,7 @@ async fn accept(
                 }
                 () = stop.stopped() => {}
             }
+            // Moves the permit into the task: the connection counts against the limits until here.
             drop(permit);
         });
     }

@@ -66,6 +66,7 @@ struct PartitionLog {
     next_offset: i64,
     /// By producer id.
     producers: HashMap<i64, KnownProducer>,
+    /// The producer ids that `Faults::forget` has dropped.
     forgotten: HashSet<i64>,
     transactions: TransactionLog,
 }

@@ -172,6 +172,7 @@ pub struct Producer {
 struct Inner {
     cluster: Cluster,
     accumulator: Arc<Accumulator>,
+    /// Ends the sender task.
     stop: CancellationToken,
     _stop_on_drop: DropGuard,
 }

@@ -37,7 +37,7 @@ macro_rules! enumeration {
                 Self::VALUES.iter().copied().find(|value| value.code() == code)
             }
 
-            /// The name in the tree and in options, such as `DescribeConfigs`.
+            /// The name in znodes and in command-line options, such as `DescribeConfigs`.
             pub const fn name(self) -> &'static str {
                 match self {
                     $(Self::$name => stringify!($name),)*

@@ -143,6 +143,7 @@ impl AclPolicy {
                 }
             }
         }
+        // An Allow counts unless a Deny on the same pattern, or on a prefix of it, overrides it.
         let allowed = acls.of_type(resource_type).find_map(|found| {
             let allowed = with(Permission::Allow, found)?;
             let mut wider = acls.prefixes_of(resource_type, &found.pattern.name).chain([found]);

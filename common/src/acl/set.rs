@@ -100,6 +100,7 @@ impl AclSet {
         name: &str,
     ) -> impl Iterator<Item = &'a PatternAcls> {
         let literal = |name| self.get(resource_type, PatternType::Literal, name);
+        // For a resource named `*`, the wildcard pattern must not be returned twice.
         let exact = literal(name).filter(|_| name != WILDCARD);
         exact.into_iter().chain(self.prefixes_of(resource_type, name)).chain(literal(WILDCARD))
     }
@@ -121,6 +122,7 @@ impl AclSet {
                     rest = before.char_indices().next_back().map(|(last, _)| &name[..last]);
                     return Some(&**acls);
                 }
+                // `before` is no prefix, so all that remain are prefixes of what both share.
                 let shared = name.chars().zip(before.chars()).take_while(|(a, b)| a == b);
                 rest = Some(&name[..shared.map(|(letter, _)| letter.len_utf8()).sum()]);
             }

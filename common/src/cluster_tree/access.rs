@@ -43,6 +43,7 @@ pub fn node_acl(path: &str) -> Vec<Acl> {
         scheme: scheme.to_owned(),
         id: id.to_owned(),
     };
+    // The scheme `auth` stands for the identities of the client that sets the ACL.
     let mut acl = vec![entry(permission::ALL, "auth", "")];
     acl.extend((!is_secret(path)).then(|| entry(permission::READ, "world", "anyone")));
     acl
@@ -112,6 +113,7 @@ async fn protect_node(client: &Client, path: &str) -> Result<Visit, Coordination
         }
         let op = Op::SetAcl { path: path.to_owned(), acl: node_acl(path), version: None };
         client.request(Request::Write(op)).await?;
+        // A child may have been added while the node was still open.
         stat = client.exists(path).await?.unwrap_or_default();
     }
     let names = if stat.num_children > 0 { client.children(path).await? } else { Vec::new() };

@@ -1,5 +1,5 @@
-//! An administrative connection to a single member: it needs no session and no leader, and never
-//! switches to another member.
+//! An administrative connection to a single member (one server of the coordinator's ensemble): it
+//! needs no session and no leader, and never switches to another member.
 
 use std::time::Duration;
 

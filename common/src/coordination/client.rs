@@ -1,4 +1,5 @@
-//! A client of the coordinator. It maintains one session across connections.
+//! A client of the coordinator, the ZooKeeper-like ensemble whose servers are called members. It
+//! maintains one session across connections.
 //!
 //! A [`Client`] is a handle, and its clones share the session. One task owns the connection (see
 //! `driver.rs`): it connects to the first member that responds, pipelines requests, sends a

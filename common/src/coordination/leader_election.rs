@@ -1,5 +1,5 @@
-//! Leader election over an ephemeral node. Brokers use it to elect the one that repairs a restored
-//! tree.
+//! Leader election over an ephemeral node. Brokers use it to elect the one that repairs the
+//! metadata after the coordinator's tree was restored from an older copy.
 
 use super::client::{Client, CoordinationClientError};
 use super::protocol::{CoordinationError, CreateMode, Op, Stat};
@@ -41,6 +41,7 @@ impl LeaderElection {
                         return Ok(leadership);
                     }
                 }
+                // If it was created, the next attempt finds the node and recognizes its owner.
                 Err(CoordinationClientError::Unknown) => continue,
                 Err(error) => return Err(error),
             }
@@ -85,6 +86,7 @@ impl Leadership {
         loop {
             match self.client.exists(&self.path).await {
                 Ok(Some(stat)) if stat.czxid == self.czxid => {}
+                // The coordinator is unreachable, which does not end the leadership.
                 Err(error)
                     if error.refusal().is_none() && error != CoordinationClientError::Closed => {}
                 _ => return,

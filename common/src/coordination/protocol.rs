@@ -49,7 +49,7 @@ pub struct ClientHello {
     pub version_min: u16,
     /// The newest supported protocol version.
     pub version_max: u16,
-    /// Appears in logs and in the output of `cons`.
+    /// Appears in logs and in the output of ZooKeeper's four-letter command `cons`.
     pub client_name: String,
     pub session: SessionRequest,
     /// The highest zxid that the client has seen. A member that is behind it refuses the session.

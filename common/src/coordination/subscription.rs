@@ -41,10 +41,14 @@ pub enum SubscriptionEvent {
 pub struct Subscription {
     client: Client,
     prefix: String,
+    /// Where to continue after a reconnect; `None` asks for a snapshot.
     from: Option<ResumePoint>,
-    /// The client's count of rewinds when `from` was set.
+    /// How often the client had found the tree restored from an older copy when the frames were
+    /// last opened. If that has happened again, `from` belongs to a lost history.
     rewinds: u64,
+    /// `None` while the subscription is not open on any connection.
     frames: Option<mpsc::Receiver<ServerFrame>>,
+    /// With `changes`, the parts of an event whose last frame has not arrived yet.
     nodes: Vec<SnapshotNode>,
     changes: Vec<Change>,
 }

@@ -80,6 +80,7 @@ pub fn encode_request<R: ApiRequest>(
         unknown_tagged_fields: Vec::new(),
     };
     let mut writer = Writer::new();
+    // Room for the length, which `finish` fills in.
     writer.i32(0);
     header.encode(&mut writer, R::KEY.request_header_version(version))?;
     request.encode(&mut writer, version)?;

@@ -32,6 +32,7 @@ pub fn encode_with_errors<R: ApiResponse>(
     response: &R,
 ) -> Result<(EncodedFrame, Vec<i16>), WireError> {
     let mut writer = Writer::new();
+    // Room for the length, which `finish` fills in.
     writer.i32(0);
     writer.i32(correlation_id);
     if R::KEY.response_header_version(version) >= 1 {

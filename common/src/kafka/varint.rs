@@ -72,6 +72,7 @@ fn read_bits(size_max: usize, mut next_byte: impl FnMut() -> Option<u8>) -> Opti
         let byte = next_byte()?;
         let shift = 7 * index;
         let seven = u64::from(byte & 0x7f);
+        // The tenth byte has room for only one bit.
         if shift == 63 && seven > 1 {
             return None;
         }

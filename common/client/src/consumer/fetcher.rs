@@ -1,5 +1,6 @@
-//! The task that fetches. It owns the positions; everything slow is a future in `work` that ends in
-//! an [`Event`]. Each broker has at most one fetch in flight.
+//! The background task of a `Consumer`, which fetches ahead of its polls. It owns the positions;
+//! everything slow is a future in `work` that ends in an [`Event`]. Each broker has at most one
+//! fetch in flight.
 //!
 //! A `generation` numbers an assignment or seek, so that responses for an earlier position can be
 //! discarded. It is not the generation of a consumer group.
@@ -51,6 +52,7 @@ pub(super) struct Outcome {
 /// The results that the task waits for.
 enum Event {
     Fetched(BrokerId, Vec<RequestedPartition>, Result<FetchResponse, ClientError>),
+    /// The answers to ListOffsets, after the requested partitions with their generations.
     Listed(Vec<(TopicPartition, u64)>, Vec<OffsetAnswer>),
     Refreshed(Result<Arc<ClusterMetadata>, ClientError>),
 }
@@ -86,12 +88,14 @@ enum ReadState {
 pub(super) struct Fetcher {
     cluster: Cluster,
     options: ConsumerOptions,
+    /// Counts the bytes that were fetched but not polled yet.
     buffered: Arc<Buffered>,
     outcomes: mpsc::UnboundedSender<Outcome>,
     reading: BTreeMap<TopicPartition, Reading>,
     /// Brokers with a fetch in flight.
     fetching: BTreeSet<BrokerId>,
     work: FuturesUnordered<BoxFuture<'static, Event>>,
+    /// Whether to refresh the metadata, because a leader is unknown or a request has failed.
     refresh_wanted: bool,
     refreshing: bool,
     refresh_not_before: Instant,
@@ -137,6 +141,7 @@ impl Fetcher {
                     None => return,
                 },
                 Some(event) = self.work.next(), if !self.work.is_empty() => self.handle(event),
+                // A poll may have made room in the prefetch buffer.
                 () = buffered.polled.notified() => {}
                 () = tokio::time::sleep_until(next) => {}
             }
@@ -266,6 +271,7 @@ impl Fetcher {
         }));
     }
 
+    /// Also returns the highest version that the request can be sent in.
     fn fetch_request(
         &self,
         requested: &[RequestedPartition],
@@ -318,6 +324,7 @@ impl Fetcher {
             self.reading.keys().map(|partition| Arc::clone(&partition.topic)).collect();
         self.work.push(Box::pin(async move {
             let topics: Vec<&str> = topics.iter().map(|topic| &**topic).collect();
+            // From a random broker: one that is cut off would keep naming the old leader.
             Event::Refreshed(cluster.refresh_anywhere(&topics).await)
         }));
     }

@@ -1,5 +1,5 @@
-//! The fake broker's transaction coordinator: one transactional id, both protocols, and faults that
-//! tests inject into single requests.
+//! The fake broker's transaction coordinator: one transactional id, the protocols before and after
+//! KIP-890, and faults that tests inject into single requests.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -247,6 +247,7 @@ impl State {
             return Ok(new);
         };
         let given = Producer { id: request.producer_id, epoch: request.producer_epoch };
+        // A retry of the last request, whose answer was lost.
         if given.id >= 0 && Some(given) == self.coordinator.replaced {
             return Ok(stored);
         }
@@ -338,6 +339,7 @@ impl State {
         let bumps_epoch = version >= 5;
         let is_empty = self.coordinator.open.is_none();
         let epoch_after = request.producer_epoch + i16::from(bumps_epoch);
+        // A retry of the request that ended the last transaction.
         if is_empty
             && self.coordinator.last_result == Some(request.committed)
             && let Ok(stored) = self.check_producer(request.producer_id, epoch_after)

@@ -37,6 +37,8 @@ impl Membership {
             let joined = self.join_group().await?;
             match ErrorCode::from_code(joined.error_code) {
                 ErrorCode::None => {}
+                // The first attempt only gets an id (KIP-394). `detached` copies it out of the
+                // frame.
                 ErrorCode::MemberIdRequired => {
                     self.id = joined.member_id.detached();
                     continue;
@@ -61,6 +63,7 @@ impl Membership {
             topics: self.options.topics.iter().map(|topic| topic.as_str().into()).collect(),
             ..subscription::ConsumerProtocolSubscription::default()
         };
+        // Version 0, preceded by that version number.
         let metadata = subscription.to_prefixed_bytes(0, 0);
         let metadata = metadata.map_err(|error| self.wire_error(ApiKey::JoinGroup, error))?;
         let request = JoinGroupRequest {
@@ -187,6 +190,7 @@ impl Membership {
 
 fn subscribed_topics(metadata: Bytes) -> Result<Vec<String>, WireError> {
     let mut reader = Reader::new(metadata);
+    // Newer versions only append fields, so they can be read as the newest known one.
     let version = reader.i16()?.min(subscription::ConsumerProtocolSubscription::MAX_VERSION);
     let subscription = subscription::ConsumerProtocolSubscription::decode(&mut reader, version)?;
     Ok(subscription.topics.iter().map(ToString::to_string).collect())

@@ -84,7 +84,8 @@ impl Membership {
         }
     }
 
-    /// Applies a heartbeat response.
+    /// Applies a heartbeat response. The next heartbeat confirms a new assignment: until then the
+    /// broker does not give the revoked partitions to other members.
     async fn take(
         &mut self,
         answer: ConsumerGroupHeartbeatResponse,

@@ -1,5 +1,9 @@
 //! The queues of records waiting to be sent: for each partition an open batch and full ones. Shared
 //! by the callers of `send` and the sender task; no lock is held for long.
+//!
+//! The sender only looks at *listed* queues: the first record lists a queue, and the sender unlists
+//! it when it has nothing left to send or in flight. A batch is *settled* once its cell holds the
+//! result, which the futures of its records wait for.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -77,7 +81,7 @@ pub(super) struct PartitionQueue {
 struct QueueState {
     open: Option<Batch>,
     full: VecDeque<Batch>,
-    /// The cells of all uncompleted batches, including those in flight.
+    /// The cells of all uncompleted batches, including those in flight, for `flush` to wait on.
     unsettled: VecDeque<Arc<BatchCell>>,
     /// Whether the queue is on the sender's list.
     is_listed: bool,
@@ -132,6 +136,7 @@ impl Accumulator {
         let queue = self.queue(record, size)?;
         let memory = self.memory.try_acquire_many(permits).map_err(|_| Blocked::Memory(permits))?;
         let delivery = self.append_to(&queue, record, timestamp_ms, size)?;
+        // `release` returns the permits when the batch is acknowledged or has failed.
         memory.forget();
         Ok(delivery)
     }
@@ -271,6 +276,7 @@ impl Accumulator {
     /// Waits until `bytes` are available. Another caller may take them before this one does.
     pub async fn wait_for_memory(&self, bytes: u32) {
         let _waiting = CountGuard::new(&self.waiting_for_memory);
+        // Lingering batches hold memory; the sender must send them now.
         self.wake.notify_one();
         // The semaphore is never closed.
         drop(self.memory.acquire_many(bytes).await);

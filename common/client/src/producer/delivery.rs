@@ -48,6 +48,7 @@ impl BatchCell {
         self.state.lock().result.is_some()
     }
 
+    /// `slot` is the index of the calling future's waker in `wakers`, once it has one.
     fn poll(
         &self,
         slot: &mut Option<usize>,
@@ -85,6 +86,7 @@ impl Drop for SettledOnDrop {
     }
 }
 
+/// Waits for the result of a whole batch, for `flush`.
 pub(super) struct WhenSettled {
     cell: Arc<BatchCell>,
     slot: Option<usize>,

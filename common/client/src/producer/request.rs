@@ -1,4 +1,4 @@
-//! Produce requests and their results per batch.
+//! Builds the sender task's Produce requests, and tells from a response what to do with each batch.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -35,8 +35,10 @@ pub(super) struct ReadyBatch {
     pub records_count: i32,
     /// Whether it was sent with an unknown outcome.
     pub may_be_appended: bool,
+    /// Receives the result, which the futures of the batch's records wait for.
     pub cell: SettledOnDrop,
     pub created: Instant,
+    /// The bytes of `buffer_bytes` to release when the batch completes.
     pub reserved: usize,
 }
 
@@ -140,6 +142,7 @@ impl Answers {
             return Err(ClientError::Refused { subject: subject(), code, message });
         };
         let code = ErrorCode::from_code(answer.error_code);
+        // A duplicate was appended by an earlier attempt.
         if matches!(code, ErrorCode::None | ErrorCode::DuplicateSequenceNumber) {
             return Ok(Settled {
                 base_offset: answer.base_offset,

@@ -69,6 +69,7 @@ struct Outgoing {
 pub(super) struct Sender {
     cluster: Cluster,
     accumulator: Arc<Accumulator>,
+    /// Queues that have become non-empty. Each arrives again only after it was unlisted.
     listed: mpsc::UnboundedReceiver<Arc<PartitionQueue>>,
     /// By the index that their queues carry.
     partitions: Vec<Partition>,
@@ -76,7 +77,9 @@ pub(super) struct Sender {
     active: Vec<usize>,
     brokers: HashMap<BrokerId, Broker>,
     work: FuturesUnordered<BoxFuture<'static, Event>>,
+    /// The newest producer id. Each partition adopts it when its own batches allow that.
     identity: Identity,
+    /// The partitions that wait for AddPartitionsToTxn.
     joining: Joining,
     refresh: Refresh,
     next_batch_number: u64,
@@ -153,6 +156,7 @@ impl Sender {
         loop {
             let (requests, not_before) = self.collect(now);
             if requests.is_empty() {
+                // After `collect`, which finds the partitions that must join the transaction.
                 earliest(&mut next, self.start_joining(now));
                 earliest(&mut next, not_before);
                 return next;
@@ -218,6 +222,7 @@ impl Sender {
         (requests, next)
     }
 
+    /// Also asks for what the partition lacks: metadata, a connection, or to join the transaction.
     fn readiness(
         &mut self,
         index: usize,
@@ -241,6 +246,7 @@ impl Sender {
         let Some(partition) = self.partitions.get_mut(index) else {
             return Readiness::Empty;
         };
+        // After a failure, and before a change of producer id, batches in flight complete first.
         if !partition.sequences.may_send() || !partition.identify(&self.identity) {
             return Readiness::Blocked;
         }
@@ -308,6 +314,7 @@ impl Sender {
         }
         let mut batch = partition.queue.take(|open| !open.builder.is_empty())?;
         let records_count = batch.builder.records_count();
+        // Counts the batch as in flight; `failed` below takes that back.
         let base_sequence = partition.sequences.sent(records_count);
         let stamp = partition.stamp(base_sequence);
         let options = batch.builder.options_mut();

@@ -1,4 +1,8 @@
-//! The task behind a client. It owns the connection, the session and the requests in flight.
+//! The task behind a `Client` of the coordinator. It owns the connection to a member (one server of
+//! the ensemble), the session and the requests in flight.
+//!
+//! It also maintains the *lease*: the time until which the session cannot have expired, and so the
+//! client's ephemeral nodes certainly exist.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -88,7 +92,9 @@ pub struct Driver {
     status: SharedStatus,
     session: Option<Session>,
     session_timeout_ms: u32,
+    /// How long the member keeps the session after it has noticed a disconnect.
     disconnect_grace_ms: u32,
+    /// Sent in each hello, so that no member serves this client an older state.
     last_zxid_seen: Zxid,
     /// After the tree has lost changes: the last zxid that this client had seen. It is kept until
     /// the next connection shows how far the tree went back.
@@ -392,6 +398,7 @@ impl Driver {
     ) -> Result<(), String> {
         match command {
             Command::Request { request, reply, sent } => {
+                // Before the check: a caller that times out closes `reply`, then reads `sent`.
                 sent.store(true, Ordering::SeqCst);
                 // The caller may have given up while there was no connection, and would never learn
                 // the outcome.
@@ -438,6 +445,7 @@ impl Driver {
     ) -> Result<(), String> {
         self.next_xid += 1;
         let xid = self.next_xid;
+        // Before the write, so that `connection_lost` finds the request if the write fails.
         self.in_flight.push_back((xid, pending));
         let frame = RequestFrame { xid, request };
         // A member that does not read must not keep the driver from trying another.
@@ -457,6 +465,7 @@ impl Driver {
                     return Err("a reply without a request".to_owned());
                 };
                 if xid != expected {
+                    // Put back, so that `connection_lost` fails or repeats it.
                     self.in_flight.push_front((expected, pending));
                     return Err(format!("a reply to request {xid} instead of {expected}"));
                 }

@@ -31,14 +31,16 @@ use crate::kafka::wire::{Decode, KafkaString, Reader, Segment, WireError};
 use crate::tls::Stream;
 
 /// A connection to a broker. Clones share it. It closes when the last clone is dropped or after any
-/// failure, and is not reopened: [`super::super::cluster::Cluster`] makes a new one.
+/// failure, and is not reopened: its owner makes a new one.
 #[derive(Clone)]
 pub struct Connection {
     inner: Arc<Inner>,
 }
 
 struct Inner {
+    /// The queue of requests, shared with the tasks that read and write the socket.
     shared: Arc<Shared>,
+    /// One permit, or place, for each request that may be in flight.
     places: Arc<Semaphore>,
     client_id: KafkaString,
     versions: ApiVersionRanges,
@@ -196,6 +198,7 @@ impl Connection {
     ) -> Result<Pending<R>, ClientError> {
         let version = self.version_of::<R>(version_max)?;
         let place = self.inner.place(R::KEY).await?;
+        // Logs in again if that is due. The guard keeps this request out of another task's login.
         let _session = self.inner.live_session().await?;
         self.inner.enqueue(version, request, place)
     }

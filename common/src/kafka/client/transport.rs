@@ -65,6 +65,7 @@ pub(super) struct Shared {
 struct State {
     next_correlation_id: i32,
     in_flight: VecDeque<InFlight>,
+    /// To the writer task; `None` once the connection has failed.
     to_write: Option<mpsc::UnboundedSender<ToWrite>>,
     /// Why the connection failed.
     failure: Option<String>,
@@ -265,7 +266,7 @@ impl Outgoing {
     fn push(&mut self, request: ToWrite) {
         self.unanswered.extend(request.unanswered);
         for segment in request.frame.segments {
-            // Clients never send file regions; `enqueue` has refused them.
+            // Clients never send file regions; the connection refuses them when it encodes.
             if let Segment::Bytes(bytes) = segment {
                 self.remaining += bytes.len();
                 self.segments.push_back(bytes);

@@ -152,6 +152,7 @@ impl BatchBuilder {
         i32::try_from(total).map_err(|_| BatchError::TooLarge)?;
 
         put_varint(&mut self.buffer, length);
+        // The record's attributes, which are unused.
         self.buffer.push(0);
         put_varlong(&mut self.buffer, timestamp_delta);
         put_varint(&mut self.buffer, fields.offset_delta);
@@ -185,6 +186,7 @@ impl BatchBuilder {
         value: Option<&[u8]>,
         headers: &[RecordHeader],
     ) -> usize {
+        // Length, attributes, timestamp delta, offset delta, header count.
         const FIXED_MAX: usize = 5 + 1 + 10 + 5 + 5;
         let headers = headers
             .iter()
@@ -299,6 +301,7 @@ impl EndTransactionMarker {
         let [a, b, c, d] = self.coordinator_epoch.to_be_bytes();
         let options = BatchOptions { control: true, transactional: true, ..options };
         let mut builder = BatchBuilder::new(options);
+        // Key and value both begin with their version, 0, in two bytes.
         let (key, value) = ([0, 0, kind_high, kind_low], [0, 0, a, b, c, d]);
         builder.append(timestamp, Some(&key), Some(&value), &[])?;
         builder.build()

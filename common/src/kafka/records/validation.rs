@@ -22,7 +22,8 @@ pub struct RecordsSummary {
     pub max_timestamp: (i64, i32),
     /// The index of the first record with a null key, which compacted topics refuse.
     pub first_without_key: Option<i32>,
-    /// Whether the offsets are consecutive from the base offset.
+    /// Whether the offsets are consecutive from the base offset. If not, the broker rebuilds the
+    /// batch.
     pub is_numbered: bool,
     /// The size of the decompressed records, without the batch's header.
     pub uncompressed_bytes: usize,

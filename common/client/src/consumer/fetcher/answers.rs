@@ -99,6 +99,7 @@ impl Fetcher {
                 aborted.iter().map(|aborted| (aborted.producer_id, aborted.first_offset)).collect()
             }
         };
+        // Splits the records into batches, and drops those that the consumer must not see.
         let seen = match visible(records, requested.position, &aborted, self.options.check_crcs) {
             Ok(seen) => seen,
             Err(error) => {
@@ -115,6 +116,7 @@ impl Fetcher {
         }
         reading.backoff.reset();
         self.refresh_backoff.reset();
+        // No complete batch has arrived.
         if seen.next_offset == requested.position {
             return;
         }
@@ -176,6 +178,7 @@ impl Fetcher {
         }
     }
 
+    /// `None` if the partition was unassigned or given another position since that generation.
     fn current(
         &mut self,
         partition: &TopicPartition,
@@ -184,6 +187,7 @@ impl Fetcher {
         self.reading.get_mut(partition).filter(|reading| reading.generation == generation)
     }
 
+    /// Passes a result to the consumer, which subtracts `bytes` again when it polls.
     fn report(
         &self,
         partition: &TopicPartition,

@@ -97,6 +97,7 @@ impl Sender {
         self.accumulator.release(batch.reserved);
         if let Some(partition) = self.partitions.get_mut(batch.index) {
             let more_failed = !partition.retries.is_empty();
+            // The sequence is -1 without idempotence.
             let base_sequence = batch.stamp.base_sequence.max(0);
             partition.sequences.acknowledged(base_sequence, batch.records_count, more_failed);
             partition.backoff.reset();
@@ -106,6 +107,7 @@ impl Sender {
         self.refresh.backoff.reset();
     }
 
+    /// Queues a batch for a retry, if need be under a new producer id, or gives it up.
     fn failed(&mut self, mut batch: ReadyBatch, error: ClientError) {
         let options = &self.accumulator.options;
         let idempotent = options.idempotent;
@@ -118,6 +120,7 @@ impl Sender {
         };
         let earlier_failed = partition.retries.front().is_some_and(|b| b.number < batch.number);
         let base_sequence = batch.stamp.base_sequence;
+        // Only a query: whether a missing earlier batch would explain a sequence error.
         let sequence = partition.sequences.out_of_order(base_sequence, earlier_failed);
         partition.sequences.failed();
         match verdict {
@@ -267,6 +270,7 @@ impl Sender {
                 let topics = self.accumulator.topics();
                 self.work.push(Box::pin(async move {
                     let topics: Vec<&str> = topics.iter().map(|topic| &**topic).collect();
+                    // From a random broker: one that is cut off would keep naming the old leader.
                     Event::Refreshed(cluster.refresh_anywhere(&topics).await)
                 }));
                 None
@@ -284,6 +288,7 @@ impl Sender {
                         self.accumulator.put_topic(Arc::clone(topic));
                     }
                 }
+                // While batches are failing, the pause between refreshes keeps growing.
                 if self.partitions.iter().all(|partition| !partition.sequences.is_recovering()) {
                     self.refresh.backoff.reset();
                 }

@@ -22,7 +22,7 @@ pub(super) struct Partition {
     /// The end of the pause after a failure.
     pub not_before: Option<Instant>,
     pub backoff: Backoff,
-    /// The error of the last failed batch.
+    /// The last error that held its batches up, to report if their delivery times out.
     pub last_error: Option<ClientError>,
     /// The producer id of its batches. It changes only when no batch is in flight: a batch that may
     /// have been appended under one id must be retried under the same.
@@ -76,6 +76,7 @@ impl Partition {
                 || (self.identity.is_some() && !self.needs_identity());
         };
         let settled = self.sequences.in_flight() == 0;
+        // Retries keep their old id while it is usable, so that brokers detect duplicates.
         if self.identity != Some(*newest)
             && settled
             && (self.identity.is_none() || self.needs_identity() || self.retries.is_empty())

@@ -1,5 +1,6 @@
-//! The sender's part in a transaction: sends its batches with the producer epoch that it has, drops
-//! them if it cannot be committed, and in the older protocol first adds their partitions to it.
+//! The sender's part in a transaction: sends its batches with the producer epoch that it has, and
+//! drops them if it cannot be committed. In the older protocol (before KIP-890) each partition must
+//! first *join* the transaction with AddPartitionsToTxn.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -73,8 +74,8 @@ impl Sender {
             }
             Admission::Wait => Some(Readiness::Blocked),
             Admission::Drop(error) => {
-                // First takes all: when the last one has failed, the transaction may end, and
-                // another one may add its batches to the queue.
+                // Takes all before failing any: once the last has failed, the transaction may end,
+                // and the next one may add its batches to the queue.
                 let retries = partition.retries.drain(..);
                 let mut dropped: Vec<(SettledOnDrop, usize)> =
                     retries.map(|batch| (batch.cell, batch.reserved)).collect();
@@ -104,6 +105,7 @@ impl Sender {
         }
         let mut indexes = Vec::new();
         let mut partitions = Vec::new();
+        // If the request fails, `follow_transaction` asks for these partitions again.
         for index in std::mem::take(&mut self.joining.wanted) {
             if let Some(partition) = self.partitions.get(index) {
                 let queue = &partition.queue;

@@ -96,7 +96,7 @@ impl Coordinators {
         Ok(ProducerIdentity { producer_id, producer_epoch })
     }
 
-    /// Adds partitions to a transaction of the older protocol. Does not retry.
+    /// Adds partitions to a transaction of the older protocol (before KIP-890). Does not retry.
     pub async fn add_partitions(
         &self,
         producer: ProducerIdentity,
@@ -207,6 +207,7 @@ impl Coordinators {
             committed: result == TransactionResult::Commit,
             ..EndTxnRequest::default()
         };
+        // With version 5 and later, the coordinator bumps the epoch.
         let version_max = match transaction.protocol {
             TransactionProtocol::V1 => 4,
             TransactionProtocol::V2 => i16::MAX,
@@ -242,7 +243,8 @@ impl Coordinators {
         let timeout = Duration::from_millis(self.cluster.options().api_timeout_ms);
         let deadline = Instant::now() + timeout;
         let mut backoff = self.cluster.backoff();
-        // The others wait for the end of a transaction, which may take longer.
+        // On CONCURRENT_TRANSACTIONS, requests that may begin a transaction retry soon. The other
+        // two wait for a transaction to end, which may take longer, so they back off.
         let begins = !matches!(R::KEY, ApiKey::InitProducerId | ApiKey::EndTxn);
         loop {
             let error = match self.ask_once(question).await {
@@ -298,7 +300,7 @@ impl Coordinators {
             return self.cluster.connection(broker).await;
         }
         let broker = self.cluster.find_coordinator(kind, key).await?;
-        // Also if it is known: it may have another address after a restart.
+        // Refreshes the brokers even if this one is known: a restart may change its address.
         self.cluster.refresh(&[]).await?;
         let connection = self.cluster.connection(broker).await?;
         let protocol = match kind {
@@ -336,6 +338,7 @@ fn error_of_partitions(answer: &AddPartitionsToTxnResponse) -> i16 {
     let codes = partitions.map(|partition| partition.partition_error_code);
     let not_attempted = ErrorCode::OperationNotAttempted.code();
     let mut errors: Vec<i16> = codes.filter(|code| *code != ErrorCode::None.code()).collect();
+    // OPERATION_NOT_ATTEMPTED goes last: it only says that another partition has failed.
     errors.sort_by_key(|code| *code == not_attempted);
     errors.first().copied().unwrap_or(ErrorCode::None.code())
 }

@@ -29,7 +29,7 @@ impl TransactionProtocol {
         if level >= 2 { Self::V2 } else { Self::V1 }
     }
 
-    /// The highest version of Produce. Later ones add the partition to the transaction.
+    /// The highest version of Produce. From 12 on, a write adds the partition to the transaction.
     pub fn produce_version_max(self) -> i16 {
         match self {
             Self::V1 => 11,
