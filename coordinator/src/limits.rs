@@ -45,7 +45,8 @@ const _: () = {
     assert!(FRAME_SIZE_MAX <= PROPOSAL_BYTES_MAX);
 };
 
-/// Maximum number of idle nodes that one command removes.
+/// Maximum number of idle nodes (emptied containers, nodes past their TTL) that one command
+/// removes.
 pub const IDLE_REMOVALS_MAX: usize = 1_000;
 
 /// Maximum TTL of a node in milliseconds: what fits next to ZooKeeper's TTL marker in
@@ -75,7 +76,8 @@ pub const WATCH_EVENTS_QUEUED_MAX: usize = 100_000;
 /// Once this many bytes are queued for a connection, its next request waits.
 pub const OUTBOX_SIZE_MAX: usize = 8 * 1024 * 1024;
 
-/// Divisor of the machine's memory: the outboxes of all connections may use this share of it.
+/// Divisor of the machine's memory: the outboxes (send queues) of all connections may use this
+/// share of it.
 pub const OUTBOXES_MEMORY_DIVISOR: u64 = 8;
 
 /// Minimum memory for all outboxes, in bytes, regardless of the machine.
@@ -227,7 +229,8 @@ pub const RUNS_REMEMBERED_MAX: usize = 64;
 /// leader.
 pub const DISCONNECTS_REMEMBERED_MAX: usize = 65_536;
 
-/// Maximum number of orders of one member that wait for the leader's reply.
+/// Maximum number of orders (requests that only the leader can carry out) of one member that wait
+/// for the leader's reply.
 pub const ORDERS_WAITING_MAX: usize = 64;
 
 /// Maximum number of read barriers that a leader handles for other members at a time.

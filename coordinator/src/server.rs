@@ -156,6 +156,7 @@ impl Server {
                 shutdown.clone(),
             ));
         }
+        // Logs warnings while the disk is nearly full.
         shutdown.spawn(disk.watch(shutdown.clone()));
         tracing::info!(
             %member_id,

@@ -56,6 +56,7 @@ pub const APIS: [(ApiKey, (i16, i16)); 5] = [
 pub struct FrontEnd {
     service: Arc<Service>,
     listener: Option<String>,
+    /// The last decoded state of the cluster. The next request reuses what has not changed.
     directory: Mutex<Arc<Directory>>,
 }
 
@@ -75,6 +76,7 @@ enum Close {
 /// version. `None` if there are too few bytes to tell.
 pub fn is_kafka(read: &[u8]) -> Option<bool> {
     let Some(&[a, b, c, d, e, f, g, h]) = read.first_chunk() else {
+        // An allowed length is so small that its first byte is 0.
         let may_be_short = read.first().is_none_or(|byte| *byte == 0);
         return if may_be_short { None } else { Some(false) };
     };
@@ -115,6 +117,7 @@ impl FrontEnd {
     ) -> Result<(), Close> {
         let mut frames = FrameCodec::new(KAFKA_REQUEST_SIZE_MAX);
         let stall = Duration::from_millis(KAFKA_STALL_MS);
+        // When to close the connection; set once the client has received the brokers.
         let mut leaves_at = None;
         loop {
             while let Some(frame) = frames.decode(&mut read)? {

@@ -56,6 +56,7 @@ pub struct Arrival<S = Stream> {
 pub struct Entrance {
     /// Present on the TLS port.
     pub acceptor: Option<Acceptor>,
+    /// Protected mode: decides which peers may be served without a login.
     pub guard: PeerGuard,
 }
 
@@ -113,6 +114,7 @@ impl FrontEnds {
         entrance: Entrance,
         shutdown: Shutdown,
     ) {
+        // Lets the four-letter words report this port's connection counters.
         self.words.add_listener(listener.counts());
         loop {
             let (stream, peer, permit) = tokio::select! {
@@ -127,6 +129,7 @@ impl FrontEnds {
                 if let Some(serving) = beginning.await {
                     serving.await;
                 }
+                // Until here, the connection counts towards the listener's limits.
                 drop::<ConnectionPermit>(permit);
             });
         }
@@ -157,6 +160,7 @@ impl FrontEnds {
             let subject = stream.peer_x509_id();
             let certificate = subject.map(|id| Identity { scheme: "x509".to_owned(), id });
             let is_login = |proved| self.service.is_login(proved, ConnectionKind::Native);
+            // A certificate that counts as a login is enough.
             let must_log_in = (!is_allowed || !self.service.options().logins.schemes.is_empty())
                 && !certificate.as_ref().is_some_and(is_login);
             let read = BytesMut::new();

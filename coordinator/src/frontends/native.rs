@@ -3,6 +3,7 @@
 //!
 //! The task of a connection does three things concurrently: it reads requests, up to the limit of
 //! requests in flight; it answers them (the [`SessionQueue`]); and it sends what is in the outbox.
+//! The outbox is the connection's queue of replies and events; closing it ends the connection.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -73,6 +74,7 @@ pub async fn serve(arrival: Arrival, service: Arc<Service>, shutdown: Shutdown) 
     };
     let digest = hello.digest.as_ref().map(|digest| digest.0.as_bytes());
     let digests = digest.map(|digest| service.digest_identities(digest)).unwrap_or_default();
+    // Only the first identity is the digest itself; any other is derived from it.
     let is_login = |proved| service.is_login(proved, ConnectionKind::Native);
     let has_logged_in = certificate.iter().chain(digests.first()).any(is_login);
     if must_log_in && !has_logged_in {
@@ -249,6 +251,7 @@ async fn serve_requests(
     };
     let answering = async {
         let was_closed = session_queue.run(submitted).await;
+        // Ends `reading`, and `sending` once the queued replies are sent.
         outbox.close(Closed::Quietly);
         was_closed
     };
@@ -303,6 +306,7 @@ impl Requests {
                     Err(_) => return Err(error),
                 },
             };
+            // The permit limits the bytes in flight, so the session queue need not count them.
             let submitting = async {
                 let permit = Arc::clone(&budget).acquire_many_owned(size).await.ok()?;
                 let permit = Some(permit);
@@ -371,6 +375,7 @@ async fn send_all(mut sink: StreamWriter, outbox: &Outbox, peer: SocketAddr) -> 
             write(&mut sink, &bytes, outbox).await?;
             sink.flush().await?;
             bytes.clear();
+            // One large reply must not keep its memory for the life of the connection.
             if bytes.capacity() > 4 * BATCH_SIZE {
                 bytes = BytesMut::new();
             }
@@ -404,6 +409,7 @@ async fn send_all(mut sink: StreamWriter, outbox: &Outbox, peer: SocketAddr) -> 
 /// while the memory for outboxes is exhausted.
 async fn write(sink: &mut StreamWriter, mut bytes: &[u8], outbox: &Outbox) -> std::io::Result<()> {
     let timeout = Duration::from_millis(READER_STALL_MS);
+    // These bytes have left the outbox, but count towards its memory until they are written.
     outbox.set_sending(bytes.len());
     while !bytes.is_empty() {
         match tokio::time::timeout(timeout, sink.write(bytes)).await {
@@ -418,6 +424,7 @@ async fn write(sink: &mut StreamWriter, mut bytes: &[u8], outbox: &Outbox) -> st
     Ok(())
 }
 
+/// Appends a frame. A reply that is too long becomes an error, so that the connection survives.
 fn encode(outgoing: Outgoing, bytes: &mut BytesMut) -> Result<(), CodecError> {
     let frame = frame_of(outgoing);
     match (encode_frame(&frame, FRAME_SIZE_MAX, bytes), frame) {

@@ -21,12 +21,14 @@ use crate::limits::IDENTITIES_MAX;
 use crate::tree::{Identity, Tree, acl};
 use crate::watches::View;
 
-/// The state of an admin connection.
+/// The state of an admin connection: one of the native protocol, without a session.
 #[derive(Debug)]
 pub struct Administrator {
     address: IpAddr,
     identities: Vec<Identity>,
+    /// The number of authentication attempts, failed ones included.
     proofs: usize,
+    /// The backup in progress. Each `Backup` request fetches its next piece.
     backup: Option<Backup>,
 }
 
@@ -95,6 +97,7 @@ impl Service {
         let mut identities = identities.clone();
         identities.push(Identity { scheme: "ip".to_owned(), id: address.to_string() });
         let view = self.live.view();
+        // One at a time, since `acl::allows` is satisfied by any of the bits it is given.
         let mut permissions = (0..permission::ALL.count_ones()).map(|bit| 1 << bit);
         self.options.skips_acl
             || view.tree().node("/").is_some_and(|root| {

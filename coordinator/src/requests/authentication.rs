@@ -129,6 +129,7 @@ impl SessionQueue {
         identities.push(identity);
         self.identities = identities.into();
         let identities = Arc::clone(&self.identities);
+        // Watch events are checked against ACLs with that copy of the identities.
         self.service.live.set_identities(self.connection_id, identities);
         true
     }

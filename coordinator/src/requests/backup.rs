@@ -71,9 +71,11 @@ impl Service {
     /// Without a leader, the backup has what this member has applied.
     async fn begin_backup(&self) -> Backup {
         if self.ensemble.leader_id().is_some() {
+            // Catches up with the leader. If that fails, an older backup is better than none.
             let _ = self.ensemble.read_barrier().await;
         }
         let mut machine = self.live.machine();
+        // Changes only the clone.
         if !machine.sessions().is_empty() {
             end_sessions(&mut machine, self.ensemble.clock().wall_time_ms());
         }

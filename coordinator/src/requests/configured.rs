@@ -1,9 +1,9 @@
 //! Compares the members in this member's configuration with those in the log.
 //!
 //! The log decides who belongs to the ensemble. Configuration files may differ between members, and
-//! two of them could each describe a majority. So a file never adds or removes members; instead,
-//! the commands that would do so are logged after the start. The only exception is where to reach
-//! this member itself: there its file is right, and the log is updated.
+//! two of them could each describe a majority. So a file never adds or removes members; instead, a
+//! warning after the start names the commands that would do so. The only exception is where to
+//! reach this member itself: there its file is right, and the log is updated.
 
 use std::time::Duration;
 
@@ -129,6 +129,7 @@ fn announced(id: MemberId, configured: &Membership, known: &Membership) -> Optio
         election_address: or_before(&own.election_address, &before.election_address),
         ..before.clone()
     };
+    // A loopback address is usable only if all other members have one too.
     let mut others = known.members.iter().filter(|(other, _)| **other != id);
     let is_local = is_loopback(&member.peer_address)
         && others.any(|(_, other)| !is_loopback(&other.peer_address));

@@ -28,6 +28,7 @@ impl Service {
         &self,
         change: MembershipChange,
     ) -> Result<bool, CoordinationError> {
+        // Read before the request, so that `until_made` notices any election from here on.
         let term = self.term();
         match self.ensemble.change_members(change.clone()).await {
             Ok(index) => self.until_made(&change, term, index).await.map(|()| true),

@@ -91,12 +91,15 @@ pub struct ServiceOptions {
 #[derive(Debug)]
 pub struct Service {
     options: ServiceOptions,
+    /// The state that this member has applied, with its connections and their watches.
     live: Arc<LiveState>,
+    /// The handle to consensus: proposes commands, and knows the leader and the members.
     ensemble: Ensemble,
     client_clocks: ClientClocks,
     started_ms: u64,
     /// Since when no leader is known; `u64::MAX` if there is one.
     leaderless_since_ms: AtomicU64,
+    /// Whether that has lasted for `LEADERLESS_TIMEOUT_MS`. `check_leadership` updates both.
     leaderless: AtomicBool,
     outboxes: OutboxMemory,
     refused_logins: LogThrottle,
@@ -147,7 +150,7 @@ impl Service {
         self.options.member_id
     }
 
-    /// Notes that the session's client is alive.
+    /// Notes that the session's client is alive, so that the leader restarts its timeout.
     pub fn touch(&self, session_id: SessionId) {
         self.ensemble.touch(session_id);
     }

@@ -64,7 +64,8 @@ impl Service {
         Ok(Granted { grant, session_queue })
     }
 
-    /// Catches up with what the client may have seen on another member.
+    /// Catches up with what the client may have seen on another member. That includes its session,
+    /// which must not be reported as expired only because this member lags.
     async fn catch_up_for(&self, opening: &Opening) -> Result<(), CoordinationError> {
         let is_known = match &opening.session {
             SessionRequest::New { .. } | SessionRequest::None => true,
@@ -107,6 +108,7 @@ impl Service {
             identities: Arc::clone(&identities),
             outbox: outbox.clone(),
         };
+        // Fails if the session has ended or moved again since it was granted.
         let connection_id = self.live.connect(new)?;
         Ok(SessionQueue {
             service: Arc::clone(self),

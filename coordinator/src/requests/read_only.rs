@@ -75,6 +75,7 @@ impl Service {
         let opening = Opening { kind: ConnectionKind::ReadOnly, ..opening };
         let connection = SessionConnection { session_id, connection_epoch: 0 };
         let session_queue = self.register_connection(&opening, connection, outbox)?;
+        // If a leader appeared meanwhile, `check_leadership` may have missed this connection.
         if !self.is_leaderless() {
             self.live.disconnect_all(ConnectionKind::ReadOnly);
         }

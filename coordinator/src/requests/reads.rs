@@ -1,8 +1,9 @@
 //! Answers reads from this member's state.
 //!
-//! A read puts its reply into the outbox while it still holds the view that it has read. Events of
-//! later changes are therefore queued behind it: a client never receives a watch event before the
-//! reply that set the watch.
+//! A read puts its reply into the outbox while it still holds the view that it has read: a read
+//! lock on the state, which keeps commands from being applied. Events of later changes are
+//! therefore queued behind it: a client never receives a watch event before the reply that set the
+//! watch.
 
 use std::sync::Arc;
 

@@ -46,16 +46,20 @@ pub struct Submission {
 pub struct SessionQueue {
     pub(super) service: Arc<Service>,
     pub(super) session_id: SessionId,
+    /// Which of the session's connections this is. Writes carry it, and are refused once the
+    /// session has moved to a newer one.
     pub(super) connection_epoch: u64,
     pub(super) connection_id: ConnectionId,
     pub(super) kind: ConnectionKind,
     pub(super) identities: Arc<[Identity]>,
+    /// The connection's queue of replies and events. Closing it ends the connection.
     pub(super) outbox: Outbox,
     pub(super) queue: RequestQueue,
     /// Orders the writes: if one is given up, none after it is applied.
     pub(super) writes: WriteChain,
     /// Whether the client must log in before anything else.
     pub(super) must_authenticate: bool,
+    /// The SASL exchange, between its challenge and the response.
     pub(super) sasl: Option<Exchange>,
 }
 
@@ -67,6 +71,7 @@ pub(super) struct RequestQueue {
     /// behind them.
     others: usize,
     size: usize,
+    /// By the xid of their request. Removing one cancels its task.
     subscriptions: BTreeMap<u64, RunningTask>,
 }
 
@@ -171,6 +176,7 @@ impl SessionQueue {
         self.queue.others += usize::from(!task.is_write());
         self.queue.size += size;
         self.queue.steps.push_back(Step { xid, size, kind, since_micros, task, _permit: permit });
+        // With earlier requests in the queue, `advance` gets to this one in its turn.
         if self.queue.steps.len() == 1 {
             self.settle();
         }
@@ -184,6 +190,9 @@ impl SessionQueue {
             Task::Write { proposal, .. } => {
                 let outbox = &self.outbox;
                 let applied = poll_fn(|context| {
+                    // The outbox holds watch events back during a write, to keep zxid order. This
+                    // releases those that precede the write, so that a slow write does not delay
+                    // them.
                     outbox.look_at_held(context, || proposal.is_decided());
                     Pin::new(&mut *proposal).poll(context)
                 });
@@ -264,7 +273,8 @@ impl SessionQueue {
         }
     }
 
-    /// Lets the first request wait for `barrier`.
+    /// Lets the first request wait for `barrier`. `WhoAmI` is only a placeholder while the task is
+    /// moved, here and in `propose_first`.
     fn wait_first(
         &mut self,
         barrier: impl Future<Output = Result<(), CoordinationError>> + Send + 'static,
@@ -311,6 +321,8 @@ impl SessionQueue {
             enforces_quota: self.service.options.enforces_quota,
             action: self.service.as_configured(action),
         };
+        // From now on the outbox holds watch events back, so that none of a later change overtakes
+        // the reply.
         self.outbox.expect_written();
         let proposal = self.service.ensemble.propose_on(&self.writes, command);
         Task::Write { is_close, proposal }
@@ -371,6 +383,7 @@ impl SessionQueue {
             ClientRequest::Common(Request::Subscribe { prefix, from_zxid }) => {
                 self.subscribe(xid, &prefix, from_zxid);
             }
+            // Only on a read-only connection; on others, closing the session is a write.
             ClientRequest::Common(Request::CloseSession) => {
                 self.reply(xid, Ok(Answer::Done));
                 self.outbox.close(Closed::Quietly);
@@ -399,6 +412,7 @@ impl SessionQueue {
         let resumed = subscription.is_resumed();
         self.reply_at(xid, subscription.zxid(), Ok(Answer::Subscribed { resumed }));
         let (live, outbox) = (Arc::clone(&self.service.live), self.outbox.clone());
+        // Spawned after the reply is queued, so that no frame of the subscription precedes it.
         let task = self.service.options.tasks.spawn(async move {
             tokio::select! {
                 biased;

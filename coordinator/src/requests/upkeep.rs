@@ -1,5 +1,6 @@
-//! Background work of the leader: expires sessions that were not heard from, and deletes idle
-//! nodes. Both are ordinary commands.
+//! Background work of the leader: expires sessions that were not heard from, and deletes idle nodes
+//! (containers that have lost their last child, and nodes past their TTL). Both are ordinary
+//! commands.
 
 use std::time::Duration;
 
@@ -73,6 +74,7 @@ impl Service {
 
     async fn expire(&self, term: u64, due: Vec<Expiry>) {
         let command = Command::by_ensemble(Action::ExpireSessions(due.clone()));
+        // Only in this term: a later leader has its own deadlines, and may have heard from them.
         match self.ensemble.propose_in_term(command, term).await {
             Ok(applied) => {
                 if let Ok(Effect::SessionsEnded(ended)) = applied.outcome {

@@ -72,7 +72,7 @@ impl SessionTracker {
     }
 
     /// Updates the deadlines after a command. Must be called for each command, in order, right
-    /// after it was applied.
+    /// after it was applied. Expired sessions need no update: `take_due` has removed them.
     pub fn applied(&self, action: &Action, effect: &Effect, now_ms: u64) {
         match (action, effect) {
             (_, Effect::SessionGranted { session_id, session_timeout_ms, connection_epoch }) => {
@@ -144,6 +144,7 @@ impl SessionTracker {
                 let Expiry { session_id, connection_epoch } = *expiry;
                 let connection = SessionConnection { session_id, connection_epoch };
                 state.deadlines.begin(connection, session.session_timeout_ms, now_ms);
+                // Shortens the deadline to `in_ms`; a touch restores the full timeout.
                 state.deadlines.disconnected(connection, in_ms, now_ms);
             }
         }

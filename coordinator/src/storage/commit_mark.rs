@@ -69,7 +69,9 @@ impl CommitMark {
 pub struct CommitMarks {
     folder: PathBuf,
     files: Files,
+    /// `None` until the first mark has replaced the file.
     open: Option<DataFile>,
+    /// The number of marks since then. Its parity selects the slot.
     count: u64,
 }
 

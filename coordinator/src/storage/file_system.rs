@@ -75,7 +75,7 @@ impl FileSystem for SystemFiles {
 
     fn open(&self, path: &Path) -> io::Result<Box<dyn OpenFile>> {
         match OpenOptions::new().read(true).write(true).open(path) {
-            // Files that are only read may be on a read-only file system.
+            // A file that is only read, such as a backup, may lack write permission.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
                 Ok(Box::new(File::open(path)?))
             }

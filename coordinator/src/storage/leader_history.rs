@@ -36,6 +36,7 @@ impl EntryId {
 struct Leadership {
     first_index: u64,
     term: u64,
+    /// The leader's random number, from the payload of its blank entry; 0 if unknown.
     number: u64,
 }
 

@@ -18,9 +18,9 @@
 //! CRC-32C), then records, each aligned to 8 bytes. A record is a header of 40 bytes (CRC-32C,
 //! length, index, term, the leader's wall clock, the first index of the batch in seven bytes, and
 //! the kind of entry in the last byte), the payload (by its kind: a `Command` or a `Membership` in
-//! MessagePack, or nothing) and zeros up to the next multiple of 8. All numbers are little-endian.
-//! A record's CRC starts from the salt of its segment. Space is reserved in steps of a few MiB, so
-//! a segment ends in zeros. The index is the zxid.
+//! MessagePack, or a new leader's random number) and zeros up to the next multiple of 8. All
+//! numbers are little-endian. A record's CRC starts from the salt of its segment. Space is reserved
+//! in steps of 1 MiB, so a segment ends in zeros. The index is the zxid.
 //!
 //! **Writing.** All waiting proposals form one batch, with one write and one `fdatasync`. Only then
 //! are they acknowledged. A new segment is written to a temporary file, flushed and renamed; then

@@ -261,6 +261,7 @@ pub struct SnapshotReader {
     meta: SnapshotMeta,
     position: u64,
     length: u64,
+    /// The CRC-32C of all records so far. Chained, so that a missing or moved record is noticed.
     checksum: u32,
     count: u64,
     ended: bool,

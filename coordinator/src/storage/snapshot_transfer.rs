@@ -153,6 +153,8 @@ impl Snapshots {
         self.adopt(index)
     }
 
+    /// Turns a received snapshot into a regular one, and removes the older ones. The log must
+    /// already be replaced: after the rename, a start no longer knows that it has to be.
     fn adopt(&mut self, index: u64) -> Result<(), StorageError> {
         let path = |number, extension| numbered_path(&self.folder, number, extension);
         self.files.rename(&path(index, RECEIVED_EXTENSION), &path(index, SNAPSHOT_EXTENSION))?;

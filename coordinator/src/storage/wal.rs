@@ -41,7 +41,10 @@ pub struct Wal {
     segments: Vec<u64>,
     active: Active,
     next_index: u64,
+    /// The encoded records of the current batch that are not written yet.
     buffer: Vec<u8>,
+    /// Set during each change and cleared when it succeeds. If it stays set, the log refuses all
+    /// further changes.
     failed: bool,
 }
 
@@ -113,6 +116,7 @@ impl Wal {
             assert_eq!(entry.index, self.next_index, "the log has no gaps");
             let size = record_size(entry.payload.len()) as u64;
             let end = self.active.position + self.buffer.len() as u64 + size;
+            // An empty segment takes a record of any size.
             let empty = batch_first == self.next_index
                 && self.active.position == SEGMENT_HEADER_SIZE as u64;
             if end > self.options.segment_size && !empty {

@@ -160,6 +160,7 @@ impl SegmentReader {
 /// A record from the same flush as `missing` proves nothing: the pages of an unfinished flush reach
 /// the disk in any order.
 pub fn find_later_record(rest: &[u8], salt: u32, missing: u64) -> Option<(usize, u64)> {
+    // No more records fit into `rest`. This spares most garbage the checksum.
     let index_max = missing + (rest.len() / RECORD_HEADER_SIZE) as u64;
     for place in (0..rest.len()).step_by(RECORD_ALIGNMENT) {
         let (header, behind) = rest.get(place..)?.split_first_chunk::<RECORD_HEADER_SIZE>()?;
@@ -226,6 +227,7 @@ impl LogReader {
                         return Ok(entry);
                     }
                 }
+                // The next segment continues without a gap.
                 Step::End if self.segments.front() == Some(&index) => {}
                 Step::End => return Err(missing_record(&reader, "it is missing")),
                 Step::Invalid(reason) => return Err(missing_record(&reader, &reason)),

@@ -50,7 +50,8 @@ pub enum EntryKind {
     Command = 0,
     /// The membership from this index on.
     Membership = 1,
-    /// The first entry of a leader's term, which commits the entries before it. Has no command.
+    /// The first entry of a leader's term, which commits the entries before it. Has no command. Its
+    /// payload is the leader's random number; see `leader_history`.
     Blank = 2,
 }
 

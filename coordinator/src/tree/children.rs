@@ -74,7 +74,7 @@ impl Children {
     }
 
     /// Like [`Self::get_shared`], but mutable. The node must have children when the caller is done:
-    /// a leaf node may have to be packed.
+    /// one without may have to be packed, which only `change` does.
     pub fn get_shared_mut(&mut self, name: &str) -> Option<&mut Node> {
         // Without this check, a search in vain would copy the blocks on its path.
         self.get_shared(name)?;

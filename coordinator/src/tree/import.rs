@@ -72,11 +72,13 @@ impl Tree {
             raise(&mut parent.children_created, new.siblings_created);
             parent.pzxid = context.zxid;
         });
+        // If this is the stats node of a quota, initialises it with the current usage.
         self.begin_to_count(context, path);
         self.count_for_quota(path, 1, size);
         Ok(OpResult::Created { path: path.clone(), stat })
     }
 
+    /// Replaces an existing node, if it was last changed at `mzxid`. Its children stay.
     fn import_over(
         &mut self,
         context: &mut CommandContext<'_>,
@@ -95,6 +97,7 @@ impl Tree {
             return Err(CoordinationError::NodeExists { path: path.to_owned() });
         }
         let parent_acl = self.parent_acl(path);
+        // An import never turns an existing container or TTL node into a persistent one.
         let kind = if kind == NodeKind::Persistent { node.kind } else { kind };
         if kind != node.kind {
             // A container or a TTL leads to the node's deletion, so it needs that permission.

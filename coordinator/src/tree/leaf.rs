@@ -300,7 +300,8 @@ impl Leaf {
         is_there && place.count + 1 == self.count
     }
 
-    /// Appends the records of the right neighbour.
+    /// Appends the records of the right neighbour. Their ACL indexes are rewritten to refer to this
+    /// leaf's list.
     pub fn append(&mut self, mut right: Self) {
         let acls = std::mem::take(&mut right.acls);
         self.forget_acls();

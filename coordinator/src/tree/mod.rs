@@ -59,6 +59,7 @@ pub struct Tree {
     node_count: u64,
     /// Total size of all paths and data, in bytes.
     size: usize,
+    /// The wrapping sum of the hashes of all nodes; every change keeps it up to date.
     digest: u64,
     /// The ephemeral nodes of each session that has any.
     ephemerals: PersistentMap<SessionId, PersistentMap<Arc<str>, ()>>,
@@ -99,6 +100,7 @@ impl Tree {
             if *path == "/zookeeper/config" {
                 let anyone = Acl::open().into_iter();
                 node.acl = anyone.map(|acl| Acl { permissions: permission::READ, ..acl }).collect();
+                // The value that this node has in ZooKeeper.
                 node.aversion = -1;
             }
             tree.attach(path, node, |_| ());
@@ -211,7 +213,8 @@ impl Tree {
         (self.digest, self.size) = (digest, size);
     }
 
-    /// Replaces a node by a changed copy.
+    /// Replaces a node by a changed copy. `old_digest` and `old_size` are those of the node before
+    /// the change. The indexes (`ephemerals`, `expiring`) are up to the caller.
     fn replace(&mut self, path: &str, old_digest: u64, old_size: usize, node: Arc<Node>) {
         self.size = self.size - old_size + size_of(path, &node);
         self.digest = self.digest.wrapping_sub(old_digest).wrapping_add(node.digest(path));

@@ -24,6 +24,8 @@ impl Tree {
             match draft.apply(context, op) {
                 Ok(result) => results.push(result),
                 Err(error) => {
+                    // The earlier operations are discarded with the draft, and must fire no
+                    // watches.
                     context.changes.clear();
                     return Err(CoordinationError::MultiFailed { index, error: Box::new(error) });
                 }

@@ -16,6 +16,7 @@ use super::record::PACKED_DATA_MAX;
 #[derive(Clone, Debug)]
 pub struct Node {
     data: Arc<[u8]>,
+    /// False if the data is null; `data` is empty then.
     has_data: bool,
     /// Cached, so that the digest can be updated without reading the data again.
     data_crc: u32,
@@ -146,6 +147,8 @@ impl Node {
     /// Whether both are certainly the same unchanged node, including everything below it. Always
     /// true if the node has not changed while the caller held a reference to it.
     pub fn is_still(self: &Arc<Self>, other: &Arc<Self>) -> bool {
+        // A node without children may be unpacked into a new `Arc` by every lookup (see `leaf`), so
+        // its contents are compared instead.
         let is_packed = |node: &Self| node.children.is_empty();
         Arc::ptr_eq(self, other)
             || (is_packed(self) && is_packed(other))

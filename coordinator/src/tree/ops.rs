@@ -50,6 +50,7 @@ impl Tree {
     fn create(&mut self, context: &mut CommandContext<'_>, new: &NewNode<'_>) -> Result<OpResult> {
         let (kind, is_sequential) = kind_of(new.mode, context.session_id)?;
         if is_sequential {
+            // With a digit in place of the number, since the prefix may end in a slash.
             path::validate(&format!("{}1", new.path))?;
         } else {
             path::validate(new.path)?;
@@ -68,6 +69,7 @@ impl Tree {
         } else {
             new.path.to_owned()
         };
+        // The sequence number may have made it too long.
         path::validate(&path)?;
         if self.node(&path).is_some() {
             return Err(CoordinationError::NodeExists { path });
@@ -88,6 +90,7 @@ impl Tree {
             parent.children_created = parent.children_created.wrapping_add(1);
             parent.pzxid = context.zxid;
         });
+        // If this is the stats node of a quota, initialises it with the current usage.
         self.begin_to_count(context, &path);
         self.count_for_quota(&path, 1, signed(size));
         Ok(OpResult::Created { path, stat })
@@ -298,7 +301,8 @@ impl Tree {
 }
 
 impl CommandContext<'_> {
-    /// Records a change. `node` has the state after the change, or for a deletion, before it.
+    /// Records a change, for watches and subscriptions. `node` has the state after the change, or
+    /// for a deletion, before it.
     pub(super) fn note(&mut self, kind: ChangeKind, path: &str, node: &Node, parent_acl: &AclList) {
         let is_deletion = kind == ChangeKind::Deleted;
         if self.changes.is_empty() {

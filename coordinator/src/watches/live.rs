@@ -30,15 +30,18 @@ pub struct LiveState {
     /// Lock order: `state` before `clients`.
     state: RwLock<State>,
     clients: Mutex<Clients>,
+    /// The zxid of `state`, published after its lock is released, so it may lag for a moment.
     applied: watch::Sender<Zxid>,
 }
 
 #[derive(Debug)]
 struct State {
     machine: StateMachine,
+    /// Recent changes, from which subscriptions read.
     history: History,
     /// When an exceeded quota was last logged, by the timestamps in the log.
     quota_logged_ms: i64,
+    /// Recent digests of the state, by which administrators compare members.
     digests: DigestHistory,
 }
 
@@ -192,6 +195,8 @@ impl LiveState {
     /// Registers a connection, if it is the newest one of a live session.
     pub fn connect(&self, new: NewConnection) -> Result<ConnectionId, CoordinationError> {
         let state = self.state.read();
+        // The lock is held until the connection is registered, so that no command can end or move
+        // the session without closing it.
         match state.machine.sessions().get(new.session_id) {
             _ if new.kind == ConnectionKind::ReadOnly => {}
             None => return Err(CoordinationError::SessionExpired),

@@ -113,17 +113,20 @@ struct Shared {
 #[derive(Debug, Default)]
 struct Queue {
     waiting: VecDeque<Outgoing>,
+    /// The approximate size of `waiting`, in bytes.
     size: usize,
     /// Bytes that were taken from the queue, but not accepted by the client yet.
     sending: usize,
     /// Accounts for `size` and `sending` in the memory of all outboxes.
     held: HeldMemory,
+    /// The number of watch events in `waiting` and `held_back`.
     watch_events: usize,
     /// The number of this connection's writes whose replies are not queued yet.
     writes: usize,
     /// Watch events that arrived during such a write. Their changes may be later than the write.
     held_back: VecDeque<Outgoing>,
-    /// Wakes the task that checks whether they are.
+    /// The task that waits for the oldest write. Woken when an event is held back, so that it calls
+    /// `look_at_held`.
     holder: Option<Waker>,
     closed: Option<Closed>,
 }
@@ -363,6 +366,7 @@ impl Outbox {
 }
 
 impl Shared {
+    /// While the memory of all outboxes is exhausted, any that holds some of it counts as full.
     fn is_full(&self, queue: &Queue) -> bool {
         queue.size >= OUTBOX_SIZE_MAX || (queue.held.size() > 0 && self.memory.is_exhausted())
     }

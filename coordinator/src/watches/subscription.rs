@@ -1,5 +1,6 @@
 //! A subscription to a subtree: sends a snapshot, or resumes from a zxid, and then sends every
-//! change.
+//! change. Only the native protocol has subscriptions. Each runs as its own task, which the session
+//! queue spawns. The `send_` methods return false once the connection is closing.
 
 use std::sync::Arc;
 

@@ -58,6 +58,7 @@ pub struct FiredWatch {
 /// The watches of all connections.
 #[derive(Debug, Default)]
 pub struct WatchTable {
+    /// The same watches as `by_watcher`, indexed for firing. Neither map keeps empty entries.
     by_node: HashMap<WatchKey, BTreeSet<ConnectionId>>,
     by_watcher: HashMap<ConnectionId, Watches>,
     count: usize,
@@ -176,6 +177,7 @@ impl WatchTable {
         self.by_node.get(&WatchKey::new(kind, path)).into_iter().flatten().copied()
     }
 
+    /// Removes the watches of a kind on a node, and returns their connections.
     fn take(&mut self, kind: WatchKind, path: &str) -> BTreeSet<ConnectionId> {
         let key = WatchKey::new(kind, path);
         let watchers = self.by_node.remove(&key).unwrap_or_default();

@@ -302,6 +302,8 @@ pub enum Meaning {
     Unknown,
 }
 
+/// Exact names take precedence over patterns: `server.principal` has no effect, although `server.*`
+/// is used.
 pub fn meaning(key: &str) -> Meaning {
     let without_effect = |is_it: &dyn Fn(&str) -> bool| {
         let group = WITHOUT_EFFECT.iter().find(|group| group.names.iter().any(|name| is_it(name)));

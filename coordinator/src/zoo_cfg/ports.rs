@@ -24,6 +24,7 @@ impl Translation {
         if plain == 0 && secure == 0 {
             self.missing("clientPort");
         }
+        // The settings to name in the warning about ports that listen on localhost only.
         let mut local = Vec::new();
         for (port, key, ours, host) in [
             (plain, "clientPort", "listen", own_host),
@@ -41,6 +42,7 @@ impl Translation {
             let host = bracketed(host.as_deref().unwrap_or("127.0.0.1"));
             self.set(key, ours, format!("{host}:{port}"));
         }
+        // An empty address turns the plain port off.
         if plain == 0 {
             self.set("secureClientPort", "listen", String::new());
         }

@@ -29,9 +29,14 @@ const SAME: [(&str, &str); 8] = [
 pub struct Translation {
     /// The path of the `zoo.cfg`, for errors that do not belong to any line.
     pub file: String,
+    /// ZooKeeper's settings, without the prefix `zookeeper.`.
     pub given: Settings,
+    /// Our options so far. A later setting replaces an earlier one, but a file never overrides the
+    /// command line.
     pub ours: Settings,
     pub warnings: Vec<String>,
+    /// Collects the errors, so that all are reported together. `or` and `or_default` record an
+    /// error and return a substitute value.
     pub mistakes: Mistakes,
     pub folders: ZooKeeperFolders,
 }
@@ -62,6 +67,7 @@ impl Translation {
         self.quorum_tls();
         self.monitoring();
         for (key, setting) in self.given.iter() {
+            // Last, so that our own options override the translated ones.
             if let Some(key) = key.strip_prefix("ottla.") {
                 let Setting { value, source, place } = setting.clone();
                 self.ours.set(key.to_owned(), value, source, place);

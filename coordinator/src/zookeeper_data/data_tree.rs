@@ -36,7 +36,7 @@ pub struct DataNode {
     /// `cversion` in the files. Clients see another value, computed from this and the number of
     /// children.
     pub children_created: i32,
-    /// ZooKeeper's `ephemeralOwner`; see [`kind_of`].
+    /// ZooKeeper's `ephemeralOwner`, which also encodes containers and TTLs; see `kind_of`.
     pub owner: i64,
 }
 
@@ -152,7 +152,8 @@ impl DataTree {
 
     /// Converts the state to ours.
     pub fn into_machine(mut self) -> Result<StateMachine, SnapshotError> {
-        // ZooKeeper does the same when it starts.
+        // Deletes the ephemeral nodes of sessions that no longer exist, as ZooKeeper does at a
+        // start.
         let sessions = std::mem::take(&mut self.sessions);
         self.delete_owned_by(|owner| {
             kind_of(owner) == NodeKind::Ephemeral(SessionId(owner))

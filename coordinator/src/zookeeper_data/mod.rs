@@ -137,6 +137,7 @@ pub fn take_over(
         files.replace(&mark, content.as_bytes())
     };
     if is_used(&config.data_dir, &files)? {
+        // The mark may be missing if the process died between `install` and `set_mark`.
         let is_beside_others = Found::look(folders).is_ok_and(|found| !found.is_empty());
         if is_beside_others && !mark.exists() {
             set_mark()?;
@@ -196,6 +197,7 @@ fn install(machine: &StateMachine, config: &Config, files: &Files) -> Result<(),
         membership: first_membership(config),
         ..SnapshotMeta::default()
     };
+    // Written aside, since a regular snapshot in `target` would make `is_used` true too early.
     let (aside, target) = (folder.join(ASIDE), folder.join("snapshots"));
     let records = machine.snapshot_records().map(|record| {
         encode_message(&record).unwrap_or_else(|error| unreachable!("encode a state: {error}"))

@@ -28,7 +28,8 @@ use ottla_common::types::BrokerId;
 use super::APIS;
 use super::directory::{Directory, Partition, Topic};
 
-/// Authorized operations as bit fields, as from a broker without an authorizer.
+/// Authorized operations as bit fields, as from a broker without an authorizer. `i32::MIN` in their
+/// place means that the client did not ask.
 const TOPIC_OPERATIONS: i32 = 3576;
 const CLUSTER_OPERATIONS: i32 = 8096;
 
@@ -69,6 +70,7 @@ impl ClusterView<'_> {
     /// Metadata, as from a broker, except that it never creates topics.
     pub fn metadata(&self, request: &MetadataRequest) -> MetadataResponse {
         let topics = match &request.topics {
+            // Version 0 asks for all topics with an empty list, later versions with null.
             Some(topics) if !(topics.is_empty() && self.version == 0) => {
                 // When a topic is requested by ID, its name is ignored.
                 let name =

@@ -36,6 +36,7 @@ struct Source([Option<Arc<Node>>; 3]);
 
 #[derive(Debug)]
 pub struct Topic {
+    /// The topic's node when this was decoded, to tell whether anything has changed since.
     source: Arc<Node>,
     pub name: String,
     pub id: TopicId,

@@ -1,5 +1,5 @@
 //! A connection with a session: one task reads requests, submits them, and sends what is in the
-//! outbox.
+//! outbox. The outbox is the connection's queue of replies and watch events.
 //!
 //! Each iteration submits all requests that have been read, up to the limit of requests in flight,
 //! encodes everything in the outbox into one buffer, and writes that in one call. So a request that
@@ -63,13 +63,16 @@ pub struct Connection<S> {
     output: Output,
     /// How to answer the requests in flight, in their order.
     expected: VecDeque<Expected>,
+    /// A reused buffer for what `fill_output` takes from the outbox; empty between calls.
     taken: Vec<Outgoing>,
+    /// Numbers the requests for the session queue. The client's own xids are in `expected`.
     requests_ever: u64,
 }
 
 /// Data that was read and not processed yet.
 struct Input {
     bytes: BytesMut,
+    /// Whether the client has closed its side. Requests that were read are still answered.
     is_over: bool,
 }
 
@@ -93,7 +96,8 @@ impl Output {
         self.bytes.len() >= UNIT_SIZE
     }
 
-    /// Reports the size of the unwritten output to the outbox.
+    /// Counts the unwritten output towards the memory limit of all outboxes. Only whole units
+    /// count, so that small replies do not take the lock.
     fn report(&mut self, outbox: &Outbox) {
         let units = self.bytes.len() / UNIT_SIZE;
         if units != self.reported {
@@ -151,6 +155,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 return Box::pin(self.finish(true)).await;
             }
             self.output.report(&self.outbox);
+            // While a whole batch waits to be written, nothing more is read or encoded.
             let is_drained = self.output.bytes.len() < BATCH_SIZE;
             let can_read = takes_more && is_drained && !self.input.is_over;
             tokio::select! {
@@ -203,6 +208,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             let Some(message) = self.input.message(size_max)? else { return Ok(true) };
             let size = message.len();
             let malformed = |error| io::Error::new(io::ErrorKind::InvalidData, error);
+            // Once per call, not per request: renews the session and reads the clock.
             let received_ms = *now_ms.get_or_insert_with(|| {
                 self.service.touch(self.session_queue.session_id());
                 self.service.clock().monotonic_ms()
@@ -305,6 +311,7 @@ impl Input {
         stream: &mut S,
         context: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
+        // Frees the allocation, so that a waiting connection holds no input buffer.
         if self.bytes.is_empty() {
             self.bytes = BytesMut::new();
         }
@@ -318,7 +325,8 @@ impl Input {
     }
 }
 
-/// Writes output and reads input, until there is progress with either.
+/// Writes output and reads input, until there is progress with either. Reads only if `input` is
+/// given. Cancel safe: all progress is kept in `input` and `output`.
 async fn exchange<S>(
     stream: &mut S,
     mut input: Option<&mut Input>,

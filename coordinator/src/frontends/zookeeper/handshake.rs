@@ -94,6 +94,7 @@ where
             stats.session_opened(grant.session_id.0, grant.session_timeout_ms);
             Ok(Some(Opened { stream, read, session_queue, outbox, stats }))
         }
+        // The protocol has no error code here: a timeout and session ID of 0 mean "expired".
         Err(CoordinationError::SessionExpired) => {
             let passwd = Some(vec![0; PASSWORD_SIZE]);
             let read_only = read_only_reply(false);

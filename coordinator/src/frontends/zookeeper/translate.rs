@@ -91,7 +91,8 @@ pub fn request(message: &[u8], received_ms: u64) -> Result<(Expected, ClientRequ
     Ok((Expected { xid, op, received_ms, shape }, request))
 }
 
-/// A request that gets this error code, in order with other replies.
+/// A request that gets this error code, in order with other replies. The error in the
+/// `ClientRequest` is a placeholder: the shape decides what is sent.
 fn refused(code: i32) -> (Shape, ClientRequest) {
     (Shape::Refused(code), ClientRequest::Refused(CoordinationError::Unimplemented))
 }
@@ -278,6 +279,7 @@ fn create(request: messages::CreateRequest, asked: Mode) -> Result<Op, i32> {
         Mode::Ttl(ttl) => u64::try_from(ttl).map_err(|_| error_code::BAD_ARGUMENTS),
         Mode::Plain | Mode::Container => Err(error_code::BAD_ARGUMENTS),
     };
+    // A TTL is valid only with the flags 5 and 6.
     if request.flags <= 4 && ttl().is_ok() {
         return Err(error_code::BAD_ARGUMENTS);
     }
