@@ -146,6 +146,9 @@ impl ClientError {
                 ErrorCode::RequestTimedOut
                     | ErrorCode::NotEnoughReplicasAfterAppend
                     | ErrorCode::UnknownServerError
+                    // Also the answers to records that were appended and wait for their commit.
+                    | ErrorCode::NotLeaderOrFollower
+                    | ErrorCode::KafkaStorageError
             ),
             _ => false,
         }
