@@ -102,7 +102,7 @@ pub fn tokens(text: &str) -> Result<Vec<Token>, String> {
             '/' if chars.peek() == Some(&'/') => while chars.next().is_some_and(|c| c != '\n') {},
             '/' if chars.peek() == Some(&'*') => {
                 let mut last = ' ';
-                for c in chars.by_ref() {
+                for c in chars.by_ref().skip(1) {
                     if last == '*' && c == '/' {
                         break;
                     }
@@ -147,6 +147,11 @@ mod tests {
         let users = module.users();
         let users: Vec<_> = users.iter().map(|(name, pw)| (name.as_str(), pw.expose())).collect();
         assert_eq!(users, [("bob", password), ("c", ";")]);
+    }
+
+    #[test]
+    fn the_star_that_opens_a_comment_does_not_close_it() {
+        assert!(tokens("/*/ word */").unwrap().is_empty());
     }
 
     #[test]
