@@ -439,9 +439,15 @@ fn unescape(text: &str) -> Result<String, String> {
             Some('r') => plain.push('\r'),
             Some('f') => plain.push('\u{c}'),
             Some('u') => {
+                let unit = |digits: &str| u16::from_str_radix(digits.get(..4)?, 16).ok();
                 let digits: String = chars.by_ref().take(4).collect();
-                let code = u32::from_str_radix(&digits, 16).ok().filter(|_| digits.len() == 4);
-                let c = code.and_then(char::from_u32);
+                // Java writes characters beyond U+FFFF as two escapes, in UTF-16.
+                let second = chars.as_str().strip_prefix("\\u").and_then(unit);
+                let units = unit(&digits).map(|first| std::iter::once(first).chain(second));
+                let c = units.and_then(|units| char::decode_utf16(units).next()?.ok());
+                if c.is_some_and(|c| c.len_utf16() == 2) {
+                    chars.nth("\\u0000".len() - 1);
+                }
                 plain.push(c.ok_or_else(|| format!("no character \\u{digits}"))?);
             }
             Some(other) => plain.push(other),
@@ -474,6 +480,12 @@ fn edit_distance(left: &str, right: &str) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn two_escapes_make_one_character_beyond_the_first_plane() {
+        assert_eq!(unescape(r"\uD83D\uDE00\u00e9\u00e9!").unwrap(), "\u{1F600}\u{e9}\u{e9}!");
+        assert!(unescape(r"\uD83D!").is_err());
+    }
 
     fn settings(text: &str) -> Settings {
         let mut settings = Settings::new();
