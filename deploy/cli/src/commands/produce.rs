@@ -16,6 +16,7 @@ use ottla_common::kafka::client::ClientError;
 use ottla_common::kafka::compression::Compression;
 use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::kafka::records::RecordHeader;
+use tokio::io::AsyncReadExt as _;
 
 use crate::context::Context;
 use crate::output::{Output, count_of, misuse};
@@ -159,6 +160,11 @@ async fn send_files(
     files: &[PathBuf],
     template: ProducerRecord<'_>,
 ) -> anyhow::Result<()> {
+    if files.is_empty() {
+        let mut value = Vec::new();
+        tokio::io::stdin().read_to_end(&mut value).await.context("standard input")?;
+        return sender.send(ProducerRecord { value: Some(&value), ..template }).await;
+    }
     for file in files {
         let name = || file.display().to_string();
         let value = std::fs::read(file).with_context(name)?;
