@@ -59,21 +59,21 @@ impl BackupFile {
             writer.write_to(&path, &meta, records, &is_cancelled)
         });
         let (mut bytes, mut count) = (BytesMut::new(), 0_u64);
-        let received = loop {
-            bytes.extend_from_slice(&piece.records);
-            while let Some(record) = take_frame(&mut bytes, PAYLOAD_SIZE_MAX)? {
-                count += 1;
-                // Fails if the file cannot be written, which is reported below.
-                let _ = records.send(record.to_vec()).await;
-            }
-            if piece.is_last {
-                break Ok(());
-            }
-            match member.backup_piece().await {
-                Ok(next) => piece = next,
-                Err(error) => break Err(error),
+        let receive = async {
+            loop {
+                bytes.extend_from_slice(&piece.records);
+                while let Some(record) = take_frame(&mut bytes, PAYLOAD_SIZE_MAX)? {
+                    count += 1;
+                    // Fails if the file cannot be written, which is reported below.
+                    let _ = records.send(record.to_vec()).await;
+                }
+                if piece.is_last {
+                    return anyhow::Ok(());
+                }
+                piece = member.backup_piece().await.map_err(explain)?;
             }
         };
+        let received = receive.await;
         if received.is_err() {
             cancelled.store(true, Ordering::Relaxed);
             // Wakes the writer, so that it sees the flag.
@@ -83,7 +83,7 @@ impl BackupFile {
         drop(records);
         let written =
             writing.await?.with_context(|| format!("cannot write {}", self.path.display()))?;
-        received.map_err(explain)?;
+        received?;
         let Some(size) = written else { bail!("the backup was cancelled") };
         // The last record is the end mark of the state.
         Ok(BackupSummary { zxid, nodes: count.saturating_sub(1), size })
