@@ -75,6 +75,8 @@ impl<K: Eq + Hash> KeyedLogThrottle<K> {
     fn count_at(&self, key: K, now: Instant) -> Option<u64> {
         let (mut states, interval) = (self.states.lock(), self.others.interval);
         if states.len() >= KEYS_MAX && !states.contains_key(&key) {
+            // A key whose interval has passed would log its next event anyway, so only its count is
+            // lost.
             states.retain(|_, state| !state.is_due(now, interval));
             if states.len() >= KEYS_MAX {
                 return self.others.count_at(now);

@@ -26,6 +26,7 @@ fn total_memory(meminfo: &str) -> Option<u64> {
 /// these paths may be the host's; then the files at the root are the container's own.
 fn group_limit(root: &Path, groups: &str) -> Option<u64> {
     let limits = groups.lines().flat_map(|line| {
+        // A line is `id:controllers:path`. Version 2 has no controllers.
         let mut fields = line.splitn(3, ':').skip(1);
         let (controllers, path) = (fields.next().unwrap_or(""), fields.next().unwrap_or(""));
         let mount = match controllers {

@@ -158,6 +158,7 @@ impl Listener {
             let refused = |refusal| limits.log_refusal(peer, refusal);
             limits.admit(peer.ip()).map_err(refused).ok()
         };
+        // If the listener's own limits refuse, dropping this permit frees the shared slot.
         let permit = place_in(&self.limits)?;
         match &self.own_limits {
             Some(own_limits) => Some(permit.with(place_in(own_limits)?)),

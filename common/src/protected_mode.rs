@@ -43,9 +43,11 @@ const LOGGED_EVERY: Duration = Duration::from_secs(60);
 /// Which listeners of a server are open to anyone.
 #[derive(Debug, Default)]
 pub struct ProtectedMode {
+    /// The listeners that `insecure.listeners` names.
     insecure: Vec<String>,
     /// Whether the data comes from an earlier build, and the operator has not decided yet.
     is_inherited: bool,
+    /// The listeners that other machines can use without a login.
     open: Mutex<Vec<String>>,
 }
 

@@ -137,8 +137,8 @@ impl ScramCredential {
         }
     }
 
-    /// The value under the mechanism's name in `/config/users/<name>`, as in Kafka's ZooKeeper
-    /// mode.
+    /// Encodes the credential as Kafka stores it in ZooKeeper: the value under the mechanism's name
+    /// in `/config/users/<name>`.
     pub fn encode(&self) -> String {
         format!(
             "salt={},stored_key={},server_key={},iterations={}",

@@ -111,13 +111,13 @@ impl<R: Read> TextStream<R> {
         Ok(())
     }
 
-    /// Decodes the next part of a UTF-16 text into `waiting`. The UTF-8 comes first, followed by
-    /// the `rest` bytes of an incomplete character.
+    /// Decodes the next part of a UTF-16 text into `to`, as UTF-8. The bytes of an incomplete
+    /// character stay in `waiting`.
     fn read_utf16(&mut self, order: ByteOrder, to: &mut [u8]) -> io::Result<usize> {
-        // A unit of two bytes becomes at most three.
         let mut encoded = std::mem::take(&mut self.waiting);
         loop {
             let known = encoded.len();
+            // Reads only what is sure to fit in `to`: a unit of two bytes becomes at most three.
             encoded.resize(known + (to.len() / 3).clamp(4, 1 << 20), 0);
             let count = self.input.read(&mut encoded[known..])?;
             encoded.truncate(known + count);

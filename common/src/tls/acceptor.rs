@@ -124,6 +124,7 @@ impl Acceptor {
         if now == *seen {
             return Ok(false);
         }
+        // Set before the checks, so that bad files are reported once and not at every check.
         *seen = now;
         let (old, new) = (self.0.current.load_full(), load(options)?);
         let (was, is) = (old.key.end_entity_cert()?, new.key.end_entity_cert()?);
@@ -142,6 +143,7 @@ fn stamps(options: &AcceptorOptions) -> Stamps {
     Stamps::of(Some(&options.key_store), options.trust_store.as_ref())
 }
 
+/// The options for dialling other servers with this acceptor's stores.
 fn dialling(options: &AcceptorOptions, checks_name: bool) -> ConnectorOptions {
     ConnectorOptions {
         trust_store: options.trust_store.clone(),
@@ -192,6 +194,8 @@ fn try_out(options: &AcceptorOptions, new: &Loaded) -> Result<(), TlsError> {
     let (client, server) = if options.reload_checks.trusts_itself {
         (client_config(&dialling(options, false))?, Arc::clone(&new.config))
     } else {
+        // The trust store need not accept our certificate, so the test client trusts just that one
+        // and presents none.
         let any = ConnectorOptions { checks_name: false, ..ConnectorOptions::default() };
         let own = vec![new.key.end_entity_cert()?.clone().into_owned()];
         let server = server_config(options, ClientAuth::None, &new.key)?;

@@ -50,6 +50,7 @@ pub fn read(file: &[u8], password: &str, key_password: &str) -> Result<JksConten
         // The alias and the date.
         bytes.short_text().and_then(|_| bytes.take(8)).ok_or(CUT)?;
         match kind {
+            // A private key with its chain. Kind 2 is a trusted certificate.
             1 => {
                 let protected = bytes.long().ok_or(CUT)?;
                 let key = unprotect(protected, &key_password)?;
@@ -68,6 +69,7 @@ pub fn read(file: &[u8], password: &str, key_password: &str) -> Result<JksConten
 /// digest, starting from a salt. A digest of the key follows it.
 fn unprotect(info: &[u8], password: &[u8]) -> Result<Vec<u8>, &'static str> {
     const MALFORMED: &str = "a key's protection is not Java's";
+    // DER: a SEQUENCE (0x30) of the algorithm, itself a SEQUENCE, and an OCTET STRING (0x04).
     let (body, _) = element(info, 0x30).ok_or(MALFORMED)?;
     let (algorithm, rest) = element(body, 0x30).ok_or(MALFORMED)?;
     let (protected, _) = element(rest, 0x04).ok_or(MALFORMED)?;
@@ -129,6 +131,7 @@ impl<'a> Bytes<'a> {
         self.take(size.into())
     }
 
+    /// Bytes with a 4-byte length prefix.
     fn long(&mut self) -> Option<&'a [u8]> {
         let size = self.u32()?;
         self.take(usize::try_from(size).ok()?)
@@ -136,6 +139,7 @@ impl<'a> Bytes<'a> {
 
     fn certificate(&mut self, version: u32) -> Option<&'a [u8]> {
         if version == 2 {
+            // The type of the certificate, such as `X.509`.
             self.short_text()?;
         }
         self.long()

@@ -54,6 +54,7 @@ fn decrypt(info: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, String
     if password.is_empty() {
         return Err("the key is encrypted, and no password is set".to_owned());
     }
+    // DER: a SEQUENCE (0x30) of the scheme, itself a SEQUENCE, and an OCTET STRING (0x04).
     let (body, _) = element(info, 0x30).ok_or(MALFORMED)?;
     let (_, rest) = element(body, 0x30).ok_or(MALFORMED)?;
     let (encrypted, _) = element(rest, 0x04).ok_or(MALFORMED)?;

@@ -109,6 +109,7 @@ impl SslProperties<'_> {
     }
 
     pub fn connector_options(self) -> Result<ConnectorOptions, TlsError> {
+        // Not `get`: here an empty value has a meaning, it turns the check off.
         let algorithm = (self.0)(NAME_CHECK).map(|value| value.trim().to_ascii_lowercase());
         let checks_name = match algorithm.as_deref() {
             None | Some("https") => true,

@@ -55,6 +55,7 @@ impl TlsProtocols {
     }
 }
 
+/// The standard name of a suite. rustls spells those of TLS 1.3 with the prefix `TLS13_`.
 fn name_of(suite: &SupportedCipherSuite) -> String {
     suite.suite().as_str().unwrap_or_default().replace("TLS13_", "TLS_")
 }

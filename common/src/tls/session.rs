@@ -34,6 +34,7 @@ impl TlsSession {
         let TlsStream::Server(stream) = *stream else { return None };
         // An acceptor's `BufReader` never holds anything, so nothing is lost with it.
         let (socket, mut connection) = stream.into_inner();
+        // Lets `encrypt` take any amount at once.
         connection.set_buffer_limit(None);
         let (socket, connection) = (socket.into_inner(), connection.into());
         Some(Self { socket, connection, received: BytesMut::new() })
@@ -159,6 +160,7 @@ impl Write for Polled<'_, '_> {
     }
 }
 
+/// A source without data, for a `read_tls` whose only purpose is to shrink rustls' buffer.
 struct NothingYet;
 
 impl io::Read for NothingYet {

@@ -89,6 +89,7 @@ pub fn read(store: &Store) -> Result<Contents, String> {
         [0xce, 0xce, 0xce, 0xce, ..] => {
             Err("stores of type JCEKS are not read, only PEM, PKCS12 and JKS".to_owned())
         }
+        // A DER SEQUENCE
         [0x30, ..] => of_pkcs12(&bytes, password),
         _ => of_pem(&bytes, key_password),
     }

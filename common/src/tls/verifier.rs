@@ -60,7 +60,9 @@ pub struct Verifier {
     /// Verifies what authorities have signed; `None` if the trust store has no authority.
     strict: Option<Arc<dyn ClientCertVerifier>>,
     roots: Arc<RootCertStore>,
+    /// The whole trust store.
     trusted: Vec<CertificateDer<'static>>,
+    /// Those of `trusted` that may sign others. `roots` holds the same in webpki's form.
     authorities: Vec<CertificateDer<'static>>,
     /// The authorities that the server names in its request for a client certificate.
     hints: Vec<DistinguishedName>,
@@ -127,6 +129,7 @@ impl Verifier {
             (issuer.subject().as_raw() == certificate.issuer().as_raw()).then_some(issuer)
         });
         let oid = certificate.signature_algorithm.algorithm.as_bytes();
+        // An algorithm's ID is DER: the OID follows its tag and length.
         let identified = |id: &[u8]| id.get(2..).is_some_and(|id| id.starts_with(oid));
         let algorithms = self.algorithms.all.iter();
         let algorithms: Vec<_> =

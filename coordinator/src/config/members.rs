@@ -71,6 +71,7 @@ impl PeerStores {
     fn from_settings(settings: &Settings) -> Result<Option<Self>, ConfigError> {
         if !settings.boolean("peer.tls", false)? {
             let has_stores = settings.iter().any(|(key, _)| key.starts_with("peer.tls."));
+            // Stores without `peer.tls` are probably an oversight that would mean plaintext.
             return match has_stores && settings.get("peer.tls").is_none() {
                 true => Err(ConfigError::Missing { key: "peer.tls".to_owned() }),
                 false => Ok(None),
@@ -195,6 +196,7 @@ fn expected(part: &str) -> String {
 /// Parses a member without its ID.
 pub fn parse_member(text: &str) -> Option<ConfiguredMember> {
     let (quorum, client) = text.split_once(';').unwrap_or((text, ""));
+    // The end of the host. An IPv6 address has colons itself, and keeps its brackets.
     let end = match quorum.strip_prefix('[') {
         Some(rest) => rest.find(']')? + 2,
         None => quorum.find(':')?,
@@ -205,6 +207,7 @@ pub fn parse_member(text: &str) -> Option<ConfiguredMember> {
         "observer" => true,
         "participant" => false,
         _ => {
+            // No role is given: adds a placeholder for the `pop` below.
             parts.push("");
             false
         }

@@ -1,5 +1,7 @@
 //! The thread that applies committed entries in log order, answers their proposers, and triggers
 //! snapshots.
+//!
+//! The driver (the thread that runs raft) queues its jobs.
 
 use std::io;
 use std::path::PathBuf;
@@ -74,6 +76,7 @@ impl Applier {
         Ok(())
     }
 
+    /// The number of the entry's proposal, if this member proposed it.
     fn own_number(&self, entry: &Entry) -> Option<u64> {
         if entry.kind != EntryKind::Command {
             return None;
@@ -88,6 +91,7 @@ impl Applier {
         self.leader_history.follow(entry);
         let unknown = |error| UnknownEntry { index, error };
         if let Some(waiting) = waiting {
+            // The proposal has kept its command, which saves decoding the entry.
             let outcome = self.apply_command(zxid, entry.time_ms, &waiting.command);
             waiting.done(Ok(Applied { zxid, outcome }));
             return Ok(());
@@ -96,6 +100,7 @@ impl Applier {
         if let Some(membership) = membership {
             self.membership = membership;
         }
+        // No caller waits for the outcome on this member.
         let _ = self.apply_command(zxid, entry.time_ms, &command);
         Ok(())
     }
@@ -218,6 +223,8 @@ impl ApplyRunner {
         let backlog = self.queue.applied(size);
         let Some(index) = entries.last().map(|entry| entry.index) else { return };
         let applied = Event::Input(Input::Applied(index));
+        // At this backlog the driver accepts no more entries, so it must be woken to resume.
+        // Otherwise the news can wait for its next round.
         if backlog >= APPLY_BACKLOG_MAX {
             self.driver.send(applied);
         } else {

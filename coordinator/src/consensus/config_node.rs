@@ -12,6 +12,7 @@ pub fn config_text(membership: &Membership, zxid: Zxid) -> String {
     for (id, member) in &membership.members {
         let role = match member.role {
             MemberRole::Voter => "participant",
+            // It is a learner only until it has caught up.
             MemberRole::Learner if member.rejoining => "participant",
             MemberRole::Learner => "observer",
         };

@@ -4,6 +4,9 @@
 //!
 //! The exception is a single-member ensemble, where only the disk can cause a delay. There the
 //! driver writes the log itself, which saves each proposal a thread switch.
+//!
+//! The driver works in *rounds*: it takes all events from its mailbox, handles them, carries out
+//! the effects and flushes the network. `start.rs` runs it on a thread of its own.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -62,7 +65,7 @@ pub struct Driver {
 }
 
 impl Driver {
-    /// Must be called before the first round.
+    /// Gives the network the ensemble's ID. Must be called before the first round.
     pub fn begin(&self) {
         if let Some(network) = &self.network {
             network.set_cluster_id(self.node.status().hard_state.cluster_id);
@@ -244,6 +247,7 @@ impl Driver {
         Ok(())
     }
 
+    /// Hands a write to the log thread, or does it here in a single-member ensemble.
     fn persist(&mut self, persist: Persist, now: Now) -> Result<(), Arc<str>> {
         if let (Some(network), Some(hard_state)) = (&self.network, &persist.hard_state) {
             network.set_cluster_id(hard_state.cluster_id);
@@ -263,6 +267,8 @@ impl Driver {
     /// Stops the other threads, and fails all waiting and all later requests.
     fn finish(mut self) {
         self.network = None;
+        // In the order in which a received snapshot passes through the threads, so that none gets
+        // such a job after it has stopped.
         self.snapshots.finish();
         self.log.finish();
         self.applier.finish();
@@ -271,6 +277,7 @@ impl Driver {
     }
 }
 
+/// Whether the message carries log entries.
 fn is_append(message: &PeerMessage) -> bool {
     match message {
         PeerMessage::Raft(message) => {

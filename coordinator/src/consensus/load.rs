@@ -56,8 +56,11 @@ pub fn load(options: &EnsembleOptions) -> Result<Loaded, StartError> {
     let hard_state = HardState::load(folder, files)?;
     let mut snapshots = Snapshots::open(&folder.join("snapshots"), files)?;
     let log_folder = folder.join("log");
+    // A crash may have interrupted the replacement of the log by a received snapshot.
     snapshots.finish_install(&log_folder, options.wal)?;
     let snapshot_indexes = snapshots.indexes()?;
+    // Refuses a folder that has lost some of its files: the member would go on voting although it
+    // has forgotten votes or entries.
     let was_used = hard_state.is_some() || !snapshot_indexes.is_empty();
     if was_used && !Wal::exists(&log_folder, files)? {
         return Err(StorageError::inconsistent(folder, "the log is missing").into());
@@ -183,6 +186,8 @@ impl Loaded {
     fn read_log(&mut self, options: &EnsembleOptions) -> Result<(), StartError> {
         let from = self.snapshot_index + 1;
         let mark = CommitMark::load(&options.folder, &options.files)?;
+        // The first pass finds the newest membership, and checks that the log has the entry that
+        // was persisted as committed. The second is `replay`.
         let (mut in_force, mut committed) = (self.restored.membership.clone(), 0);
         for entry in self.wal.read_from(from) {
             let entry = entry?;

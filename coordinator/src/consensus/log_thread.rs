@@ -48,7 +48,7 @@ impl LogWriter {
         self
     }
 
-    /// For members without threads: removes old segments itself.
+    /// For the simulator, whose members have no threads: removes old segments synchronously.
     pub fn without_threads(mut self) -> Self {
         self.has_threads = false;
         self
@@ -63,6 +63,7 @@ impl LogWriter {
         for Persist { hard_state, entries, .. } in persists {
             newest_state = hard_state.or(newest_state);
             let Some(first) = entries.first().map(|entry| entry.index) else { continue };
+            // A later write replaces the entries of earlier ones from its first index on.
             let kept = batch.partition_point(|entry| entry.index < first);
             batch.truncate(kept);
             if batch.is_empty() {
@@ -71,6 +72,7 @@ impl LogWriter {
                 batch.extend(entries);
             }
         }
+        // First, so that after a crash the log holds no entry of a term above the stored one.
         if let Some(hard_state) = newest_state {
             hard_state.store(&self.folder, &self.files)?;
         }
@@ -224,6 +226,7 @@ impl LogRunner {
                 LogJob::Persist(persist) => persists.push(persist),
                 LogJob::Forget(index) => self.writer.lock().forget(index),
                 LogJob::Install(meta, machine) => {
+                    // Earlier writes belong to the log that the snapshot replaces.
                     self.persist(std::mem::take(&mut persists))?;
                     self.install(meta, machine)?;
                 }

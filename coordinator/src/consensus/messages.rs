@@ -70,7 +70,8 @@ pub struct Forward {
     pub payloads: Vec<Bytes>,
 }
 
-/// Reports activity of sessions.
+/// A report of session activity. Only the leader tracks the sessions' deadlines, so the other
+/// members tell it which clients they have heard from.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Touch {
     /// Returned in the response.

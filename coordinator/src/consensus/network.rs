@@ -44,6 +44,7 @@ pub struct NetworkOptions {
 pub struct PeerReceiver {
     mailbox: Mailbox<Event>,
     cluster_id: Mutex<Option<Uuid>>,
+    /// One permit per byte of the received messages that the driver has not handled yet.
     memory: Arc<Semaphore>,
 }
 
@@ -57,8 +58,10 @@ pub struct PeerNetwork {
     configured: Membership,
     /// The membership in the log when this member started.
     at_start: Option<Membership>,
+    /// `set_members` spawns tasks, but runs on the driver's thread, outside the runtime.
     runtime: Handle,
     urgency: Cell<Urgency>,
+    /// Wakes `flush_soon`.
     soon: Arc<Notify>,
     _flushing: AbortOnDropHandle<()>,
 }
@@ -140,6 +143,8 @@ impl Network for PeerNetwork {
     }
 
     fn set_members(&mut self, membership: &Membership) {
+        // The first address found for a member wins: one that the log has changed since the start,
+        // then the configured one, then the log's.
         let at_start = self.at_start.get_or_insert_with(|| membership.clone());
         let mut addresses = BTreeMap::new();
         for (id, member) in &membership.members {

@@ -147,6 +147,8 @@ impl RecoverySource {
         let term = self.term + 1;
         let meta =
             SnapshotMeta { index, term, membership, leader_history: LeaderHistory::default() };
+        // Writes the new snapshot and log to a subfolder first, so that the previous data stays in
+        // place until they are complete.
         let aside = self.folder.join("new");
         let snapshots = Snapshots::open(&aside.join("snapshots"), &self.files)?;
         let records = self.machine.snapshot_records().map(|record| {

@@ -186,23 +186,30 @@ pub struct RaftNode {
     leader_id: Option<MemberId>,
     /// Whether an entry of this leader's own term is committed.
     is_established: bool,
+    /// Proposals made on this member.
     own: OwnProposals,
+    /// On the leader: proposals that other members have forwarded.
     forwarded: ForwardedProposals,
+    /// Session activity on its way to the leader, which tracks the sessions' deadlines.
     touches: Touches,
     barriers: Barriers,
     /// Read requests of other members: the ID in raft, and the member with its number for the
     /// request.
     asked: BTreeMap<u64, (MemberId, u64)>,
+    /// The next ID for `asked`.
     next_read: u64,
     /// The index of the last entry handed out to be persisted.
     last_index: u64,
-    /// The orders sent to the leader, and when.
+    /// The membership changes and leadership transfers that were forwarded to the leader and have
+    /// no response yet: the ID of each, and when it was sent.
     orders: BTreeMap<u64, u64>,
     /// Messages that wait until the persist with this number is durable.
     to_send: BTreeMap<u64, Vec<(MemberId, PeerMessage)>>,
     /// The persists in flight, and when each began.
     under_way: BTreeMap<u64, u64>,
+    /// Whether a completely received snapshot is about to replace the log.
     is_installing: bool,
+    /// As last announced by `NodeEffect::Members`.
     membership: Membership,
     effects: Vec<NodeEffect>,
 }
@@ -325,6 +332,7 @@ impl RaftNode {
         let election_timeout_ms = self.config.raft.election_timeout_ms;
         let oldest = self.under_way.first_key_value().map(|(_, since_ms)| *since_ms);
         if self.leads().is_some() && oldest.is_some_and(|at| now_ms > at + election_timeout_ms) {
+            // Hands leadership to another member.
             self.raft.disk_stalled(now_ms);
         }
         self.own.expire(now_ms);
@@ -337,6 +345,7 @@ impl RaftNode {
         }
     }
 
+    /// If the connection is to the leader, repeats all that may have been lost with the old one.
     fn peer_up(&mut self, peer: MemberId, now_ms: u64) {
         if self.other_leader() == Some(peer) {
             let again = self.own.take_to_forward_again(self.term, now_ms, true);
@@ -346,6 +355,7 @@ impl RaftNode {
         }
     }
 
+    /// Handles finished writes, and sends the messages that waited for them.
     fn persisted(&mut self, number: u64, now_ms: u64) {
         let later = self.under_way.split_off(&(number + 1));
         self.under_way = later;

@@ -1,5 +1,10 @@
 //! Queues the requests of this member's clients until the driver passes them to the
 //! [`RaftNode`](super::node::RaftNode), and answers their callers.
+//!
+//! There are four kinds with a response: proposals, *barriers* (how far to apply before a
+//! linearizable read), *confirms* (whether a session is alive) and *orders* (membership changes and
+//! leadership transfers). A request is *fresh* until the driver collects it. A *chain* is the
+//! writes of one connection: once it is cut, no later one is applied.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -45,6 +50,8 @@ pub struct ProposalQueue {
 struct Proposals {
     /// The number of the first proposal in `waiting`.
     first: u64,
+    /// Indexed by number minus `first`. `None` is a proposal that was answered before an earlier
+    /// one; the front is never `None`.
     waiting: VecDeque<Option<Waiting>>,
     fresh: Vec<Proposed>,
     closed: bool,
@@ -160,6 +167,7 @@ impl ProposalQueue {
         only_term: Option<u64>,
         chain: &WriteChain,
     ) -> Result<Answer, ProposeError> {
+        // Encodes outside the lock. The number is only known under it, and is filled in below.
         let mut payload = command.to_payload(Origin { member_id: self.member_id, number: 0 });
         if payload.len() > PAYLOAD_SIZE_MAX {
             return Err(ProposeError::TooLong);
@@ -183,6 +191,8 @@ impl ProposalQueue {
         proposals.fresh.push(Proposed { number, payload, only_term, chain });
         let waiting = proposals.waiting.len();
         drop(proposals);
+        // Otherwise an earlier fresh proposal has seen to the wake-up, and all are collected
+        // together.
         if is_first {
             self.wake(waiting);
         }
@@ -338,6 +348,7 @@ impl ProposalQueue {
             waiting.done(Err(ProposeError::Stopped));
         }
         let mut requests = self.requests.lock();
+        // Dropping the senders fails the waiting callers.
         *requests = PendingRequests { closed: true, ..PendingRequests::default() };
     }
 }

@@ -34,6 +34,7 @@ pub struct SnapshotFiles {
     pub log: Mailbox<LogJob>,
     /// Members that wait for a newer snapshot, each with its minimum index.
     pub waiting: Vec<(MemberId, u64)>,
+    /// The open file of the snapshot that was last offered or read, with its index.
     pub sending: Option<(u64, SnapshotChunks)>,
     pub receiving: Option<SnapshotReceiver>,
 }
@@ -93,6 +94,8 @@ impl SnapshotFiles {
         true
     }
 
+    /// Offers a snapshot for a member. If none is new enough, asks the apply thread to take one;
+    /// `taken` then tries again.
     fn wanted(&mut self, to: MemberId, index_min: u64) {
         match self.newest(index_min) {
             Ok(Some((meta, size))) => self.offer(to, meta, size),
@@ -188,6 +191,8 @@ impl SnapshotFiles {
         self.driver.send(event);
     }
 
+    /// Stores a chunk. After the last one, verifies and loads the snapshot, and passes it to the
+    /// log thread to install.
     fn put_together(&mut self, chunk: &ChunkReceived) -> Result<(), Unusable> {
         let index = chunk.meta.index;
         if chunk.offset == 0 {
@@ -210,6 +215,7 @@ impl SnapshotFiles {
             machine_of(reader, index).map_err(|error| Unusable::State(error.to_string()))
         })?;
         let whole = self.receiving.take().ok_or(Unusable::Gap)?;
+        // From here on the snapshot replaces the log, even after a crash.
         whole.keep().map_err(Unusable::Undecided)?;
         self.log.send(LogJob::Install(meta, Box::new(machine)));
         Ok(())

@@ -1,5 +1,7 @@
 //! Takes snapshots while commands are applied: clones the state between two commands, which is
 //! cheap, and writes the clone on a separate thread.
+//!
+//! The apply thread owns the `Snapshotter`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -46,7 +48,8 @@ pub struct Snapshotter {
     /// Takes snapshots this many records early, so that members that apply the same log, perhaps on
     /// one disk, do not write theirs at the same time.
     ahead: u64,
-    /// The index of the newest snapshot, including one that is being written.
+    /// The index from which the next snapshot is scheduled: that of the newest one, or the last
+    /// index applied while it was being written.
     taken: u64,
     /// How many bytes were applied since then.
     bytes: u64,
@@ -84,6 +87,7 @@ impl Snapshotter {
     ) -> Self {
         let SnapshotReaders { status, log, files } = readers;
         let (cancelled, clock) = (AtomicBool::new(false), options.clock.clone());
+        // The member's stagger group. Each group reaches both limits earlier than the one before.
         let place = options.member_id.0 % STAGGER_GROUPS;
         Self {
             shared: Arc::new(Shared { snapshots, status, log, files, cancelled, clock }),
@@ -97,7 +101,7 @@ impl Snapshotter {
         }
     }
 
-    /// For members without threads: writes snapshots synchronously.
+    /// For the simulator, whose members have no threads: writes snapshots synchronously.
     pub fn without_threads(mut self) -> Self {
         self.has_threads = false;
         self
@@ -112,6 +116,7 @@ impl Snapshotter {
         state: impl FnOnce() -> (StateMachine, SnapshotMeta),
     ) {
         self.bytes += bytes as u64;
+        // A snapshot is due whenever the index plus `ahead` passes a multiple of `after_records`.
         let turn = |index: u64| index.saturating_add(self.ahead) / self.after_records;
         let is_turn = turn(index) > turn(self.taken);
         if self.is_writing() {
@@ -229,6 +234,8 @@ impl Shared {
         }
     }
 
+    /// Writes a snapshot, then removes old ones and the log that only they needed. Returns its
+    /// size, or `None` if it was cancelled.
     fn write(
         &self,
         machine: &StateMachine,

@@ -58,6 +58,7 @@ impl Ensemble {
             && is_alone(&membership, options.member_id)
             && membership.is_voter(options.member_id);
         let mailbox = Mailbox::new();
+        // A separate signal: a leader that stops still needs its connections to hand over.
         let peers = Shutdown::new();
         let cluster_id = loaded.restored.hard_state.cluster_id;
         let network = network.map(|network| -> Box<dyn Network> {
@@ -178,6 +179,8 @@ pub fn build(
     let (live, session_tracker) = (Arc::new(live), Arc::clone(&options.session_tracker));
     let status = Arc::new(SharedStatus::new(Arc::clone(&options.metrics)));
     status.snapshot_index.store(snapshot_index, Ordering::Relaxed);
+    // Proposal numbers start at random, so that an entry of an earlier process of this member is
+    // not taken for a proposal of this one.
     let proposal_queue = ProposalQueue::new(member_id, randomness.run, mailbox.clone());
     let proposal_queue = Arc::new(proposal_queue);
     let snapshots = Arc::new(Mutex::new(snapshots));
@@ -238,6 +241,7 @@ pub fn build(
         status: Arc::clone(&status),
         clock: clock.clone(),
         tick,
+        // Set in the first round, from the node's `Members` effect.
         is_alone: false,
         noted: 0,
         awaited_logged_at: std::time::Instant::now(),

@@ -1,4 +1,6 @@
 //! Admin connections: the native protocol without a session.
+//!
+//! `native.rs` hands a connection over after its handshake.
 
 use std::time::Duration;
 
@@ -12,7 +14,8 @@ use super::unknown_request::UnknownRequest;
 use crate::limits::{ADMIN_DEADLINE_MS, ADMIN_REQUEST_SIZE_MAX};
 use crate::requests::{Administrator, Service};
 
-/// Answers requests one by one, until the client disconnects or is idle for too long.
+/// Answers requests one by one, until the client disconnects or is idle for too long. `read` holds
+/// the bytes that were already received.
 pub async fn serve<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
     mut stream: R,
     mut sink: W,
@@ -28,6 +31,7 @@ pub async fn serve<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
                 Ok(AdminRequestFrame { xid, request }) => {
                     (xid, service.administer(&mut administrator, request).await)
                 }
+                // A request that this build does not know gets an error; the connection stays open.
                 Err(error) => match decode_message(&frame) {
                     Ok(UnknownRequest { xid, .. }) => (xid, Err(CoordinationError::Unimplemented)),
                     Err(_) => return Err(error),

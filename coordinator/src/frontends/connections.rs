@@ -21,6 +21,7 @@ struct Shared {
 #[derive(Debug, Default)]
 struct Open {
     by_number: BTreeMap<u64, Arc<ConnectionStats>>,
+    /// How many connections were ever opened, which is also the number of the newest.
     opened: u64,
 }
 

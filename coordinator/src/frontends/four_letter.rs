@@ -147,6 +147,7 @@ impl FourLetterWords {
 
     /// Reads the trace mask after the word. It has no effect here.
     async fn set_trace_mask(&self, arrival: &mut Arrival) -> std::io::Result<String> {
+        // The word and an 8-byte mask.
         while arrival.read.len() < 12 {
             if arrival.stream.read_buf(&mut arrival.read).await? == 0 {
                 return Ok(String::new());

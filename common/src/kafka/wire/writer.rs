@@ -2,6 +2,8 @@
 //!
 //! The generated encoders call these methods thousands of times. Copies of them at each call would
 //! slow down the build, so the frequent ones are never inlined.
+//!
+//! `flexible` selects the compact encodings of Kafka's flexible versions (KIP-482).
 
 use bytes::{BufMut, Bytes, BytesMut};
 

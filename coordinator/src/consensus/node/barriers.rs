@@ -8,6 +8,7 @@
 pub struct Barriers {
     retry_ms: u64,
     request_timeout_ms: u64,
+    /// The reads for the next request.
     waiting: Vec<Waiting>,
     under_way: Option<UnderWay>,
     next_number: u64,
@@ -28,7 +29,8 @@ struct UnderWay {
 }
 
 impl Barriers {
-    /// Numbers the requests from `first_number`.
+    /// Numbers the requests from `first_number`, which is random, so that a response to an earlier
+    /// process of this member matches none.
     pub fn new(first_number: u64, retry_ms: u64, request_timeout_ms: u64) -> Self {
         Self {
             retry_ms,
@@ -62,7 +64,8 @@ impl Barriers {
         Some(number)
     }
 
-    /// Repeats the request in flight, because it may be lost, or was sent to a former leader.
+    /// Abandons the request in flight, because it may be lost, or was sent to a former leader. Its
+    /// reads go with the next one.
     pub fn recall(&mut self) {
         if let Some(under_way) = self.under_way.take() {
             self.waiting.splice(0..0, under_way.waiting);

@@ -65,6 +65,7 @@ impl RaftNode {
     /// Turns the output of the raft core into effects.
     pub(super) fn carry_out(&mut self, ready: Ready, now_ms: u64) {
         let new_term = ready.hard_state.as_ref().map(|hard_state| hard_state.term);
+        // The core does not report a new term as a role change while no leader is known.
         if let Some(term) = new_term.filter(|term| *term > self.term) {
             self.take_role(RoleChange::Follower { term, leader_id: None });
         }
@@ -74,6 +75,7 @@ impl RaftNode {
         let may_change_members = self.changes_members(&ready);
         for message in ready.messages {
             let to = message.to;
+            // A new commit index is urgent only for a member whose clients wait for these entries.
             let can_wait = matches!(message.kind, MessageKind::Committed { .. })
                 && !ready.committed.iter().any(|entry| proposer_of(entry) == Some(to));
             let message = PeerMessage::Raft(message);
@@ -93,6 +95,7 @@ impl RaftNode {
             let persist = Persist { number, hard_state, entries: ready.entries };
             self.effects.push(NodeEffect::Persist(persist));
         }
+        // These messages wait for all writes so far, even if this `Ready` has added none.
         match self.under_way.last_key_value() {
             Some((newest, _)) => self.to_send.entry(*newest).or_default().extend(later),
             None => {
@@ -129,6 +132,7 @@ impl RaftNode {
             || ready.entries.iter().any(|entry| entry.kind == EntryKind::Membership)
     }
 
+    /// Announces the membership if it has changed.
     pub(super) fn look_at_members(&mut self) {
         if *self.raft.membership() != self.membership {
             self.membership = self.raft.membership().clone();
@@ -138,6 +142,7 @@ impl RaftNode {
 
     fn take_role(&mut self, role: RoleChange) {
         if let Some(term) = self.leads() {
+            // Only the leader tracks the sessions' deadlines.
             self.session_tracker.step_down(term);
         }
         (self.term, self.leader_id) = match role {
@@ -145,6 +150,8 @@ impl RaftNode {
             RoleChange::Follower { term, leader_id } => (term, leader_id),
         };
         self.is_established = false;
+        // Requests are bound to a leader. The other members repeat theirs, and `recall` makes this
+        // member repeat its own.
         self.forwarded.clear();
         self.asked.clear();
         self.touches.recall();
@@ -155,15 +162,20 @@ impl RaftNode {
     fn commit(&mut self, committed: Vec<Entry>) {
         let Some(newest_term) = committed.last().map(|entry| entry.term) else { return };
         for entry in &committed {
+            // Completes own proposals, and queues those again that an earlier term has lost.
             self.own.committed(entry.term, origin_of(entry));
         }
         self.effects.push(NodeEffect::Apply(committed));
+        // With an entry of its own term a leader has applied all earlier ones, so it knows all
+        // sessions and can track their deadlines.
         if !self.is_established && self.leads() == Some(newest_term) {
             self.is_established = true;
             self.effects.push(NodeEffect::Lead { term: newest_term });
         }
     }
 
+    /// Passes a read index to the member that asked for it, or to this member's own reads if the ID
+    /// is not in `asked`. Without an index the read has to be repeated.
     fn read_done(&mut self, done: ReadDone) {
         match (self.asked.remove(&done.id), done.index) {
             (Some((to, number)), Some(index)) => {

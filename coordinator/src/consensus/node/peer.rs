@@ -1,4 +1,7 @@
 //! Handles messages from other members, and requests that only the leader can carry out.
+//!
+//! The latter are called *orders*: membership changes and leadership transfers. A *touch* is a
+//! report of session activity.
 
 use ottla_common::types::{MemberId, SessionId};
 
@@ -47,6 +50,7 @@ impl RaftNode {
     }
 
     fn step(&mut self, from: MemberId, message: Message, now_ms: u64) {
+        // `from` is authenticated; the sender named in the message is not.
         if message.from != from || message.to != self.member_id() {
             return;
         }
@@ -66,8 +70,11 @@ impl RaftNode {
         self.raft.holds_lease(now_ms).then_some(refused)
     }
 
+    /// Requests a read index for another member. If that fails there is no response, and the member
+    /// asks again.
     fn asked_for_barrier(&mut self, from: MemberId, number: u64, now_ms: u64) {
         let id = self.next_read;
+        // The top bit keeps these IDs apart from those of this member's own reads.
         self.next_read = id.wrapping_add(1) | (1 << 63);
         if self.asked.len() < READS_ASKED_MAX && self.raft.request_read(id, now_ms).is_ok() {
             self.asked.insert(id, (from, number));

@@ -30,7 +30,8 @@ pub struct Proposed {
     pub payload: Bytes,
     /// If set, the command is only applied if this member appends it as the leader of that term.
     pub only_term: Option<u64>,
-    /// The command is not applied if an earlier one on this chain was dropped.
+    /// The writes of the client's connection. Once one of them is dropped the chain is *cut*, and
+    /// no later one is applied.
     pub chain: WriteChain,
 }
 
@@ -151,6 +152,8 @@ impl OwnProposals {
         if fresh.is_empty() {
             return Vec::new();
         }
+        // Starts the retry timer only if it is not running: a steady flow of new proposals must not
+        // postpone the retry of a lost one.
         if self.link.newest == self.link.acked {
             self.link.at_ms = now_ms;
         }
@@ -318,6 +321,7 @@ impl ForwardedProposals {
         let run = forward.run;
         let key = (from, run);
         let newest = self.newest.get(&key).copied();
+        // An earlier message is missing. The sender repeats everything after `newest`.
         if forward.previous > newest {
             return newest;
         }

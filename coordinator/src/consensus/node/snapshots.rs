@@ -14,8 +14,10 @@ impl RaftNode {
             Input::SnapshotInstalled(meta) => {
                 self.is_installing = false;
                 self.last_index = meta.index;
+                // Fails the proposals in flight: the snapshot may or may not contain them.
                 self.own.passed_over();
                 self.raft.snapshot_installed(meta, now_ms);
+                // Announces the snapshot's membership, if it differs.
                 self.look_at_members();
             }
             Input::SnapshotFailed(index) => {

@@ -18,6 +18,7 @@ pub struct Touches {
     interval_ms: u64,
     retry_ms: u64,
     request_timeout_ms: u64,
+    /// What goes with the next report.
     activity: PendingActivity,
     under_way: Option<UnderWay>,
     next_number: u64,
@@ -49,7 +50,8 @@ struct UnderWay {
 }
 
 impl Touches {
-    /// Numbers the reports from `first_number`.
+    /// Numbers the reports from `first_number`, which is random, so that a response to an earlier
+    /// process of this member matches none.
     pub fn new(
         first_number: u64,
         interval_ms: u64,
@@ -112,7 +114,8 @@ impl Touches {
         Some(touch)
     }
 
-    /// Repeats the report in flight, because it may be lost, or was sent to a former leader.
+    /// Abandons the report in flight, because it may be lost, or was sent to a former leader. Its
+    /// content goes with the next one.
     pub fn recall(&mut self) {
         let Some(UnderWay {
             activity: PendingActivity { sessions, disconnected, confirms }, ..
@@ -125,7 +128,7 @@ impl Touches {
         self.activity.confirms.splice(0..0, confirms);
     }
 
-    /// Handles the leader's response.
+    /// Handles the leader's response. `refused` are the sessions that had already expired.
     pub fn acked(&mut self, number: u64, refused: &[SessionId]) {
         let Some(under_way) = self.under_way.take_if(|under_way| under_way.number == number) else {
             return;

@@ -66,6 +66,7 @@ where
                 continue;
             }
         };
+        // Protected mode: a port without authentication serves only this machine.
         if !shared.options.security.guard.admits(&stream, peer) {
             continue;
         }
@@ -79,6 +80,8 @@ where
             };
             drop(place);
             if let Some((stream, Dialler { member_id: from, address, read })) = greeted {
+                // Dials the member if it is unknown here, since responses need a connection of
+                // their own.
                 owner.welcome(from, address);
                 let end = Arc::new(Notify::new());
                 owner.arrive(from, Incoming { number, end: Arc::clone(&end) });
@@ -168,6 +171,7 @@ impl<M: WireMessage, R: Receiver<M>> Shared<M, R> {
         }
     }
 
+    /// Unregisters connection `number`, unless a newer one has replaced it.
     fn leave(&self, from: MemberId, number: u64) {
         let mut incoming = self.incoming.lock();
         if incoming.get(&from).is_some_and(|incoming| incoming.number == number) {

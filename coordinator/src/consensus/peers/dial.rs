@@ -100,6 +100,7 @@ async fn converse<M: WireMessage, R: Receiver<M>>(
 ) {
     let (mut source, sink) = stream.into_split();
     let link = Arc::new(Link::new(sink));
+    // From here on messages for the member are queued on `link`. Fails if it was removed.
     if !shared.open(to, &link) {
         return;
     }

@@ -159,6 +159,7 @@ impl<M: WireMessage> Waiting<M> {
     }
 }
 
+/// Appends a frame: a 4-byte length, which is filled in afterwards, and the message.
 fn encode<M: WireMessage>(message: &M, bytes: &mut BytesMut) -> Result<(), CodecError> {
     let start = bytes.len();
     bytes.put_u32(0);

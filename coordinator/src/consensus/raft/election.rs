@@ -2,6 +2,9 @@
 //! asks whether it would be elected (pre-vote), so that a member that cannot win does not disrupt
 //! the others. Members that have recently heard from a leader refuse: the leader's lease relies on
 //! that.
+//!
+//! A member's *standing* says whether it may vote: one that started with an empty folder may not
+//! until it knows that it has lost no data (`formation.rs`).
 
 use std::collections::BTreeMap;
 
@@ -93,6 +96,7 @@ impl Raft {
         self.reset_election_timer();
         self.leader_id = None;
         if !self.is_lone_voter() {
+            // Asks who the members are: the leader may be one that this member does not know.
             self.greet();
         }
         if !self.may_campaign() {
@@ -133,6 +137,7 @@ impl Raft {
         self.reset_election_timer();
         let LogPosition { index: last_index, term: last_term } = self.log.last_position();
         let kind = MessageKind::Vote { last_index, last_term, transfer_round };
+        // The requests wait until the new term and the own vote are durable.
         self.ask_others(&kind, true);
         self.count_own_vote();
     }
@@ -157,6 +162,7 @@ impl Raft {
         };
         match (says(true), says(false), campaign.is_real()) {
             (true, _, true) => self.become_leader(),
+            // The pre-vote is won, but this member may be a restored copy: see `fork.rs`.
             (true, _, false) if campaign.lacks || self.waits_for_more(&campaign.votes) => {}
             (true, _, false) => self.ask_for_votes(None),
             // Waits for the next election timeout.
@@ -171,6 +177,7 @@ impl Raft {
         campaign_term: u64,
         last: LogPosition,
     ) {
+        // The request may show a member with an empty folder that it has lost its data.
         self.resolve_standing(from);
         let granted = self.may_vote()
             && !self.is_bound()
@@ -254,14 +261,19 @@ impl Raft {
 
     fn become_leader(&mut self) {
         self.campaign = None;
+        // Later pre-votes need only a majority, not the responses of all voters.
         self.startup.end();
         self.leader_id = Some(self.config.member_id);
         let first_index = self.log.last_index() + 1;
         self.leading = Some(new_leading(first_index, self.now_ms));
+        // Creates the replication progress of each member.
         self.members_changed();
         let time_ms = self.log.last_time_ms().unwrap_or_default();
+        // Raft's no-op entry. It carries a random number, which tells two leaders of the same term
+        // apart after a restore from older copies.
         let leadership = self.new_leadership().to_le_bytes();
         self.append_own(EntryKind::Blank, Bytes::copy_from_slice(&leadership), time_ms);
+        // The first leader gives the ensemble its ID.
         if self.membership().cluster_id.is_none() {
             let mut membership = self.membership().clone();
             membership.cluster_id = Some(self.config.new_cluster_id);

@@ -55,6 +55,7 @@ impl Raft {
             }
             return lacks;
         }
+        // The conflicting entry is not committed here, so a leader may simply replace it.
         if committed.index > self.log.commit() {
             return true;
         }
@@ -89,6 +90,7 @@ impl Raft {
         self.halt(leader_id, at);
     }
 
+    /// Tells the caller of the core to stop this member for good.
     fn halt(&mut self, other: MemberId, at: u64) {
         if let Some(committed) = self.log.committed() {
             self.out.fork = Some(Fork { committed, other, at });
@@ -105,7 +107,8 @@ impl Raft {
         is_known.then_some(there.index)
     }
 
-    /// Creates the random number of a new leadership. Uses a separate generator, so that it does
+    /// Creates the random number that tells this leader's entries from those of another leader of
+    /// the same term, which a restore makes possible. Uses a separate generator, so that it does
     /// not change the election timeouts.
     pub(super) fn new_leadership(&self) -> u64 {
         let seed = self.config.seed ^ self.hard.term.rotate_left(32);

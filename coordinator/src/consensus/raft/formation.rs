@@ -12,6 +12,9 @@
 //! that member reports that it takes part.
 //!
 //! Greetings also tell a member that was away for a long time who the members are now.
+//!
+//! A member is *blank* if it has no term and no log. Its *standing* is `Fresh` until it knows which
+//! case applies, then `Voter` (may vote) or `Amnesiac` (has lost its data).
 
 use std::collections::BTreeSet;
 
@@ -125,6 +128,7 @@ impl Raft {
         self.learnt(from, standing, blank);
     }
 
+    /// Handles the state that another member reported in a greeting or in the response to one.
     fn learnt(&mut self, from: MemberId, standing: Standing, blank: bool) {
         if self.hard.standing == Standing::Voter {
             return;
@@ -152,7 +156,7 @@ impl Raft {
         }
     }
 
-    /// Handles the last index of a leader.
+    /// Sets `horizon` from the first heartbeat after a loss of data.
     pub(super) fn see_horizon(&mut self, last_index: u64) {
         if self.hard.standing == Standing::Amnesiac {
             self.formation.horizon.get_or_insert(last_index);

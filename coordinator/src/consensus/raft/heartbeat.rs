@@ -2,6 +2,8 @@
 //! A response proves that the follower accepted the leader at that time and will vote for no other
 //! candidate for an election timeout after it. The leader's lease relies on that. A leader that has
 //! had no responses from a majority for that long steps down.
+//!
+//! A *round* is one heartbeat to every member. Rounds are numbered within a term.
 
 use ottla_common::types::MemberId;
 
@@ -43,6 +45,7 @@ impl Raft {
         if self.now_ms >= leading.heartbeat_due_ms {
             leading.round_wanted = true;
         }
+        // Demotes voters that have lost their data, and promotes learners that have caught up.
         self.readmit();
     }
 
@@ -79,7 +82,8 @@ impl Raft {
         let (header, sent_ms) = (self.header(), self.now_ms);
         let (commit_index, last_index) = (self.log.commit(), self.log.last_index());
         let Some(leading) = &mut self.leading else { return };
-        // During a leadership transfer the round must not increase: see `is_released`.
+        // Once the successor was told to campaign, the round must not increase: voters take a newer
+        // round to mean that the transfer was cancelled (`is_released`).
         if !leading.is_handed_over() {
             leading.round += 1;
             leading.round_wanted = false;
@@ -104,6 +108,7 @@ impl Raft {
     ) {
         let HeartbeatStamp { round, sent_ms } = stamp;
         self.election_timer.heard_round = self.election_timer.heard_round.max(round);
+        // A member that has lost its data must reach this index before it may vote again.
         self.see_horizon(leaders_last_index);
         let kind = MessageKind::HeartbeatResponse {
             round,
@@ -137,11 +142,13 @@ impl Raft {
             // Only the newest response counts: a late one describes an earlier state.
             progress.standing = Some(standing);
         }
+        // A member that has lost its disk has less than it once acknowledged.
         let is_amnesiac = standing == Standing::Amnesiac;
         if is_amnesiac && round == newest && verified_index < progress.matched_at_heartbeat {
             progress.lost_all_behind(verified_index);
         }
         match &mut progress.state {
+            // The member is reachable but the probe is unanswered: allows another.
             ProgressState::Probe { sent: Some(probed) } if probed.sent_ms + pause_ms <= now_ms => {
                 progress.state = ProgressState::Probe { sent: None };
             }
@@ -151,6 +158,7 @@ impl Raft {
                     && !in_flight.is_empty()
                     && verified_index < progress.sent_at_heartbeat =>
             {
+                // Starts again right after `matched`.
                 progress.probe(0);
             }
             _ => {}

@@ -110,6 +110,7 @@ impl Raft {
         if promoted.is_some_and(|id| !self.health(id).is_ready_to_vote()) {
             return Err(ChangeRefused::NotCaughtUp);
         }
+        // Without a live majority of the remaining voters, nothing could be committed any more.
         let fewer = newest.voters().any(|id| !next.is_voter(id));
         if fewer && !quorum::has_majority(&next, |id| self.health(id).decides()) {
             return Err(ChangeRefused::WouldStop);
@@ -130,6 +131,7 @@ impl Raft {
         let index = self.append_own(EntryKind::Membership, payload.into(), time_ms);
         self.memberships.push(index, membership);
         self.members_changed();
+        // The new voters may already have a majority for entries that the old ones had not.
         self.advance_commit();
         index
     }
@@ -157,6 +159,7 @@ impl Raft {
             return;
         }
         let stays = membership.is_voter(self.config.member_id);
+        // Sends the commit index while the removed members are still tracked.
         self.send_appends();
         if let Some(leading) = &mut self.leading {
             leading.progress.retain(|_, progress| !progress.leaving);

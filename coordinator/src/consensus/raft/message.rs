@@ -65,7 +65,8 @@ pub enum MessageKind {
         prev_index: u64,
         /// The term of that entry.
         prev_term: u64,
-        /// The leadership of that entry, as in [`EntryId`].
+        /// The random number that the leader of that term chose, which tells histories apart after
+        /// a restore from older copies; 0 if unknown.
         #[serde(default)]
         prev_leadership: u64,
         /// The leader's commit index.

@@ -120,12 +120,14 @@ pub struct Raft {
     persistence: Persistence,
     /// The log matches that of this term's leader up to this index.
     verified: u64,
+    /// The snapshot that is being received or installed.
     receiving: Option<Receiving>,
     /// The latest time that the caller passed.
     now_ms: u64,
     random: fastrand::Rng,
     /// Whether the disk was reported as stalled, and no flush has finished since.
     disk_is_stalled: bool,
+    /// The output that has accumulated for the next `ready`.
     out: Ready,
     reported_role: Option<RoleChange>,
 }
@@ -377,6 +379,7 @@ impl Raft {
         }
         self.campaign = None;
         self.leader_id = None;
+        // Only committed entries are sure to match the next leader's.
         self.verified = self.log.commit();
         if let Some(leading) = self.leading.take() {
             self.out.reads.extend(leading.reads.give_up());
@@ -397,6 +400,8 @@ impl Raft {
             self.election_timer.heard_round = 0;
         }
         self.leader_heard();
+        // With a leader found, pre-votes need only a majority (`fork.rs`), and a member with an
+        // empty folder knows that the ensemble is not new (`formation.rs`).
         self.startup.end();
         self.resolve_standing(from);
         true
@@ -421,6 +426,8 @@ impl Raft {
         self.proceed_as_leader();
         let committed = self.log.take_committed();
         for entry in committed.iter().filter(|entry| entry.kind == EntryKind::Membership) {
+            // Adopts the ensemble's ID. This and `regain_standing` can change the hard state, so
+            // they precede `hand_out`.
             self.membership_is_certain(entry.index);
         }
         self.regain_standing();
@@ -463,7 +470,8 @@ impl Raft {
         self.log.applied_to(index, self.config.kept_entries_size_max, wanted_from);
     }
 
-    /// A snapshot of this member is durable.
+    /// A snapshot of this member is durable: forgets the memberships before it. Entries are freed
+    /// by `applied`, not here.
     pub fn compact(&mut self, meta: &SnapshotMeta) {
         self.memberships.forget_before(meta.index);
     }

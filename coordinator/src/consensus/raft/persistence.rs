@@ -80,6 +80,7 @@ impl Raft {
         let Some(last_index) = self.persistence.arrived(number) else { return };
         self.disk_is_stalled = false;
         self.log.persisted(last_index);
+        // The write may have been all that an election or a commit was waiting for.
         self.count_own_vote();
         self.advance_commit();
     }

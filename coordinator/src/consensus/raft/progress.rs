@@ -153,8 +153,8 @@ impl Progress {
         news
     }
 
-    /// Starts to probe where the logs diverge, beginning at `next`. Also forgets the commit index
-    /// that was sent, since that message may be lost.
+    /// Starts to probe where the logs diverge, beginning at `next`, but never before `matched + 1`.
+    /// Also forgets the commit index that was sent, since that message may be lost.
     pub fn probe(&mut self, next: u64) {
         self.state = ProgressState::Probe { sent: None };
         self.next = next.max(self.matched + 1);

@@ -75,6 +75,8 @@ impl Raft {
         })
     }
 
+    /// Proposes the next change that is due, unless another change or a transfer is in progress.
+    /// The leader calls it at every tick.
     pub(super) fn readmit(&mut self) {
         let busy = self.leading.as_ref().is_none_or(|leading| leading.transfer.is_some());
         if busy || self.memberships.newest().0 > self.log.commit() {

@@ -85,10 +85,13 @@ impl Raft {
         }
         let is_other = self.log.contradicts(prev);
         if is_other && prev_index <= self.log.commit() {
+            // The leader contradicts a committed entry: this member stops (`fork.rs`).
             return self.refuse_fork(from, prev_index);
         }
         if is_other || prev_index > self.log.last_index() {
             let from_index = prev_index.min(self.log.last_index());
+            // A conflict within one term means that the term had two leaders, after a restore. None
+            // of its entries can match then.
             let is_same_term = self.log.term(prev_index) == Some(prev_term);
             let term = if is_same_term { prev_term.saturating_sub(1) } else { prev_term };
             let hint = self.log.newest_not_above(from_index, term);
@@ -138,6 +141,7 @@ impl Raft {
             return;
         }
         let news = progress.matches(match_index);
+        // Ends a snapshot transfer that this acknowledgement makes unnecessary.
         self.snapshot_overtaken(from);
         if news {
             self.advance_commit();
@@ -148,11 +152,13 @@ impl Raft {
     pub(super) fn append_refused(&mut self, from: MemberId, prev_index: u64, hint: LogPosition) {
         let Self { leading: Some(leading), log, .. } = self else { return };
         let Some(progress) = leading.progress.get_mut(&from) else { return };
+        // Whether the refusal answers what is being sent now, and is not a late one.
         let current = match &progress.state {
             ProgressState::Probe { .. } => prev_index == progress.next - 1,
             ProgressState::Replicate { .. } => prev_index > progress.matched,
             _ => false,
         };
+        // Whether the follower denies entries that it has acknowledged.
         let is_known = prev_index == progress.matched && hint.index < progress.matched;
         if current && is_known && progress.refuses_what_it_had() {
             tracing::warn!(
@@ -185,6 +191,7 @@ impl Raft {
             let matched = leading.progress.get(&id).map_or(0, |progress| progress.matched);
             if id == own_id { own } else { matched }
         });
+        // Entries of earlier terms are never committed by counting replicas (Raft, 5.4.2).
         if self.log.term(index) != Some(self.hard.term) {
             return;
         }

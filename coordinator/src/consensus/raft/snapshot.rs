@@ -121,6 +121,7 @@ impl Raft {
             _ => false,
         };
         if overtaken {
+            // Leaves the snapshot state, and probes right after `matched`.
             progress.probe(0);
             progress.matches(progress.matched);
         }
@@ -178,9 +179,11 @@ impl Raft {
         if self.is_installing() {
             return self.acknowledge_chunk(from, meta.index);
         }
+        // A snapshot that contradicts a committed entry stops this member (`fork.rs`).
         if let Some(at) = self.fork_of(&meta) {
             return self.refuse_fork(from, at);
         }
+        // The log already reaches the snapshot: acknowledges that instead of receiving it.
         if self.has_entry_of(&meta) {
             self.verified = self.verified.max(meta.index);
             self.follow_commit(meta.index);
@@ -221,6 +224,7 @@ impl Raft {
         }
         let before = self.log.commit();
         self.log.reset(&meta);
+        // Writes still in flight belong to the replaced log, and must not count as durable entries.
         self.persistence.truncate(0);
         self.hard.cluster_id = self.hard.cluster_id.or(meta.membership.cluster_id);
         self.memberships.truncate(before + 1);

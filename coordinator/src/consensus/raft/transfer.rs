@@ -69,6 +69,7 @@ impl Raft {
         best.map(|(id, _)| *id)
     }
 
+    /// Sends `TimeoutNow` once the successor has the whole log.
     pub(super) fn proceed_with_transfer(&mut self) {
         let (header, last_index) = (self.header(), self.log.last_index());
         let Some(leading) = &mut self.leading else { return };
@@ -90,6 +91,8 @@ impl Raft {
             return;
         }
         leading.transfer = None;
+        // Voters may still elect the successor until they hear a newer round, so only responses to
+        // such a round can renew the lease.
         leading.lease_from_round = leading.round + 1;
         leading.round_wanted = true;
         if self.disk_is_stalled {

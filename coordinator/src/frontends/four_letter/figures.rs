@@ -136,6 +136,7 @@ impl Report<'_> {
         };
         let alive = || ensemble.progress.iter().filter(|one| one.is_alive);
         let synced = || alive().filter(|one| one.state == "replicate");
+        // In ZooKeeper, learners are all followers and observers.
         figures.count("learners", alive().count());
         figures.count("synced_followers", synced().filter(|one| is_voter(one)).count());
         figures.count("synced_observers", synced().filter(|one| !is_voter(one)).count());

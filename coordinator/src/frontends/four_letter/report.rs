@@ -111,6 +111,7 @@ impl Report<'_> {
              clientPortListenBacklog=-1\nserverId={}\n{}",
             port(Some(&config.listen)),
             port(config.tls_listen.as_deref()),
+            // `tickTime`: ZooKeeper's minimum session timeout is two ticks by default.
             min_ms / 2,
             config.connections_per_ip_max,
             config.member_id,
