@@ -1,9 +1,9 @@
 //! Tests of coordinator members and brokers that run in this process or as processes of their own
-//! and talk over real sockets. The files are in groups: `t10_` `ottla dev` and the command line,
-//! `t20_` the coordinator and its client, `t30_` the Kafka client, `t40_` the controller, `t50_`
-//! start, import and recovery, `t60_` changes of the ensemble's members, `t70_` several brokers:
-//! replication, reassignment, log directories, configuration and quotas, `t80_` monitoring, `t90_`
-//! regressions.
+//! and talk over real sockets. The files are in groups: `t05_` data of earlier builds, `t10_`
+//! `ottla dev` and the command line, `t20_` the coordinator and its client, `t30_` the Kafka
+//! client, `t40_` the controller, `t50_` start, import and recovery, `t60_` changes of the
+//! ensemble's members, `t70_` several brokers: replication, reassignment, log directories,
+//! configuration and quotas, `t80_` monitoring, TLS and logins.
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 

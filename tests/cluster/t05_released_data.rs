@@ -36,6 +36,7 @@ impl Opened {
     }
 }
 
+/// Opens an archive and expects the data that `record.sh` wrote.
 fn check(archive: &Path) {
     let dir = tempfile::tempdir().unwrap();
     let file = std::fs::File::open(archive).unwrap();

@@ -64,6 +64,7 @@ fn a_log_directory_stays_online_after_too_many_open_files() {
     let ottla = |arguments: &[&str], input: &str| dev.ottla(arguments, input).unwrap();
     printed(&ottla(&["topics", "create", "kept", "-p", "1"], "")).unwrap();
     printed(&ottla(&["produce", "kept"], "before\n")).unwrap();
+    // These may run out of file descriptors, so their results are ignored.
     ottla(&["topics", "create", "greedy", "-p", "200"], "");
     ottla(&["topics", "delete", "greedy"], "");
     printed(&ottla(&["produce", "kept"], "after\n")).unwrap();

@@ -267,6 +267,8 @@ async fn the_client_leaves_an_unresponsive_member_before_the_session_expires() {
     member.stop().await;
 }
 
+/// The lease is the time for which a client can be sure that its session is alive. The grace is how
+/// long a session survives a disconnect; it is tried below and above the session timeout.
 #[tokio::test]
 async fn the_lease_ends_before_the_session_expires() {
     let folder = folder();
@@ -319,6 +321,7 @@ async fn there_is_one_leader_at_a_time_and_a_former_leader_cannot_write() {
         let client = client.clone();
         async move { client.multi(ops).await }
     };
+    // `guard()` is an operation that fails the multi once that leadership is over.
     let results = tokio::select! {
         _ = &mut second => panic!("two leaders"),
         results = write(&one, first.guard(), "one") => results.unwrap(),
@@ -334,7 +337,8 @@ async fn there_is_one_leader_at_a_time_and_a_former_leader_cannot_write() {
     member.stop().await;
 }
 
-/// Does nothing unless the next test runs it, in a process that this test kills.
+/// Not a test: `spawn_member` runs it in a child process, as a member that can be killed. It reads
+/// its address from the file `listen` and reports the bound one in `listening`.
 #[tokio::test]
 async fn member_to_be_killed() {
     let Some(folder) = std::env::var_os("OTTLA_TEST_FOLDER") else { return };
@@ -370,6 +374,7 @@ fn spawn_member(folder: &Path) -> (KillOnDrop, SocketAddr) {
     loop {
         let listening = std::fs::read_to_string(folder.join("listening")).unwrap_or_default();
         if let Ok(address) = listening.parse() {
+            // The next process must use the same port, where the client looks for it.
             std::fs::write(folder.join("listen"), listening).unwrap();
             return (child, address);
         }

@@ -1,4 +1,8 @@
 //! The controller election of a broker whose view of the tree lags or gets no updates.
+//!
+//! An image is a broker's immutable view of the cluster's metadata, built from the coordinator's
+//! tree of znodes. A campaign is the task by which a broker tries to become the controller, by
+//! creating an ephemeral znode.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -74,6 +78,7 @@ impl Fixture {
         self.publisher.publish(Arc::new(image));
     }
 
+    /// The session that owns the controller's znode.
     async fn holder(&self) -> Option<SessionId> {
         let found = self.client.exists(ControllerRegistration::PATH).await.unwrap();
         found.map(|stat| stat.ephemeral_owner)
@@ -142,6 +147,7 @@ async fn the_controller_sees_the_cluster_while_its_broker_is_busy_with_the_disk(
         // Blocks until the test drops the sender.
         let _ = busy.lock().unwrap().recv();
     });
+    // `known` gets each image at once, for the controller; `applied` only after `apply` returned.
     let (client, publishers) = (fixture.client.clone(), Publishers { known, applied });
     fixture.shutdown.spawn(follow(client, publishers, only(apply), fixture.shutdown.clone()));
     let has = |id| move |image: &MetadataImage| image.brokers.contains_key(&BrokerId(id));
@@ -232,6 +238,7 @@ async fn ten_thousand_partitions_get_new_leaders_in_a_few_transactions() {
     let gone = image.wait_until(TIMEOUT, |image| image.brokers.len() == 1).await.unwrap();
     let done = image.wait_until(TIMEOUT, |image| are_all_led_by(image, BROKER)).await.unwrap();
     println!("10,000 partitions: {} ms", began.elapsed().as_millis());
+    // Each transaction takes one zxid.
     assert!(done.zxid.0 - gone.zxid.0 <= 12, "{} to {}", gone.zxid, done.zxid);
     assert!(shutdown.finish(TIMEOUT).await, "something does not stop");
 }

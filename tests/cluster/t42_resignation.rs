@@ -1,4 +1,7 @@
 //! A broker that leaves the ISRs because it cannot read its logs.
+//!
+//! An eligible replica is one in the ELR (KIP-966): out of the ISR, but known to have all committed
+//! records. `leave` returns the partitions whose ISR the broker could not leave yet.
 
 use std::time::Duration;
 

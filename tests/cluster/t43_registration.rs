@@ -97,6 +97,7 @@ async fn a_restarted_broker_replaces_the_registration_of_its_earlier_process() {
     Broker::start(config(folder.path(), &coordinator), Shutdown::new()).await.unwrap().stop().await;
     // After a kill, the session of the old process lives for its timeout; this one never ends.
     let earlier = client_of(&coordinator).await;
+    // A broker that holds the lock files named in a registration knows that its process has ended.
     let registration = BrokerRegistration {
         lock_files: lock_files::names(&[folder.path().to_owned()]),
         ..BrokerRegistration::default()

@@ -1,5 +1,9 @@
 //! A coordinator is restored from an old backup while its clients are running. They notice it, and
 //! the brokers repair the tree.
+//!
+//! An image is a broker's immutable view of the cluster's metadata, built from the coordinator's
+//! tree of znodes. The repair writes back what the last image has and the tree has lost; `history`
+//! counts the repairs.
 
 use std::path::Path;
 use std::time::Duration;
@@ -181,6 +185,7 @@ async fn a_subscription_starts_over_after_a_restore_even_if_the_zxid_is_higher()
     };
     while !is_lost(&subscription.next().await.unwrap()) {}
 
+    // Keeps the client away until other writes have taken the zxid past the one that it has seen.
     proxy.hold_requests(true);
     restore(&mut brokers, copy.path()).await;
     let other = client_at(brokers.coordinator).await;

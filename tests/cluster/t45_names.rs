@@ -1,5 +1,8 @@
 //! Topics that are deleted and created again with the same name. Requests that were meant for the
 //! old topic must not change the new one.
+//!
+//! An image is a broker's immutable view of the cluster's metadata, built from the coordinator's
+//! tree of znodes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -93,6 +96,7 @@ async fn requests_with_an_outdated_topic_id_change_nothing() {
     fixture.admin.delete_topic(deleted).await.unwrap();
     fixture.create(&[]).await;
 
+    // `late` acts for a broker whose image still shows the deleted topic.
     let (publisher, image) = image_channel();
     publisher.publish(outdated.clone());
     let late = admin(&fixture.client, &image);
@@ -130,6 +134,7 @@ async fn a_new_topic_does_not_inherit_the_configuration_of_a_deleted_one() {
     let old = BTreeMap::from([("retention.ms".to_owned(), "1".to_owned())]);
     let path = ConfigOverrides::path(ConfigKind::Topics, "t");
     for configs in [&[][..], &[("cleanup.policy", "compact")]] {
+        // A config znode without a topic, as if left over from a deleted one.
         let left = ConfigOverrides::new(old.clone()).encode();
         fixture.client.create(&path, left, CreateMode::Persistent).await.unwrap();
         fixture.create(configs).await;

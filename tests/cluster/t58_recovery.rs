@@ -17,6 +17,7 @@ use tempfile::TempDir;
 /// Enough for a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
+/// The addresses and folders of an ensemble of three. Member `id` has index `id - 1`.
 struct Three {
     peers: Vec<String>,
     clients: Vec<String>,
@@ -225,6 +226,7 @@ async fn a_restored_backup_keeps_versions_acls_and_sequence_numbers() {
     let peer = &three.peers[0];
     let restored = ottla(&["--json", "restore", &file, "--dir", &used, "--peer", peer]).await;
     let restored: Value = serde_json::from_str(&restored.unwrap()).unwrap();
+    // A restore advances the zxid by 2^40, past those assigned after the backup.
     assert!(restored["zxid"].as_i64().unwrap() > newest.0 + (1 << 39), "{restored}");
     members[0].restart().unwrap();
     let after = client(&three.clients[0]).await;

@@ -13,6 +13,7 @@ use tempfile::TempDir;
 /// Enough for a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The addresses and folders of four members. Member `id` has index `id - 1`.
 struct Four {
     peers: Vec<String>,
     clients: Vec<String>,

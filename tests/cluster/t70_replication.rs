@@ -1,5 +1,8 @@
 //! Replication between three brokers: every record that was acknowledged with `acks=all` is on all
 //! replicas, also after brokers stop and start.
+//!
+//! An image is a broker's immutable view of the cluster's metadata, built from the coordinator's
+//! tree of znodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -300,6 +303,7 @@ async fn a_client_cannot_fetch_as_a_replica_or_advance_the_high_watermark() {
     // The same holds after an authentication with an invalid proof.
     let mechanism = SaslHandshakeRequest { mechanism: "OTTLA-BROKER".into() };
     assert_eq!(client.call(1, &mechanism).await.unwrap().error_code, 0);
+    // The first message of the brokers' handshake: version, own ID, the peer's ID and a nonce.
     let mut hello = vec![1];
     hello.extend(2_i32.to_be_bytes());
     hello.extend(leader.to_be_bytes());

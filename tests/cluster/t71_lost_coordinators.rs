@@ -44,6 +44,7 @@ async fn brokers_without_coordinators_keep_serving_and_report_it() {
     admin.create_topic(&NewTopic::new(TOPIC, 1, 3)).await.unwrap();
     produce(&cluster, Acks::All).await;
     let described = admin.describe_cluster(false).await.unwrap();
+    // DescribeCluster reports the age of the metadata only while no coordinator can be reached.
     assert_eq!(metadata_age::get(&described), None);
 
     brokers.stop_coordinator().await;

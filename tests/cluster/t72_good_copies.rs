@@ -1,4 +1,7 @@
 //! A replica that lost records never makes the others delete theirs, whichever broker starts first.
+//!
+//! An image is a broker's immutable view of the cluster's metadata, built from the coordinator's
+//! tree of znodes.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -1,4 +1,7 @@
 //! After the response to a change of a topic, every broker shows the change.
+//!
+//! A broker shows it in its image: the view of the cluster's metadata from which it answers
+//! requests.
 
 use ottla_client::admin::{Admin, NewTopic};
 use ottla_client::cluster::{Cluster, ClusterOptions};

@@ -1,4 +1,7 @@
 //! Changes of leaders and replicas: controlled shutdowns, elections and reassignments.
+//!
+//! An image is a broker's immutable view of the cluster's metadata, built from the coordinator's
+//! tree of znodes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -58,6 +61,7 @@ async fn elect(admin: &Admin, election: ElectionType) -> Option<ErrorCode> {
     results[0].1.as_ref().err().and_then(|error| error.code())
 }
 
+/// Returns the error, if any. `None` for `replicas` cancels the reassignment.
 async fn reassign(admin: &Admin, replicas: Option<&[i32]>) -> Option<ErrorCode> {
     let moves = BTreeMap::from([(named(0), replicas.map(ids))]);
     let results = admin.alter_partition_reassignments(&moves).await.unwrap();
@@ -68,9 +72,9 @@ async fn reassign(admin: &Admin, replicas: Option<&[i32]>) -> Option<ErrorCode> 
 async fn a_broker_hands_over_its_leaderships_before_it_stops() {
     let (mut brokers, admin) = cluster(3, &[1, 2, 3], &[]).await;
     brokers.stop_broker(1).await.unwrap();
-    // The session is still open, so the partition had a leader all the time.
     until(&brokers, 2, |partition| partition.leader == Some(BrokerId(2))).await;
     let handed_over = partition(&brokers, 2);
+    // A single change of the leader: the partition had one all the time.
     assert_eq!((handed_over.leader_epoch, handed_over.isr), (1, ids(&[2, 3])));
     assert_eq!(
         elect(&admin, ElectionType::Preferred).await,

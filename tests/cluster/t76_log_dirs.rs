@@ -138,6 +138,7 @@ async fn a_replica_can_only_move_to_a_log_directory_of_its_broker() {
     let elsewhere = Path::new("/no/such/dir");
     assert_eq!(move_to(&admin, 1, elsewhere).await, ErrorCode::LogDirNotFound);
     assert_eq!(move_to(&admin, 1, &dir).await, ErrorCode::UnknownTopicOrPartition);
+    // This topic takes directory 0, so the next one goes to directory 1.
     admin.create_topic(&NewTopic::new("another", 1, 1)).await.unwrap();
     admin.create_topic(&NewTopic::new(TOPIC, 1, 1)).await.unwrap();
     until_in(&admin, 1, &dir).await;

@@ -85,6 +85,7 @@ async fn a_broker_can_configure_topics_that_another_broker_has_just_created() {
         let name = spec.name.as_str().into();
         brokers.broker(1).parts().admin.create_topic(spec, false).await.unwrap();
         let resource = AlterConfigsResource {
+            // A topic.
             resource_type: 2,
             resource_name: name,
             ..AlterConfigsResource::default()
@@ -104,6 +105,7 @@ async fn a_broker_can_configure_topics_that_another_broker_has_just_created() {
 async fn a_resource_that_occurs_twice_in_a_request_is_not_changed() {
     let brokers = Brokers::start(1, &[]).await.unwrap();
     let setting = |value: &str| AlterConfigsResource {
+        // A group.
         resource_type: 32,
         resource_name: "group".into(),
         configs: vec![AlterableConfig {

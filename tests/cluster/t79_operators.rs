@@ -1,4 +1,7 @@
 //! `ottla cluster` and `ottla topics` with several brokers, some of them stopped.
+//!
+//! An image is a broker's immutable view of the cluster's metadata, built from the coordinator's
+//! tree of znodes.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -1,5 +1,9 @@
 //! Brokers that log in to their coordinator: the ACLs of new znodes, and the upgrade of data that
 //! an earlier build left open.
+//!
+//! In protected mode, a listener without a login serves only its own machine, unless
+//! `insecure.listeners` names it. `MARKER_FILE` turns that on for a new data folder; folders of
+//! earlier builds do not get it.
 
 use std::path::Path;
 use std::time::Duration;
@@ -116,6 +120,7 @@ async fn a_broker_with_an_identity_protects_the_open_nodes_of_an_earlier_build()
         let refused = broker(&data, &server, "").await.err().unwrap();
         assert!(refused.contains("coordinator.user"), "{refused}");
 
+        // The stranger has read the secret. Deleting it makes the broker create a new one.
         owner.delete(InterBrokerSecret::PATH, None).await.unwrap();
         let running = broker(&data, &server, LOGIN).await.unwrap();
         assert_ne!(owner.get(InterBrokerSecret::PATH).await.unwrap().unwrap().0, leaked);

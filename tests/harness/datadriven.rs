@@ -67,6 +67,7 @@ pub fn run_files<S>(folder: &Path, state: impl Fn() -> S, run: impl Fn(&mut S, &
     }
 }
 
+/// Runs the steps of one file, and compares or, with `UPDATE=1`, rewrites their output.
 fn tell<S>(file: &Path, state: &mut S, run: impl Fn(&mut S, &Step) -> String) {
     let text = std::fs::read_to_string(file).unwrap_or_else(|error| panic!("{file:?}: {error}"));
     let update = std::env::var_os("UPDATE").is_some_and(|value| value == "1");

@@ -64,7 +64,8 @@ impl Node {
         RawClient::connect(self.address).await
     }
 
-    /// Stops the node cleanly and starts it again with the same data.
+    /// Stops the node cleanly and starts it again with the same data, on new ports and without the
+    /// `properties` of `start`.
     pub async fn restart(self) -> anyhow::Result<Self> {
         let Self { broker, shutdown, dir, .. } = self;
         broker.stop().await;

@@ -149,11 +149,14 @@ impl DevProcess {
             .with_context(|| format!("cannot run {}", binary.display()))?;
         let stdout = child.stdout.take().context("its output is not piped")?;
         let (ready, wait) = mpsc::channel();
+        // `ottla dev --json` prints its addresses once it is ready. A thread reads them, since a
+        // read from a pipe has no timeout.
         std::thread::spawn(move || {
             let mut line = String::new();
             let read = BufReader::new(stdout).read_line(&mut line);
             let _ = ready.send(read.map(|_| line));
         });
+        // Built before the wait, so that an error drops it and kills the process.
         let mut started =
             Self { binary, dir, flags, child, coordinator: String::new(), brokers: Vec::new() };
         let line =
@@ -225,6 +228,7 @@ pub fn run(mut command: Command, input: &str) -> anyhow::Result<Output> {
     let mut child = command.spawn()?;
     let mut stdin = child.stdin.take().context("its input is not piped")?;
     let input = input.to_owned();
+    // In a thread: the command may fill its output pipe before it has read all input.
     let writer = std::thread::spawn(move || stdin.write_all(input.as_bytes()));
     let output = child.wait_with_output()?;
     // Writing fails if the command exits without reading its input.

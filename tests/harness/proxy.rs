@@ -69,6 +69,7 @@ impl Drop for Proxy {
     }
 }
 
+/// Forwards one connection until either side closes it or the next `cut`.
 async fn carry(client: TcpStream, server: SocketAddr, mut state: watch::Receiver<NetworkState>) {
     let Ok(server) = TcpStream::connect(server).await else { return };
     let _ = (client.set_nodelay(true), server.set_nodelay(true));
@@ -85,6 +86,7 @@ async fn carry(client: TcpStream, server: SocketAddr, mut state: watch::Receiver
     }
 }
 
+/// Copies one direction, and pauses while `waits` is true.
 async fn pump(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,

@@ -1,4 +1,8 @@
 //! Creating, changing and deleting topics, and configurations.
+//!
+//! Error codes as numbers: 3 UNKNOWN_TOPIC_OR_PARTITION, 17 INVALID_TOPIC_EXCEPTION, 42
+//! INVALID_REQUEST, 100 UNKNOWN_TOPIC_ID. Config sources: 1 the topic, 2 the broker (dynamic), 3
+//! all brokers (dynamic), 5 the default. Config operations: 0 set, 2 append.
 
 use ottla_common::kafka::ErrorCode;
 use ottla_common::kafka::messages::alter_configs::{self, AlterConfigsRequest};
@@ -28,6 +32,7 @@ use ottla_tests::raw::RawClient;
 
 use crate::helpers::{all_topics, create};
 
+/// Resource types of the config APIs.
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 const BROKER_LOGGER: i8 = 8;

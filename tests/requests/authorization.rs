@@ -135,7 +135,8 @@ pub fn add<T: Default>(list: &mut Vec<T>) -> &mut T {
     list.last_mut().unwrap()
 }
 
-/// All error codes other than 0, at any depth of a response.
+/// All error codes other than 0, at any depth of a response. Reads them from the `Debug` text, so
+/// that it works for every API.
 fn errors(response: &dyn Debug) -> Vec<i16> {
     let text = format!("{response:?}").replace(" partition_error_code: ", " error_code: ");
     let fields = text.split(" error_code: ").skip(1);

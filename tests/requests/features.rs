@@ -25,6 +25,7 @@ fn finalized(response: &ApiVersionsResponse) -> Vec<(&str, i16)> {
     features.map(|feature| (&*feature.name, feature.max_version_level)).collect()
 }
 
+/// Sets `group.version`. `upgrade_type` is 1 for an upgrade, 2 for a safe downgrade.
 async fn update(client: &mut RawClient, level: i16, upgrade_type: i8) -> (ErrorCode, String) {
     let update = FeatureUpdateKey {
         feature: "group.version".into(),
@@ -76,6 +77,7 @@ async fn the_consumer_protocol_can_be_disabled_and_enabled() {
     let transactions = ("transaction.version", 2);
     assert_eq!(finalized(&before), [replicas, ("group.version", 1), transactions]);
     assert_eq!(before.supported_features.len(), 3);
+    // Versions below 4 leave out supported features whose minimum is 0.
     let old = features(&mut client, 3).await;
     assert_eq!((old.supported_features.len(), finalized(&old).len()), (1, 3), "KAFKA-17011");
     assert_eq!(heartbeat(&mut client).await, ErrorCode::None);

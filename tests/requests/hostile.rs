@@ -29,6 +29,8 @@ async fn a_broker_survives_malformed_requests() {
     let node = Node::start(&[("auto.create.topics.enable", "false")]).await.unwrap();
     create(&mut node.client().await.unwrap(), "t", 2).await;
 
+    // Tokio catches the panic of a task, so only a hook sees it. The hook is global: it also counts
+    // panics of other tests in this process.
     let panics = Arc::new(AtomicUsize::new(0));
     let (counted, shown) = (Arc::clone(&panics), panic::take_hook());
     panic::set_hook(Box::new(move |info| {
@@ -58,6 +60,7 @@ fn random_body(random: &mut Rng) -> Vec<u8> {
     let version = random.i16(api.min..=api.max);
     let mut bytes = api.key.code().to_be_bytes().to_vec();
     bytes.extend(version.to_be_bytes());
+    // The correlation ID, a null client ID and, in flexible versions, no tagged fields.
     bytes.extend(1_i32.to_be_bytes());
     bytes.extend([0xff, 0xff]);
     if api.key.is_flexible(version) {
@@ -86,7 +89,7 @@ fn damaged(random: &mut Rng) -> Vec<u8> {
         encode_request(version, 1, Some(&client_id), &request)
     };
     let mut bytes = frame.unwrap().to_bytes().unwrap()[4..].to_vec();
-    // The header stays valid, so that the request reaches a handler.
+    // The header, at most 18 bytes, stays valid, so that the request reaches a handler.
     for _ in 0..random.usize(1..4) {
         let at = random.usize(18..bytes.len());
         match random.u8(..4) {

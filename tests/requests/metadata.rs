@@ -1,4 +1,8 @@
 //! ApiVersions, Metadata, DescribeCluster and DescribeTopicPartitions.
+//!
+//! Error codes as numbers: 3 UNKNOWN_TOPIC_OR_PARTITION, 17 INVALID_TOPIC_EXCEPTION. Authorized
+//! operations are a bit for each ACL operation: 3576 is all of a topic, 8096 all of the cluster,
+//! and `i32::MIN` means that they were not requested.
 
 use ottla_common::kafka::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 use ottla_common::kafka::messages::describe_cluster::DescribeClusterRequest;

@@ -50,6 +50,9 @@ async fn offsets_are_found_by_timestamp_and_by_each_versions_special_timestamps(
     put(&mut client, "t", &["a", "b", "c"]).await;
     let unsupported = ErrorCode::UnsupportedVersion.code();
     for version in 1..=11 {
+        // -1 latest, -2 earliest, -3 highest timestamp, -4 earliest local, -5 latest tiered, -6
+        // earliest pending upload; -7 is not defined. The records have timestamps from
+        // 1,700,000,000,000 on, 1 ms apart.
         for (timestamp, from_version, offset) in [
             (-1, 1, 3),
             (-2, 1, 0),

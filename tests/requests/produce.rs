@@ -129,6 +129,7 @@ async fn invalid_batches_are_refused_for_each_partition() {
     let mut corrupt = good.to_vec();
     *corrupt.last_mut().unwrap() ^= 1;
     let mut old = good.to_vec();
+    // The magic byte.
     old[16] = 1;
     let transactional =
         batch(&["a"], BatchOptions { transactional: true, producer_id: 1, ..Default::default() });

@@ -10,6 +10,7 @@ use ottla_common::kafka::messages::describe_client_quotas::{
 use ottla_tests::node::Node;
 use ottla_tests::raw::RawClient;
 
+/// The match types of DescribeClientQuotas.
 const EXACT: i8 = 0;
 const DEFAULT: i8 = 1;
 const ANY: i8 = 2;

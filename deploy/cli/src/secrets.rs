@@ -47,6 +47,7 @@ fn ask(prompt: &str) -> anyhow::Result<Secret> {
     let mut silent = usual.clone();
     // Without ISIG, Ctrl-C cannot end the process while the terminal has no echo.
     silent.local_modes.remove(LocalModes::ECHO | LocalModes::ISIG);
+    // Instead, Ctrl-C ends the line. The read then returns without a line feed.
     silent.special_codes[rustix::termios::SpecialCodeIndex::VEOL] = CONTROL_C;
     tcsetattr(io::stdin(), OptionalActions::Flush, &silent)?;
     eprint!("{prompt}: ");

@@ -50,7 +50,9 @@ pub struct Session {
     incoming: BytesMut,
     outgoing: BytesMut,
     next_xid: i32,
+    /// The highest zxid in a reply. A server that is behind it refuses to resume the session.
     zxid: i64,
+    /// The session's ID and password, for `resume`.
     granted: ConnectResponse,
 }
 

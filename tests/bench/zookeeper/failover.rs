@@ -65,6 +65,7 @@ async fn write(
 /// Kills the process during writes. Returns when the first and the last session could write again.
 pub async fn run(servers: &[SocketAddr], kill: Kill) -> anyhow::Result<Value> {
     let mut first = Session::open(server_of(servers, 0)?).await?;
+    // `ask` ignores error codes: the nodes may exist from an earlier run.
     first.ask(&create("/failover".to_owned(), b"")).await?;
     for number in 0..kill.sessions {
         first.ask(&create(format!("/failover/{number}"), b"")).await?;

@@ -71,6 +71,7 @@ struct Results {
 /// A session's state.
 struct Worker {
     servers: Rc<[SocketAddr]>,
+    /// The session's number, from 0.
     number: usize,
     load: Rc<Load>,
     data: Rc<[u8]>,
@@ -172,6 +173,7 @@ async fn prepare(servers: &[SocketAddr], load: &Load, run: u64, data: &[u8]) -> 
         let sets = load.work != Work::Create;
         for name in batch {
             session.put(&create(name.clone(), if sets { data } else { b"" }));
+            // The node may exist from an earlier run, with data of another size.
             if sets {
                 session.put(&set(name.clone(), data));
             }

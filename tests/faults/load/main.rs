@@ -65,10 +65,13 @@ fn read_security(path: &str) -> Result<ClientSecurity, ConfigError> {
     ClientSecurity::from_properties(&settings)
 }
 
+/// What became of the records of all writers.
 struct Outcomes {
     acknowledged: Vec<StoredRecord>,
+    /// The number of records whose delivery failed: they may be in the log or not.
     unknown: u64,
     gaps: Gaps,
+    /// The partitions that acknowledged a record since the last `pulse`.
     alive: BTreeSet<i32>,
     /// For each partition the last error that failed a record.
     problems: BTreeMap<i32, String>,

@@ -52,12 +52,14 @@ pub async fn write(
                 ..ProducerRecord::default()
             };
             let Ok(delivery) = producer.send(record).await else { break };
+            // `settle` fills in the offset.
             let placed = StoredRecord { partition, offset: -1, value };
             if in_flight.send((placed, delivery)).await.is_err() {
                 break;
             }
             tokio::time::sleep(Duration::from_micros(arguments.pause_us)).await;
         }
+        // Closing the channel lets `settle` end after the last outcome.
         drop(in_flight);
         settled.await?;
         producer.close(TIMEOUT).await;

@@ -32,6 +32,7 @@ ottla_common::for_each_api!(by_key);
 fuzz_target!(|data: &[u8]| {
     let mut reader = Reader::new(Bytes::copy_from_slice(data));
     let Ok(header) = decode_header(&mut reader) else { return };
+    // An ApiVersions request of an unknown version has a valid header, but no body to decode.
     if !header.unsupported_api_versions {
         decode_body(header.api_key, header.api_version, &mut reader);
     }

@@ -54,14 +54,19 @@ pub fn check<M: Model>(model: &M, operations: &[Timed<M::Operation>]) -> Verdict
 struct Search<'a, M: Model> {
     model: &'a M,
     operations: &'a [Timed<M::Operation>],
-    /// Links of the list. Operation `n` has its request at `2 * n` and its response at `2 * n + 1`.
+    /// Links of the list, whose elements are called moments. Operation `n` has its request at `2 *
+    /// n` and its response at `2 * n + 1`. The last two indexes are the sentinels: head and tail.
     next: Vec<usize>,
     previous: Vec<usize>,
     head: usize,
+    /// A bit for each applied operation.
     done: Vec<u64>,
     done_count: usize,
+    /// Lowe's cache: every `done` that was reached, with the state that it led to.
     seen: HashSet<(Vec<u64>, M::State)>,
+    /// The applied operations in their order, each with the state before it.
     stack: Vec<(usize, M::State)>,
+    /// For the report: the highest `done_count` at a dead end, and the operation that blocked it.
     furthest: (usize, usize),
 }
 
@@ -110,10 +115,12 @@ impl<'a, M: Model> Search<'a, M> {
         let mut state = self.model.initial();
         let mut moment = self.next[self.head];
         for _ in 0..ATTEMPTS_MAX {
+            // Operations without a response need not be applied.
             if answered_done == answered {
                 return Verdict::Linearizable;
             }
             let number = moment / 2;
+            // The tail counts as a response: there is nothing more to try.
             let is_answer = moment % 2 == 1 || number >= self.operations.len();
             if !is_answer {
                 let operation = &self.operations[number];
@@ -144,13 +151,16 @@ impl<'a, M: Model> Search<'a, M> {
         Verdict::GivenUp
     }
 
-    /// Whether this set of operations leads to this state for the first time.
+    /// Whether the applied operations and `number` lead to this state for the first time. Adds them
+    /// to the cache.
     fn is_new(&mut self, number: usize, after: &M::State) -> bool {
         let mut done = self.done.clone();
         done[number / 64] |= 1 << (number % 64);
         self.seen.insert((done, after.clone()))
     }
 
+    /// Marks an operation as applied and unlinks its moments. They keep their own links, for
+    /// `put_back`.
     fn take(&mut self, number: usize) {
         for moment in [2 * number, 2 * number + 1] {
             let (before, after) = (self.previous[moment], self.next[moment]);
@@ -161,6 +171,7 @@ impl<'a, M: Model> Search<'a, M> {
         self.done_count += 1;
     }
 
+    /// Undoes the last `take`. The kept links are only valid in exactly the reverse order.
     fn put_back(&mut self, number: usize) {
         for moment in [2 * number + 1, 2 * number] {
             let (before, after) = (self.previous[moment], self.next[moment]);

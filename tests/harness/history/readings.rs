@@ -21,7 +21,9 @@ pub enum Anomaly {
 /// Everything that the consumers of a topic saw.
 #[derive(Clone, Debug, Default)]
 pub struct Readings {
+    /// The first value that was read, by partition and offset.
     seen: BTreeMap<(i32, i64), String>,
+    /// The last end offset of each partition.
     ends: BTreeMap<i32, i64>,
     anomalies: Vec<Anomaly>,
 }

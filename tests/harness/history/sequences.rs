@@ -31,6 +31,8 @@ pub fn problems(history: &[Entry]) -> Vec<String> {
                     .push(format!("{parent}: {count} numbers are missing, the first is {first}"));
             }
         }
+        // Goes through the requests in the order in which they were sent. `highest` is the highest
+        // number whose response had arrived by then.
         made.sort_by_key(|(entry, _)| entry.start_ns);
         let mut answered: Vec<(u64, u64)> =
             made.iter().map(|(entry, number)| (entry.end_ns, *number)).collect();

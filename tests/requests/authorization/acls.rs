@@ -1,4 +1,8 @@
 //! CreateAcls, DescribeAcls and DeleteAcls, and the ACLs in the coordinators' tree.
+//!
+//! `Guarded` is a cluster with an authorizer and the topic `t`; its `grant` replaces all ACLs of
+//! the client's user. In a right, `!` in front denies and `+` at the end makes a prefix. Error
+//! codes: 29 TOPIC_AUTHORIZATION_FAILED, 42 INVALID_REQUEST, 44 POLICY_VIOLATION.
 
 use ottla_common::acl::{ANY_CODE, AclFilter, PatternFilter};
 use ottla_common::coordination::client::{Client, ClientConfig};

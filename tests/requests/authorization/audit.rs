@@ -1,4 +1,5 @@
-//! The audit log.
+//! The audit log. `Guarded` is a cluster with an authorizer and the topic `t`; its `grant` replaces
+//! all ACLs of the client's user without a request, so it is not audited.
 
 use std::time::Instant;
 

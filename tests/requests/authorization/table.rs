@@ -36,12 +36,14 @@ const DESCRIBE: Need = ("Describe Cluster", 31);
 const ALTER_CONFIGS: Need = ("AlterConfigs Cluster", 31);
 const DESCRIBE_CONFIGS: Need = ("DescribeConfigs Cluster", 31);
 
+/// A request and the rights that it needs.
 struct Row {
     key: ApiKey,
     /// In the order in which they are checked.
     needs: Vec<Need>,
     /// The request in each version that can express it.
     frames: Vec<(i16, Bytes)>,
+    /// Decodes a response of this API in a version, and returns its error codes.
     errors: fn(Bytes, i16) -> Vec<i16>,
 }
 
@@ -68,6 +70,8 @@ impl Row {
         self
     }
 
+    /// Replaces all ACLs and sends the request in each version. `denial` must be the only error;
+    /// without one, any error but a denial is accepted, since most requests are not valid.
     async fn expect(&self, guarded: &mut Guarded, acls: Vec<AclBinding>, denial: Option<i16>) {
         let rights: Vec<String> = acls.iter().map(ToString::to_string).collect();
         guarded.set_acls(acls).await;
@@ -179,6 +183,7 @@ fn topics() -> Vec<Row> {
             add(&mut r.topics).name = "t".into();
         }),
     ];
+    // Resource types: 2 topic, 32 group, 4 broker, 8 broker logger, 16 client metrics.
     for (kind, name, describe, alter) in [
         (2, "t", ("DescribeConfigs Topic t", 29), ("AlterConfigs Topic t", 29)),
         (32, "g", ("DescribeConfigs Group g", 30), ("AlterConfigs Group g", 30)),

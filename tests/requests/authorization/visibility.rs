@@ -1,5 +1,9 @@
 //! What a user can learn about resources on which it has no rights, and how soon a changed ACL
 //! applies to what it has begun.
+//!
+//! `Guarded` is a cluster with an authorizer and the topic `t`; its `grant` replaces all ACLs of
+//! the client's user. In a right, `!` in front denies and `+` at the end makes a prefix. Error
+//! codes 29, 30, 31 and 53 are TOPIC, GROUP, CLUSTER and TRANSACTIONAL_ID_AUTHORIZATION_FAILED.
 
 use std::collections::BTreeSet;
 
@@ -12,6 +16,7 @@ use ottla_common::types::TopicId;
 use super::{Guarded, add, errors};
 use crate::helpers::{all_topics, batch, fetch, produce, put, values};
 
+/// Bits of `authorized_operations`: 1 shifted by the code of the ACL operation.
 const READ: i32 = 1 << 3;
 const DESCRIBE: i32 = 1 << 8;
 

@@ -59,6 +59,7 @@ impl Change {
         if self.is_unsafe { UNSAFE_DOWNGRADE } else { SAFE_DOWNGRADE }
     }
 
+    /// The level that each `--feature` asks for. With `is_disabled`, the flags are bare names.
     fn levels(&self, is_disabled: bool) -> anyhow::Result<BTreeMap<String, i16>> {
         let mut levels = BTreeMap::new();
         for text in &self.feature {
@@ -157,6 +158,7 @@ async fn update(
         ..UpdateFeaturesRequest::default()
     };
     let response = arguments.common.cluster().await?.send_to_any(&request).await?;
+    // Only the top-level error is read: it is reported for every feature.
     let code = ErrorCode::from_code(response.error_code);
     for (name, level) in &levels {
         let is_disabled = operation == "disable";

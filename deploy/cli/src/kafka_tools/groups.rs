@@ -1,4 +1,4 @@
-//! `kafka-groups`.
+//! `kafka-groups`: lists groups of all types. `kafka-consumer-groups` shares its helpers.
 
 use clap::Parser;
 use ottla_client::admin::{Admin, ListedGroup};

@@ -221,6 +221,7 @@ pub async fn log_dirs(arguments: &LogDirs) -> anyhow::Result<()> {
 
 /// Runs `kafka-get-offsets`.
 pub async fn get_offsets(arguments: &GetOffsets) -> anyhow::Result<()> {
+    // The special timestamps of ListOffsets.
     let timestamp = match arguments.time.as_str() {
         "latest" => -1,
         "earliest" => -2,

@@ -85,6 +85,7 @@ pub async fn run(arguments: &LeaderElection) -> anyhow::Result<()> {
     elect(arguments.election_type, &admin, partitions).await
 }
 
+/// Without `partitions`, the election is for all partitions of the cluster.
 async fn elect(
     election: Election,
     admin: &Admin,

@@ -80,6 +80,7 @@ pub async fn run(arguments: &MetadataQuorum) -> anyhow::Result<()> {
 }
 
 async fn ask(admin: &Admin) -> anyhow::Result<DescribeQuorumResponse> {
+    // DescribeQuorum names the quorum by partition 0 of KRaft's metadata topic.
     let topic = request::TopicData {
         topic_name: "__cluster_metadata".into(),
         partitions: vec![request::PartitionData::default()],

@@ -81,6 +81,8 @@ async fn run_client(tool: &'static str, arguments: Vec<OsString>) -> anyhow::Res
         }
         "kafka-cluster" => with(arguments, async |flags| inspection::cluster(&flags).await).await,
         "kafka-configs" => {
+            // `--entity-default` becomes an empty `--entity-name`, to keep its order among the
+            // names.
             let arguments = configs::with_defaults_named(arguments);
             with(arguments, async |flags| configs::run(&flags).await).await
         }
@@ -141,6 +143,7 @@ const FORMER_FLAGS: [&str; 2] = ["--broker-list", "--zookeeper"];
 fn parse<T: Parser>(arguments: Vec<OsString>) -> anyhow::Result<Option<T>> {
     match T::try_parse_from(arguments) {
         Ok(parsed) => Ok(Some(parsed)),
+        // Clap reports `--help` and `--version` as errors too, but for standard output.
         Err(error) if error.use_stderr() => {
             if let Some(ContextValue::String(flag)) = error.get(ContextKind::InvalidArg)
                 && FORMER_FLAGS.contains(&flag.as_str())
@@ -160,6 +163,7 @@ fn parse<T: Parser>(arguments: Vec<OsString>) -> anyhow::Result<Option<T>> {
     }
 }
 
+/// Runs `tool` with the parsed flags, unless they ask for the help or the version.
 async fn with<T: Parser>(
     arguments: Vec<OsString>,
     tool: impl AsyncFnOnce(T) -> anyhow::Result<()>,

@@ -22,7 +22,7 @@ use crate::properties::Properties;
 
 const METRICS_ADVICE: &str = "the brokers serve metrics (http.listen, /metrics); leave it out here";
 
-/// How long a transaction is, in milliseconds, unless a flag says it.
+/// The default of `--transaction-duration-ms`.
 const TRANSACTION_MS: u64 = 3_000;
 
 /// This tool is used to verify the producer performance.
@@ -104,6 +104,7 @@ fn print(line: impl Display) -> anyhow::Result<()> {
 pub async fn producer(arguments: &ProducerPerf) -> anyhow::Result<()> {
     refuse("--print-metrics", arguments.print_metrics, METRICS_ADVICE)?;
     let id = arguments.transactional_id.as_ref().map(|id| format!("transactional.id={id}"));
+    // Later texts override earlier ones, so `--transactional-id` comes last.
     let texts = arguments.producer_props.iter().chain(&arguments.command_property).chain(&id);
     let properties = Properties::new(arguments.common.command_config.as_deref(), texts)?;
     let cluster = arguments.common.connect_producer(&properties, &PRODUCER_KEYS).await?;
@@ -139,6 +140,7 @@ fn commit_interval(arguments: &ProducerPerf, properties: &Properties) -> Option<
 /// Prints what was sent in each interval, until a line cannot be printed.
 async fn print_progress(arguments: &ProducerPerf, counters: &Counters) -> anyhow::Error {
     let interval = Duration::from_millis(arguments.reporting_interval);
+    // The first tick is immediate; skip it.
     let mut ticks = tokio::time::interval(interval);
     ticks.tick().await;
     loop {

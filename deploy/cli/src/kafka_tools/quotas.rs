@@ -13,7 +13,8 @@ const OF_CLIENTS: [&str; 4] =
     ["producer_byte_rate", "consumer_byte_rate", "request_percentage", "controller_mutation_rate"];
 const OF_ADDRESSES: [&str; 1] = ["connection_creation_rate"];
 
-/// The parts of a quota entity with their names. An empty name is the default.
+/// The entity types of the command line, each with its name: empty for the default entity, `None`
+/// if no name was given, which `describe` takes as any name.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Entities {
     parts: Vec<(QuotaPart, Option<String>)>,
@@ -61,6 +62,7 @@ impl Entities {
         if is_address { &OF_ADDRESSES } else { &OF_CLIENTS }
     }
 
+    /// The one entity to alter. In the result, as on the wire, `None` is the default entity.
     fn entity(&self) -> anyhow::Result<ClientQuotaEntity> {
         if self.parts.iter().all(|(_, name)| name.is_none()) {
             return Err(misuse(
@@ -75,7 +77,8 @@ impl Entities {
         parts.collect()
     }
 
-    /// The name of the entity if it is only a user: `None` for all, empty for the default.
+    /// `None` unless the only type is `users`. Then its name: `None` for all users, empty for the
+    /// default.
     fn user(&self) -> Option<Option<&str>> {
         match self.parts.as_slice() {
             [(QuotaPart::User, name)] => Some(name.as_deref()),
@@ -93,6 +96,7 @@ impl Entities {
             return credentials::alter(admin, user, changes).await;
         }
         let changes = self.quota_changes(changes)?;
+        // Removing a quota that is not set is an error of this tool.
         let set = quotas::values(admin, &entity).await?;
         let removed = changes.iter().filter(|(_, value)| value.is_none());
         let missing: Vec<&str> =
@@ -116,6 +120,7 @@ impl Entities {
         }
     }
 
+    /// Checks the keys and parses the values. `None` removes a quota.
     fn quota_changes(
         &self,
         changes: &[ConfigChange],

@@ -133,6 +133,7 @@ pub async fn run(arguments: &ReassignPartitions) -> anyhow::Result<()> {
     } else {
         cancel_reassignment(&admin, &plan).await?;
     }
+    // A broker has one throttle for all reassignments, so it stays while any is in progress.
     if arguments.preserve_throttles || reassign::is_moving(&admin).await? {
         return Ok(());
     }
@@ -190,6 +191,7 @@ async fn start(arguments: &ReassignPartitions, admin: &Admin, plan: &Plan) -> an
             "Warning: You must run --verify periodically, until the reassignment completes, to \
              ensure the throttle is removed.",
         )?;
+        // Before the start, so that no replica is copied at full speed.
         throttles::set(admin, plan, &present, bytes_per_second).await?;
         print(format_args!("The inter-broker throttle limit was set to {bytes_per_second} B/s"))?;
     }
@@ -203,6 +205,7 @@ async fn start(arguments: &ReassignPartitions, admin: &Admin, plan: &Plan) -> an
     }
     let timeout = arguments.timeout.and_then(|ms| u64::try_from(ms).ok());
     let timeout = timeout.map_or(reassign::LOG_DIRS_TIMEOUT, Duration::from_millis);
+    // Retries until the timeout while the new replicas do not exist yet.
     let begun = log_dirs::begin_all(admin, &moves, timeout).await?;
     let s = if begun.len() == 1 { "" } else { "s" };
     let begun: Vec<String> = begun.iter().map(ToString::to_string).collect();

@@ -101,6 +101,7 @@ pub fn start_coordinator(arguments: Vec<OsString>) -> anyhow::Result<()> {
     coordinator::run(&flags.serve)
 }
 
+/// The command line by which the link was called.
 struct Launch {
     server: Server,
     program: PathBuf,
@@ -122,14 +123,17 @@ impl Launch {
         Self { server, program, arguments, is_daemon }
     }
 
+    /// The command line for clap, which cannot parse a long flag with one dash: `-daemon` becomes
+    /// `--daemon`.
     fn long_flags(&self) -> Vec<OsString> {
         let daemon = self.is_daemon.then(|| "--daemon".into());
         let program = [self.program.clone().into_os_string()];
         program.into_iter().chain(daemon).chain(self.arguments.iter().cloned()).collect()
     }
 
-    /// Makes the absolute path of the link the server's process name, by which the `-stop` link in
-    /// the same folder finds it. With `daemon`, starts another process.
+    /// Makes the link's absolute path the server's `argv[0]`, by which the `-stop` link in the same
+    /// folder finds it. If it is not that yet, replaces this process (`exec`), which then gets here
+    /// again. With `daemon`, starts the server as another process, and the caller must not run one.
     fn prepare(&self, daemon: bool) -> anyhow::Result<()> {
         let link = link_path(&self.program)?;
         let mut command = Command::new(&link);

@@ -1,5 +1,8 @@
 //! `kafka-server-stop` and `zookeeper-server-stop` stop the servers that were started with the
 //! links in the same folder, and no others.
+//!
+//! The links are those to this program that `ottla kafka-links` creates. There are no PID files:
+//! `server_start.rs` makes the absolute path of its link the `argv[0]` of the server.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -64,6 +67,7 @@ pub fn link_path(program: &Path) -> anyhow::Result<PathBuf> {
             found.with_context(|| format!("cannot find {} in $PATH", program.display()))?
         }
     };
+    // Only the folder is resolved: resolving the link would give the path of `ottla` itself.
     let folder = folder.canonicalize().with_context(|| folder.display().to_string())?;
     Ok(folder.join(name))
 }

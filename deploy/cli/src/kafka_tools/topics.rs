@@ -185,6 +185,7 @@ async fn create_topic(arguments: &Topics, admin: &Admin) -> anyhow::Result<()> {
         print(COLLISION_WARNING)?;
     }
     let assigned = arguments.replica_assignment.as_deref().map(assignments).transpose()?;
+    // In CreateTopics, -1 means the broker's default, or that the assignment decides.
     let partitions = arguments.partitions.unwrap_or(-1);
     let topic = NewTopic {
         assignments: (0..).zip(assigned.unwrap_or_default()).collect(),
@@ -237,6 +238,7 @@ async fn alter_topics(arguments: &Topics, admin: &Admin) -> anyhow::Result<()> {
     for name in existing(arguments, admin).await? {
         let assigned = arguments.replica_assignment.as_deref().map(assignments).transpose()?;
         let current = admin.cluster().topic(&name).await?.partitions.len();
+        // The flag lists all partitions; CreatePartitions takes only the new ones.
         let added = assigned.map(|all| all.into_iter().skip(current).collect());
         topics::add_partitions(admin, &name, partitions, added).await?;
     }
@@ -289,8 +291,9 @@ impl<'a> Described<'a> {
         Self { name, partition, moving }
     }
 
-    /// The number of replicas without those that a reassignment is adding. It may have ended before
-    /// the partition was described.
+    /// The number of replicas without those that a reassignment is adding. `moving` was listed
+    /// before the partition was described, so it counts only if a broker that it adds or removes is
+    /// among the replicas.
     fn replication_factor(&self) -> usize {
         let replicas = &self.partition.replica_nodes;
         let is_replica = |broker: &BrokerId| replicas.contains(&broker.0);
@@ -340,6 +343,7 @@ fn describe_topic(
     shown.map(partition_line).try_for_each(print)
 }
 
+/// Whether a partition passes one of the filter flags. `minimum` is `min.insync.replicas`.
 fn shows(arguments: &Topics, described: &Described<'_>, minimum: usize) -> bool {
     let in_sync = described.partition.isr_nodes.len();
     let is_offline = leader(described.partition).is_none();

@@ -123,7 +123,6 @@ fn fail_with(message: impl Display, cause: impl Display) -> anyhow::Error {
     fail(format_args!("{message}: {cause}. Enable debug logging for additional detail."))
 }
 
-/// A value that may be missing.
 fn or_none(value: Option<i64>) -> String {
     value.map_or_else(|| "None".to_owned(), |value| value.to_string())
 }
