@@ -3,6 +3,8 @@
 usage: client.py BOOTSTRAP TOPIC      prints "ready", then "acknowledged N read N errors N"
 """
 
+import faulthandler
+import signal
 import sys
 import threading
 import time
@@ -11,6 +13,8 @@ from confluent_kafka import Consumer, Producer
 
 TIMEOUT_S = 60
 bootstrap, topic = sys.argv[1:3]
+# Standard error gets a trace, which is kept if the test fails.
+COMMON = {"bootstrap.servers": bootstrap, "debug": "broker,topic,cgrp"}
 errors, acknowledged, read = [], set(), set()
 stopped = threading.Event()
 
@@ -28,7 +32,7 @@ def delivered(error, message):
 
 
 def produce():
-    producer, number = Producer({"bootstrap.servers": bootstrap, "acks": "all"}), 0
+    producer, number = Producer({**COMMON, "acks": "all"}), 0
     while not stopped.is_set():
         producer.produce(topic, f"{number}".encode(), on_delivery=delivered)
         number += 1
@@ -38,8 +42,13 @@ def produce():
 
 
 def main():
+    faulthandler.register(signal.SIGQUIT)
     consumer = Consumer({
-        "bootstrap.servers": bootstrap, "group.id": f"{topic}-readers", "auto.offset.reset": "earliest",
+        **COMMON, "group.id": f"{topic}-readers", "auto.offset.reset": "earliest",
+        # librdkafka 2.16 can deadlock when it discards the handle of a stopped broker on which an OffsetForLeaderEpoch
+        # request still waits (https://github.com/confluentinc/librdkafka/issues/5476). Requests wait that long if the
+        # pause before a reconnect, by default up to 10 s, lasts until the next restart of that broker.
+        "reconnect.backoff.max.ms": 100,
         # librdkafka also reports every lost connection here, which is no error for the application.
         "error_cb": lambda error: note(error) if error.fatal() else None})
     consumer.subscribe([topic])

@@ -24,8 +24,9 @@ if [ $# -gt 1 ]; then
         git -C "$here" cat-file -e "$2^{commit}" || { echo "skipped: this clone lacks the commit $2"; exit 77; }
         mkdir -p "$work/$2"
         git -C "$here/../../../.." archive "$2" | tar -x -C "$work/$2"
+        # At the lowest priority, so that suites that run meanwhile keep their timing.
         (cd "$work/$2" && CARGO_TARGET_DIR=target CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0 \
-            cargo build --quiet --locked --package ottla-broker --package ottla-coordinator)
+            nice -n 19 cargo build --quiet --locked --package ottla-broker --package ottla-coordinator)
     fi
 fi
 exec python3 "$here/rolling.py" "$binaries" "$earlier" \
