@@ -22,6 +22,9 @@ import network  # noqa: E402
 from cluster import NODES, TOPIC, Cluster, Failed, until  # noqa: E402
 
 CLIENT_TIMEOUT_S = 150
+# How long the clients work with each mix of brokers. A broker restarts in a fraction of a second; without a pause the
+# next one stops before librdkafka has reached the new leaders, which invites its deadlock (see client.py).
+LOAD_AFTER_RESTART_S = 2
 
 
 def are_whole(cluster, topics):
@@ -49,6 +52,7 @@ def restart_all(cluster, topics, binaries):
         restart(cluster.brokers[node], binaries)
         cluster.heals()
         until(lambda: are_whole(cluster, topics), "every replica is in sync")
+        time.sleep(LOAD_AFTER_RESTART_S)
     print(f"all servers run from {binaries}", flush=True)
 
 
@@ -121,7 +125,6 @@ def main():
                 raise Failed(f"the client {name} did not start")
         for programs in binaries, earlier, binaries:
             restart_all(cluster, list(clients), programs)
-        time.sleep(2)
         for name, client in clients.items():
             output, is_good = outcome(name, client)
             print(output, flush=True)
