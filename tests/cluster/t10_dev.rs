@@ -31,6 +31,10 @@ fn records_survive_a_kill_and_a_restart() {
     dev.restart().unwrap();
     let count = ottla(&dev, &["consume", "fruit", "-f", "-e"], "").lines().count();
     assert_eq!(count, 4, "after a clean stop");
+
+    ottla(&dev, &["produce", "fruit", "--whole", "--partition", "0"], "two\nlines");
+    let last = ["consume", "fruit", "--partition", "0", "--offset", "-1", "-e", "--format", "%s"];
+    assert_eq!(ottla(&dev, &last, ""), "two\nlines");
 }
 
 /// Consuming with `-e` ends at once if all records of the partition were deleted, for every start

@@ -28,6 +28,7 @@ fn a_mistake_ends_with_2_and_a_failure_with_1() {
         &["quotas", "set", "--user", "u", "producer_byte_rate=much", "-b", NOBODY],
         &["quotas", "list", "--user", "u", "--ip-default", "-b", NOBODY],
         &["bench", "latency", "--rate", "0", "-b", NOBODY],
+        &["bench", "groups", "--members", "1", "-b", NOBODY],
         &["bench", "produce", "--transactions", "0", "-b", NOBODY],
         &["produce", "t", "--transactional-id", "i", "--acks", "1", "-b", NOBODY],
         &["transactions", "abort", "-b", NOBODY],
