@@ -75,8 +75,13 @@ impl FileSystem for SystemFiles {
 
     fn open(&self, path: &Path) -> io::Result<Box<dyn OpenFile>> {
         match OpenOptions::new().read(true).write(true).open(path) {
-            // A file that is only read, such as a backup, may lack write permission.
-            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+            // A file that is only read, such as a backup, may not be writable.
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem
+                ) =>
+            {
                 Ok(Box::new(File::open(path)?))
             }
             opened => Ok(Box::new(opened?)),
