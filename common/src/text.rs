@@ -119,7 +119,9 @@ impl<R: Read> TextStream<R> {
             let known = encoded.len();
             // Reads only what is sure to fit in `to`: a unit of two bytes becomes at most three.
             encoded.resize(known + (to.len() / 3).clamp(4, 1 << 20), 0);
-            let count = self.input.read(&mut encoded[known..])?;
+            let read = self.input.read(&mut encoded[known..]);
+            // The caller may try again, as after an interruption.
+            let count = read.inspect_err(|_| self.waiting = encoded[..known].to_vec())?;
             encoded.truncate(known + count);
             let whole = if count == 0 { encoded.len() } else { whole_units(order, &encoded) };
             if whole == 0 && count > 0 {
