@@ -74,6 +74,9 @@ pub async fn run(arguments: &LeaderElection) -> anyhow::Result<()> {
             Some(vec![TopicPartition::new(topic.as_str(), partition)])
         }
         (Some(_), None, _) => return Err(misuse("Missing required argument \"[partition]\"")),
+        (None, Some(_), _) => {
+            return Err(misuse("Option partition is only allowed if topic is used"));
+        }
         (_, _, Some(file)) => {
             let named: Partitions = files::json(file)?;
             let partitions = named.partitions.into_iter();
