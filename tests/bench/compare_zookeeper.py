@@ -210,7 +210,7 @@ def sessions(servers, arguments, put):
         put("creation of 10,000 sessions | s", opened["seconds"])
         put("memory of three servers with 10,000 sessions | MB", servers.memory_mb())
         put("part of it for the sessions | MB", servers.memory_mb() - before)
-        holding.communicate("")
+        put("sessions lost meanwhile | count", json.loads(holding.communicate("")[0])["lost"])
 
 
 PARTS = {"throughput": throughput, "failover": failover, "million": million, "sessions": sessions,

@@ -78,8 +78,8 @@ pub async fn fill(servers: &[SocketAddr], fill: Fill) -> anyhow::Result<Value> {
 }
 
 async fn idle(mut session: Session) -> anyhow::Result<()> {
-    let mut pings = interval(PING_EVERY);
     sleep(PING_EVERY.mul_f64(fastrand::f64())).await;
+    let mut pings = interval(PING_EVERY);
     loop {
         pings.tick().await;
         session.put_ping();
@@ -99,11 +99,8 @@ pub async fn hold(servers: &[SocketAddr], sessions: usize) -> anyhow::Result<Val
     }
     let mut until_end = [0];
     while tokio::io::stdin().read(&mut until_end).await? > 0 {}
-    let mut lost = 0;
-    while let Some(done) = tasks.try_join_next() {
-        done??;
-        lost += 1;
-    }
+    // A task ends only when its session is lost.
+    let lost = std::iter::from_fn(|| tasks.try_join_next()).count();
     Ok(json!({ "lost": lost }))
 }
 
