@@ -287,6 +287,7 @@ fn modules_use_only_those_below_them() {
             problems.push(format!("{}: add the module {module} to tests/tidy.rs", source.path));
             continue;
         };
+        // The number of `super::` that lead from this file to the root of its crate.
         let depth = inside.matches('/').count() + usize::from(!inside.ends_with("/mod.rs"));
         for (line, used) in used_modules(&source.product, depth) {
             let known = order.iter().any(|(name, _)| *name == used);
@@ -339,6 +340,7 @@ fn every_handler_is_in_the_table_and_has_the_name_of_its_api() {
         .filter_map(|name| Some(name.split_once('_')?.1))
         .collect();
     let code = code_of(&table);
+    // A `mod` declaration alone does not put a handler in the table.
     let listed: BTreeSet<String> =
         words(&code).filter(|(_, before, _)| !before.ends_with("mod")).map(|(w, ..)| w).collect();
     let mut problems = Vec::new();

@@ -119,6 +119,7 @@ async fn nothing_is_served_before_a_login() {
     client.send(12, &all_topics()).await.unwrap();
     assert_closed(&mut client).await;
 
+    // A handshake alone is no login. Brokers log in to each other with `OTTLA-BROKER`.
     for mechanism in ["PLAIN", "OTTLA-BROKER"] {
         let mut client = handshake(&brokers, 1, mechanism).await;
         client.send(12, &all_topics()).await.unwrap();
@@ -144,6 +145,7 @@ async fn cve_2026_111108_a_large_frame_is_refused_before_a_login() {
     let brokers = start(1, &[]).await;
     let mut client = brokers.client(1).await.unwrap();
     let began = Instant::now();
+    // The size of a frame that is one byte over the limit of 512 KiB.
     client.send_bytes(&524_289_i32.to_be_bytes()).await.unwrap();
     assert_closed(&mut client).await;
     assert!(began.elapsed() < Duration::from_secs(20), "closed by a timeout");

@@ -27,6 +27,7 @@ const CLIENT_METRICS: i8 = 16;
 /// The gauge `org.apache.kafka.producer.x` with the value 2.5 and the label `topic="t"`, in the
 /// format of OpenTelemetry.
 fn metrics() -> Vec<u8> {
+    // A length-delimited protobuf field (wire type 2) of less than 128 bytes.
     let field = |number: u8, bytes: &[u8]| {
         let size = u8::try_from(bytes.len()).unwrap();
         [&[number << 3 | 2, size], bytes].concat()
@@ -136,6 +137,7 @@ async fn clients_can_push_the_metrics_of_a_subscription() {
     assert!(offers_telemetry(&mut client, 4).await);
     let configs = described(&mut client).await.results.remove(0).configs;
     let shown = configs.iter().map(|config| (&*config.name, config.config_source));
+    // Source 7 means that the value is set in the subscription.
     assert_eq!(shown.collect::<Vec<_>>(), [("interval.ms", 7), ("match", 7), ("metrics", 7)]);
 
     // The subscription has changed, so the client may ask again before its interval ends.

@@ -55,6 +55,7 @@ const START_MS: u64 = 100_000;
 
 struct World {
     group: ConsumerGroup,
+    /// The broker's view of the cluster's metadata, of which only the topics matter here.
     image: MetadataImage,
     now: Now,
     settings: ConsumerGroupSettings,
@@ -128,6 +129,7 @@ impl World {
         let id = known.unwrap_or_else(|| {
             let mut id = TopicId::ZERO;
             id.0[..name.len()].copy_from_slice(name.as_bytes());
+            // A topic that is created again gets another ID.
             id.0[15] = self.image.zxid.0 as u8;
             id
         });
@@ -206,6 +208,8 @@ impl World {
                 self.say(format!("{code}: {}", message.unwrap_or_default()));
             }
             Ok(decision) => {
+                // Lets the next heartbeat skip the check of the topics, unless the group epoch
+                // changes.
                 self.group.topics_checked(&decision);
                 let HeartbeatResult { member_epoch, assignment, .. } = decision.response.clone();
                 let last = self.responses.entry(member.to_owned()).or_default();
@@ -231,6 +235,7 @@ impl World {
         self.group.heartbeat(request, &GroupClient::new("client", "/h"), &context)
     }
 
+    /// Does the broker's part of a decision: logs and replays its records, and changes the timers.
     fn apply<R>(&mut self, decision: ConsumerDecision<R>) {
         for record in decision.records {
             let text = self.show_record(&record);

@@ -47,18 +47,22 @@ use ottla_coordinator::watches::{
 };
 use ottla_tests::datadriven::{self, Step, value_in, words};
 
+/// How long a session outlives its connection.
 const GRACE_MS: u64 = 500;
 
 /// A client with a session.
 struct Actor {
     session_id: SessionId,
+    /// Increases when the session is resumed. Writes with an older one are refused.
     connection_epoch: u64,
     connection_id: ConnectionId,
     identities: Vec<Identity>,
+    /// The watch events that wait to be sent to the client.
     outbox: Outbox,
 }
 
 struct World {
+    /// The state machine with the connections and their watches.
     live: LiveState,
     deadlines: Deadlines,
     actors: BTreeMap<String, Actor>,
@@ -231,6 +235,8 @@ impl World {
         let view = self.live.view();
         let shown = view.tree().walk(path).filter(|(path, _)| !path.starts_with("/zookeeper"));
         for (path, node) in shown {
+            // As in ZooKeeper, negative owners mark containers and TTL nodes (TTL in the low 40
+            // bits).
             let owner = match node.stat().ephemeral_owner.0 {
                 0 => String::new(),
                 i64::MIN => " container".to_owned(),

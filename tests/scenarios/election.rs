@@ -16,7 +16,8 @@
 //! cancel            cancels the reassignment
 //! ```
 //!
-//! Each step prints the partition's state, and its replicas during and after a reassignment.
+//! Each step prints the partition's state, and its replicas during and after a reassignment. The
+//! ELR (eligible leader replicas, KIP-966) are replicas outside the ISR with all committed records.
 
 // Clippy's exceptions for tests do not cover the helpers of integration tests.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)]
@@ -36,8 +37,11 @@ use ottla_tests::datadriven::{self, Step};
 
 struct World {
     partition: PartitionImage,
+    /// The registered brokers.
     brokers: BTreeMap<BrokerId, Presence>,
     rules: ElectionRules,
+    /// Orders registrations and writes of the state, as the coordinator does. A broker epoch later
+    /// than the state's `state_mzxid` shows that the broker has restarted since.
     zxid: i64,
 }
 
@@ -187,6 +191,7 @@ impl World {
         self.partition.state_mzxid = Zxid(self.zxid);
     }
 
+    /// Applies the controller's decision, if any, and returns the partition's state as text.
     fn write(&mut self, decision: Option<ElectionDecision>) -> String {
         let kind = match decision {
             None => "unchanged".to_owned(),

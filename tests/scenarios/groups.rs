@@ -1,6 +1,9 @@
 //! Scenarios of classic groups and offsets, on one shard without log, network or clock. A scenario
 //! has the clients' requests and the time between them; its trace has every record and response.
 //!
+//! A shard is the state machine of the groups in one partition of `__consumer_offsets`. A turn is
+//! one call of it, which collects records, responses and timer changes for the caller to carry out.
+//!
 //! ```text
 //! settings [delay=MS] [size=N] [retention=MS] [check=MS]   followed by a restart
 //! join NAME [v=N] [id=ID] [instance=I] [protocols=NAME:METADATA,...] [session=MS] [rebalance=MS]
@@ -66,13 +69,16 @@ const WALL_START_MS: i64 = 1_000_000;
 struct World {
     settings: Arc<GroupSettings>,
     shard: GroupShard,
+    /// The broker's view of the cluster's metadata, of which only the topics matter here.
     image: MetadataImage,
     timers: Timers<GroupTimer>,
     log: Vec<(Record, LogPosition)>,
     now_ms: u64,
+    /// The source of member ids. It counts, so that traces repeat.
     ids: Ids,
     /// Topics so far; each gets its number as its id.
     topics: u8,
+    /// The client of each parked JoinGroup or SyncGroup request, which a later turn may answer.
     tickets: BTreeMap<Ticket, String>,
     next_ticket: u64,
     appends_fail: bool,
@@ -153,6 +159,7 @@ impl World {
         world
     }
 
+    /// Replaces the shard by one that replays the log, as a new leader of the partition does.
     fn load(&mut self) {
         self.shard = GroupShard::new(self.settings.clone());
         self.timers = Timers::default();
@@ -180,6 +187,7 @@ impl World {
         self.ids = *turn.ids();
         let Effects { records, answers, timers } = turn.into_effects();
         let fails = self.appends_fail && !records.is_empty();
+        // After a failed append, timers are set but not cancelled.
         self.timers.carry_out(timers, !fails);
         for record in records {
             let text = record_text(&record);
@@ -461,6 +469,7 @@ impl World {
             self.now_ms = self.now_ms.max(deadline_ms);
             let Some(timer) = self.timers.take_due(self.now_ms) else { break };
             let again = timer.clone();
+            // A timer whose records were not appended fires again.
             if self.turn(|shard, turn| shard.due(timer, turn)).is_err() {
                 self.timers.change(TimerChange::Set(again, self.now_ms + 500));
             }

@@ -32,7 +32,9 @@ struct Client {
 enum Activity {
     #[default]
     Idle,
+    /// Its JoinGroup or SyncGroup request is parked in the group coordinator.
     Waiting,
+    /// It has an assignment and sends heartbeats.
     Working,
 }
 
@@ -74,6 +76,7 @@ impl RandomRun {
         Self { world, clients: BTreeMap::new(), owners: BTreeMap::new(), random, names: 0 }
     }
 
+    /// Runs a command of the scenario language in `groups.rs`, and returns its trace.
     fn command(&mut self, text: &str) -> String {
         let printed = self.world.run(&Step::of(words(text)));
         self.deliver();
@@ -215,6 +218,8 @@ impl RandomRun {
         }
     }
 
+    /// Sends SyncGroup with the work dealt out to `members`, which is empty unless the client
+    /// assigns.
     fn sync(&mut self, name: &str, members: &[String]) {
         let Some(client) = self.clients.get(name) else { return };
         let mut given: BTreeMap<&str, String> = BTreeMap::new();

@@ -29,7 +29,9 @@
 //! status                        prints the status of all members
 //! ```
 //!
-//! Links deliver in order, and disks write immediately unless they are stalled.
+//! Links deliver in order, and disks write immediately unless they are stalled. A member with an
+//! empty disk cannot tell a new ensemble from lost data, and does not vote until it knows; `formed`
+//! skips that step.
 
 // Clippy's exceptions for tests do not cover the helpers of integration tests.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)]
@@ -62,6 +64,7 @@ struct Node {
     /// `None` while it is down.
     raft: Option<Raft>,
     disk: Disk,
+    /// Writes that wait for the disk, each with the messages to send once it is durable.
     writes: VecDeque<(Ready, Vec<Message>)>,
     stalled: bool,
     paused: bool,
@@ -392,6 +395,7 @@ impl World {
         for _ in 0..100 {
             let before = self.trace.len();
             self.tick(&[id]);
+            // Matches both `Vote{` and `PreVote{`.
             if self.trace[before..].contains("ote{") {
                 return;
             }
@@ -443,6 +447,7 @@ impl World {
             let Some(mut ready) = raft.ready(now_ms) else { return };
             self.tell(id, &ready);
             self.network.extend(std::mem::take(&mut ready.messages));
+            // The member has found that its history diverges from the others', and must stop.
             if ready.fork.is_some() {
                 return self.crash(id);
             }
@@ -465,6 +470,7 @@ impl World {
         self.raft(id).applied(applied);
     }
 
+    /// Serves the core's requests for snapshots to send, and installs those received in full.
     fn snapshots(&mut self, id: MemberId, ready: &Ready) {
         let now_ms = self.now_ms;
         for to in &ready.snapshots_wanted {
@@ -506,6 +512,7 @@ impl World {
         }
     }
 
+    /// Prints a `Ready` to the trace.
     fn tell(&mut self, id: MemberId, ready: &Ready) {
         match ready.role {
             Some(RoleChange::Leader { term }) => self.say(id, &format!("leads in term {term}")),

@@ -1,5 +1,9 @@
 //! The members of the simulated ensemble: runs their steps and disk jobs, carries their messages
-//! and reports to the oracle what they log, commit and apply.
+//! and reports to the oracle (the reference model) what they log, commit and apply.
+//!
+//! The event loop in `world.rs` calls these methods. `run` numbers a member's processes. `awake`
+//! drops events for an earlier process and holds back those for a suspended one. `is_judged` is
+//! false once disks were restored from older copies, which turns the checks off.
 
 use ottla_common::types::MemberId;
 use ottla_coordinator::consensus::load::command_of;
@@ -42,6 +46,7 @@ impl World {
         self.step(id, false)
     }
 
+    /// Checks that a member's state equals that of all others at the same zxid.
     fn look_at_state(&mut self, id: u64, how: &str) -> Check {
         let is_judged = self.is_judged;
         let Some(process) = self.member(id).process.as_ref().filter(|_| is_judged) else {
@@ -77,6 +82,7 @@ impl World {
         let in_us = self.random.u64(100_000..1_000_000);
         let plan = self.plan.clone();
         let member = self.member(id);
+        // The storage's errors about damaged files contain this advice.
         let is_damage = error.contains("Nothing was changed");
         if is_damage {
             if !member.is_rotten {
@@ -104,6 +110,7 @@ impl World {
         }
     }
 
+    /// Tells a member that its connection to `other` is up or down.
     pub(crate) fn reach(&mut self, id: u64, run: u64, other: u64, up: bool) -> Check {
         if self.awake(id, run, Event::Reach(id, run, other, up)).is_none() {
             return Ok(());
@@ -137,6 +144,7 @@ impl World {
                 self.take_job(id, job)?;
             }
             if has_jobs {
+                // Only in runs with a deliberate bug, as is `add_messages` below.
                 self.report_early(id);
             }
             self.observe(id)?;
@@ -203,6 +211,7 @@ impl World {
         held.collect()
     }
 
+    /// Checks the entries that a job logs or commits, and queues it for the disk or for applying.
     fn take_job(&mut self, id: u64, job: Job) -> Check {
         let place = usize::try_from(id).unwrap_or_default() - 1;
         for entry in job.to_persist() {
@@ -225,6 +234,8 @@ impl World {
         Ok(())
     }
 
+    /// Checks an entry that a member knows to be committed. The first report of an entry also
+    /// applies it to the oracle.
     fn committed(&mut self, id: u64, entry: &Entry) -> Check {
         if !self.is_judged {
             return Ok(());
@@ -336,6 +347,7 @@ impl World {
         }
     }
 
+    /// Carries out the batch of disk jobs that `start_work` began, now that its flush time is over.
     pub(crate) fn disk_done(&mut self, id: u64, run: u64) -> Check {
         if self.awake(id, run, Event::Disk(id, run)).is_none() {
             return Ok(());
@@ -350,6 +362,7 @@ impl World {
         let durable: Vec<_> = entries.map(|entry| (entry.index, entry.term)).collect();
         let installs: Vec<_> = jobs.iter().filter_map(Job::begins_behind).collect();
         process.stepped.carry_out(jobs);
+        // Nothing counts as durable. The step reports the error and ends the process.
         if process.stepped.has_failed() {
             return self.step(id, false);
         }

@@ -105,7 +105,7 @@ impl Disk {
         Arc::new(Mounted { disk: self.clone(), process: state.process })
     }
 
-    /// Opens the disk for the simulator's own checks, without convergence the current process.
+    /// Opens the disk for the simulator's own checks, without ending the current process.
     pub fn reading(&self) -> Arc<dyn FileSystem> {
         Arc::new(Mounted { disk: self.clone(), process: self.0.lock().process })
     }
@@ -263,6 +263,7 @@ impl State {
         if self.faults.is_full { Err(full) } else { Ok(()) }
     }
 
+    /// Makes any change of a name visible at once. It is durable when its folder is flushed.
     fn rename(&mut self, change: NameChange) {
         change.apply(&mut self.names);
         self.pending_names.push(change);
@@ -306,6 +307,7 @@ impl File {
     }
 
     fn crash(&mut self, random: &mut Rng) {
+        // 0 and 1 lose all pending changes, 2 keeps all, 3 and 4 keep some sectors.
         let mode = random.u8(..5);
         let lengths_kept = match mode {
             0 | 1 => 0,
@@ -500,6 +502,7 @@ impl OpenFile for Handle {
         let mut state = self.disk.0.lock();
         state.change_whole(self.process)?;
         if std::mem::take(&mut state.faults.fails_next_sync) {
+            // As on Linux, a later flush does not write the data of a failed one.
             state.files[self.file].pending.clear();
             let error = io::Error::other("input/output error");
             return if state.hides_failures { Ok(()) } else { Err(error) };

@@ -85,6 +85,7 @@ impl World {
             if with_machine { "with its machine" } else { "alone" }
         );
         self.member(id).die(with_machine);
+        // Discards the events that were held back if the process was suspended.
         self.schedule(0, Event::Resume(id));
         self.schedule(in_us, Event::Start(id));
         let others: Vec<(u64, u64)> = self.members.iter().map(|one| (one.id, one.run)).collect();
@@ -310,6 +311,7 @@ impl World {
         if self.member(id).process.is_none() {
             self.schedule(1_000, Event::Start(id));
         }
+        // While the task holds this clone, `may_lose_data` sees a pending change.
         let wanted = Rc::clone(&self.changes_wanted);
         let Some(process) = &mut self.member(leader).process else { return };
         let ensemble = process.ensemble.clone();

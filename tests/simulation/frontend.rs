@@ -41,6 +41,7 @@ pub async fn serve(arrival: Arrival, service: Arc<Service>) {
     let is_new = matches!(session, SessionRequest::New { .. });
     let behind_serves = bug == Some(Bug::MemberBehindServes);
     let unasked = if behind_serves { grant_unasked(&session, &service) } else { None };
+    // True only with that bug: the client gets its grant before the session is really resumed.
     let is_welcome = unasked.is_some();
     if let Some(grant) = unasked {
         send(ToClient::Welcome(Ok(grant)));
@@ -65,6 +66,8 @@ pub async fn serve(arrival: Arrival, service: Arc<Service>) {
     }
     let frontend = FaultyFrontend::new(bug, &service, session_id, &outbox);
     let (submit, submitted) = mpsc::channel(1_000);
+    // Whether the client left a connection that it relied on, which cuts its session down to the
+    // grace period. One that resumed but sent nothing may still rely on its full timeout elsewhere.
     let reading = async {
         tokio::select! {
             biased;

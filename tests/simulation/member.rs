@@ -103,6 +103,7 @@ pub struct Process {
     service: Arc<Service>,
     connections: BTreeMap<u64, mpsc::UnboundedSender<(u64, ClientRequest)>>,
     last_tick_ms: u64,
+    /// A task of `expire` is running. There is at most one.
     is_expiring: Rc<Cell<bool>>,
     /// The mistake that it makes.
     bug: Option<Bug>,
@@ -327,6 +328,7 @@ impl Process {
 
     /// Ends expired sessions if this member leads.
     pub fn expire(&mut self) {
+        // Also restarts all session timeouts if the process was suspended.
         let now_ms = self.service.check_clock(self.last_tick_ms);
         self.last_tick_ms = now_ms;
         if self.is_expiring.replace(true) {

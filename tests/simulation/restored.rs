@@ -23,6 +23,7 @@ const CATCH_UP_US: u64 = 2_000_000;
 const WRITES: u64 = 30;
 const WRITE_US: u64 = 400_000;
 
+/// After the restore, members start at random times within this many microseconds.
 const STARTS_US: u64 = 4_000_000;
 
 /// In half of the runs the members that were not restored start this much later, in microseconds:

@@ -120,7 +120,9 @@ pub struct World {
     /// the oracle judges only one.
     pub is_judged: bool,
     queue: BinaryHeap<Reverse<Scheduled>>,
+    /// The sequence number of the last scheduled event.
     scheduled: u64,
+    /// By the number of the connection.
     routes: BTreeMap<u64, Route>,
 }
 
@@ -247,6 +249,7 @@ impl World {
             member.held.push_back(event);
             return None;
         }
+        // The process reads its clocks while it handles the event.
         member.clocks.show(now_us);
         Some(event)
     }
@@ -321,6 +324,7 @@ impl World {
         if self.trace.has_messages {
             trace!(self, "{from} to {id}: {message:?}");
         }
+        // Changes nothing unless the run has a deliberate bug.
         self.alter_message(from, id, &mut message)?;
         if let Some(process) = &mut self.member(id).process {
             process.stepped.hear(MemberId(from), *message);
@@ -378,6 +382,7 @@ impl World {
             Ok(())
         })?;
         self.schedule(in_us, Event::Act(id));
+        // The shared nodes exist once a client works, so the others can begin.
         if self.clients[id].stage == Stage::Working {
             for client in &mut self.clients {
                 if client.stage == Stage::Waiting {

@@ -1,4 +1,5 @@
-//! Access to both codecs by API key and version instead of by type.
+//! Access to both codecs, ours and that of the `kafka-protocol` crate ("theirs"), by API key and
+//! version instead of by type.
 
 use std::ops::RangeInclusive;
 

@@ -64,6 +64,7 @@ impl Generator<'_> {
             if !field.tagged_versions().contains(self.version) || self.random.bool() {
                 continue;
             }
+            // `skipped` is the encoded default: a tagged field with that value is left out.
             let (mut value, mut skipped) = (Encoded::default(), Encoded::default());
             self.value(&mut value, field, false);
             self.value(&mut skipped, field, true);

@@ -153,6 +153,7 @@ pub fn densest_frames(wire: &Wire) -> String {
                 for filling in [0, 1] {
                     let elements = i64::try_from(DENSE_FRAME / 4).unwrap();
                     let Some(mut bytes) = with_length(&encoded, count, elements) else { continue };
+                    // Keeps the count, which has at most 5 bytes in any form.
                     bytes.truncate(count.position + 5);
                     bytes.resize(DENSE_FRAME, filling);
                     let (grown, _) = growth(key, side, version, &bytes.into());

@@ -37,6 +37,7 @@ async fn logs_in(brokers: &Brokers) -> bool {
         assert!(response.session_lifetime_ms > 0);
         return client.call(12, &all_topics()).await.is_ok();
     }
+    // RFC 7628: the refusal comes as a challenge, and the login fails once the client confirms it.
     assert_eq!(response.auth_bytes, r#"{"status":"invalid_token"}"#);
     let refused = authenticate(&mut client, "\x01").await;
     assert_eq!(refused.error_code, ErrorCode::SaslAuthenticationFailed.code());
@@ -83,6 +84,7 @@ async fn cve_2026_33557_no_keys_no_start_and_only_current_keys_count() {
     let error = start_with_keys(&url).await.err().unwrap().to_string();
     assert!(error.contains("cannot load the OAuth provider's keys"), "{error}");
 
+    // Changes the key ID, so that the token's key is unknown.
     std::fs::write(&path, KEYS.replace("\"rsa\"", "\"older\"")).unwrap();
     let brokers = start_with_keys(&url).await.unwrap();
     assert!(!logs_in(&brokers).await);

@@ -13,6 +13,7 @@ const AUTHORIZER: [(&str, &str); 2] = [
     ("super.users", "User:alice"),
 ];
 
+/// `right` is an operation, a resource type and a name: `Write Topic t`.
 async fn grant(brokers: &Brokers, user: &str, right: &str) {
     let mut request = creation(&[right]);
     request.creations[0].principal = format!("User:{user}").into();
@@ -60,6 +61,7 @@ async fn authorization_and_quotas_follow_the_user_that_logged_in() {
 
     let request =
         produce(1, vec![("t", 0, batch(&[&"x".repeat(50_000)], BatchOptions::default()))]);
+    // 29 is TOPIC_AUTHORIZATION_FAILED.
     for (user, code, is_throttled) in [("alice", 0, false), ("eve", 29, false), ("bob", 0, true)] {
         let connection = as_user(&brokers, user).await;
         let response = connection.dispatch(9, &request).await.unwrap().await.unwrap();

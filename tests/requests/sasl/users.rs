@@ -54,6 +54,7 @@ async fn set_quota(admin: &Connection, user: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_user_logs_in_at_every_broker_until_it_is_deleted() {
+    // SCRAM messages escape `=` and `,`, and `/` separates the names in a znode's path.
     const NAME: &str = "a=b,c/d";
     let brokers = start(2, &[]).await;
     let admin = as_user(&brokers, "alice").await;
@@ -105,6 +106,7 @@ async fn invalid_credentials_are_refused_user_by_user() {
         named("valid"),
     ];
     let codes = alter(&as_user(&brokers, "alice").await, setting(upsertions)).await;
+    // 92 is DUPLICATE_RESOURCE, 93 UNACCEPTABLE_CREDENTIAL, 33 UNSUPPORTED_SASL_MECHANISM.
     assert_eq!(codes.iter().map(|code| code.code()).collect::<Vec<_>>(), [92, 93, 93, 93, 33, 0]);
     brokers.stop().await;
 }

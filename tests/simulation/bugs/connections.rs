@@ -47,6 +47,7 @@ impl<'a> FaultyFrontend<'a> {
         let is_first = self.answered.get() >= self.asked.replace(xid);
         match (self.bug, request) {
             (Some(Bug::SetWatchesForgets), ClientRequest::SetWatches(mut watches)) => {
+                // No change is newer than this, so none is reported as missed.
                 watches.seen = Zxid(i64::MAX);
                 ClientRequest::SetWatches(watches)
             }

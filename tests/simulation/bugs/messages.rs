@@ -16,6 +16,7 @@ use crate::world::{Event, World};
 /// member forwards them again too early.
 #[derive(Default)]
 pub(crate) struct ForwardedProposals {
+    /// Identifies the process that forwarded them.
     run: u64,
     /// The newest term in which they were forwarded.
     term: u64,
@@ -105,6 +106,7 @@ impl World {
             progress.map_or(status.durable_index, |one| one.match_index)
         };
         let mut counted: Vec<u64> = status.membership.voters().map(matched).collect();
+        // In descending order, the middle one is the highest index that a majority has.
         counted.sort_unstable_by(|one, other| other.cmp(one));
         let commit_index = counted.get(counted.len() / 2).copied().unwrap_or_default();
         if commit_index <= status.commit_index {

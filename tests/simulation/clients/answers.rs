@@ -65,6 +65,7 @@ impl Client {
         self.sees(context, zxid, SeenBy::Read)?;
         let timeout_us = u64::from(grant.session_timeout_ms) * 1_000;
         let grace_us = u64::from(grant.disconnect_grace_ms).min(grant.session_timeout_ms.into());
+        // The end of a connection does not shorten a ZooKeeper session.
         let grace_us = if self.is_native { grace_us * 1_000 } else { timeout_us };
         let (password, lease_until_us) = (grant.password, 0);
         if self.session.is_none() {
@@ -90,6 +91,7 @@ impl Client {
         context.oracle.sessions.promised(session.id, session.lease_until_us);
     }
 
+    /// Checks that a zxid shown to this client is committed and does not go back, and remembers it.
     fn sees(&mut self, context: &mut Context<'_>, zxid: i64, by: SeenBy) -> Check {
         let committed = context.oracle.committed.last();
         context.oracle.zxids.seen(self.id, zxid, committed, by)?;
@@ -112,6 +114,7 @@ impl Client {
             return Ok(());
         }
         let watches = self.watches.iter();
+        // Other events of the same zxid may still follow, but none of an earlier one.
         watch_order::check(self.id, event.zxid.0 - 1, watches, &context.oracle.changes)
     }
 
@@ -126,6 +129,7 @@ impl Client {
         SessionOrder::reply(self.id, xid, expected)?;
         let Some(pending) = self.pending.pop_front() else { return Ok(()) };
         self.answered += 1;
+        // The request may still take effect.
         if matches!(result, Err(CoordinationError::Unavailable)) {
             self.unanswered(context, pending);
             return Ok(());
@@ -244,6 +248,7 @@ impl Client {
         }
     }
 
+    /// Remembers the watch that a read has set, if it asked for one.
     fn leave_watch(&mut self, path: String, watch: bool, since: i64, exists: bool) {
         if watch {
             self.watches.entry(path).or_insert(Watch { since, exists, reset_at: None });
@@ -264,6 +269,7 @@ impl Client {
                 self.record(context, path, what, start_us, Outcome::Refused);
                 context.oracle.session_order.read(self.id, zxid)?;
             }
+            // The setup starts over after a lost connection, so its nodes may exist already.
             (Operation::Setup, CoordinationError::MultiFailed { error, .. })
                 if matches!(**error, CoordinationError::NodeExists { .. }) =>
             {

@@ -2,7 +2,9 @@
 //! hears nothing for a while, and checks every answer.
 //!
 //! A *native* client derives its session lease from its pings and loses its watches with a
-//! connection. A *ZooKeeper* client restores its watches on the next connection.
+//! connection. A *ZooKeeper* client restores its watches on the next connection. The lease is the
+//! time until which a client may rely on its session; the oracle checks that it does not expire
+//! earlier.
 
 mod answers;
 mod asking;
@@ -49,7 +51,7 @@ pub enum ToClient {
     Closed(Option<Closed>),
 }
 
-/// HistoryOp a client wants the world to do.
+/// What a client wants the world to do.
 #[derive(Debug)]
 pub enum Action {
     /// Open a connection with this number to this member.
@@ -58,7 +60,7 @@ pub enum Action {
     Send(u64, ToMember),
 }
 
-/// HistoryOp a client knows and can use while it acts.
+/// What a client knows and can use while it acts.
 pub struct Context<'a> {
     /// The time of the world, in microseconds.
     pub now_us: u64,
@@ -86,11 +88,13 @@ struct Session {
     id: SessionId,
     password: Vec<u8>,
     timeout_us: u64,
+    /// How long the session outlives its connection.
     grace_us: u64,
     lease_until_us: u64,
 }
 
-/// The state of the connection.
+/// The state of the connection. Without one, the client connects at `until_us`. `forged` means that
+/// it has sent a wrong password on purpose, which must be refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Link {
     None { until_us: u64 },
@@ -128,7 +132,9 @@ pub struct Client {
     next_value: u64,
     pending: VecDeque<Pending>,
     watches: BTreeMap<String, Watch>,
+    /// A `SetWatches` request is unanswered. Until its reply the client sends only pings.
     restores_watches: bool,
+    /// The last version seen of each node, for conditional writes.
     versions: BTreeMap<String, i64>,
     heard_us: u64,
     pinged_us: u64,
@@ -166,7 +172,7 @@ impl Client {
         self.session.as_ref().map(|session| session.id)
     }
 
-    /// HistoryOp the client is waiting for, for the trace.
+    /// What the client is waiting for, for the trace.
     pub fn situation(&self) -> String {
         let waits = self.pending.front().map(|pending| &pending.operation);
         format!(
@@ -261,6 +267,7 @@ impl Client {
         for pending in std::mem::take(&mut self.pending) {
             self.unanswered(context, pending);
         }
+        // The outcome of the pending step is unknown, so these phases start over.
         if let Stage::Setup(_) = self.stage {
             self.stage = Stage::Setup(0);
         }
@@ -268,6 +275,7 @@ impl Client {
             self.stage = Stage::Finishing(0);
         }
         let Some(session) = &mut self.session else { return };
+        // Without a connection the lease lasts only for the grace period, less a tenth for drift.
         let grace_us = session.grace_us - session.grace_us / 10;
         session.lease_until_us = session.lease_until_us.min(context.now_us + grace_us);
         context.oracle.sessions.shorten(session.id, session.lease_until_us);
@@ -308,6 +316,7 @@ impl Client {
         self.record(context, key, op, pending.start_us, Outcome::Unknown);
     }
 
+    /// Adds a request that ends now to the history for the linearizability checker.
     fn record(
         &self,
         context: &mut Context<'_>,

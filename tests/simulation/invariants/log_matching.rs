@@ -11,6 +11,7 @@ use super::{Check, EntryDigest, Id, violation};
 /// Every entry that any member ever logged, with its predecessor's term.
 #[derive(Debug, Default)]
 pub struct LogMatching {
+    /// By index and term: the entry, its predecessor's term if known, and a member that logged it.
     seen: HashMap<(u64, u64), (EntryDigest, Option<u64>, Id)>,
 }
 

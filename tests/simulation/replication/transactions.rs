@@ -8,7 +8,8 @@
 //! The product's own code runs here: the state machines of the transaction coordinator and of the
 //! group coordinator, and the rules of a log for producers and markers. Simulated are the logs
 //! ([`ReplicatedLog`](replicated_log::ReplicatedLog)), the messages, the clients, and what brokers
-//! do between them: sending markers, and verifying the first write of a transaction.
+//! do between them: sending markers, and verifying the first write of a transaction. Logs are
+//! numbered: the data partitions, then `OFFSETS` and `STATE`.
 //!
 //! Only with an epoch for each transaction (KIP-890) can a server tell a request of an earlier
 //! transaction from one of the current. Clients without it depend on their connection, which does
@@ -182,6 +183,7 @@ enum Event {
     Committed(LogPart),
     /// With the deadline for which it was scheduled.
     TimersDue(u64),
+    /// The coordinator hands the marker sender the markers to write.
     Work {
         coordinator_epoch: i32,
         work: MarkerWork,
@@ -226,6 +228,7 @@ pub struct TransactionWorld {
     rng: fastrand::Rng,
     now: u64,
     sequence: u64,
+    /// By time in milliseconds, then by `sequence`: the order in which they were scheduled.
     events: BTreeMap<(u64, u64), Event>,
     servers: Servers,
     /// Messages that leave when a part of a log is committed.
@@ -236,6 +239,7 @@ pub struct TransactionWorld {
     owners: BTreeMap<&'static str, Owner>,
     init_count: u64,
     next_number: u64,
+    /// Markers that are sent again until they are answered, by number.
     deliveries: BTreeMap<u64, Delivery>,
     transactions: Vec<Transaction>,
     /// How far consumers have read each partition.
@@ -396,7 +400,7 @@ impl TransactionWorld {
         }
     }
 
-    /// After each turn of the coordinator: passes on what it has for the marker sender, and
+    /// After each call of the coordinator: passes on what it has for the marker sender, and
     /// schedules its timers.
     fn coordinator_changed(&mut self) {
         let coordinator = &mut self.servers.coordinator;

@@ -8,6 +8,9 @@
 //! unflushed records, the messages, which may be late or lost, the tree with its versions and
 //! registrations, and what [`Partition`](ottla_broker::replication::partition) does around the
 //! product's code.
+//!
+//! An image is a broker's copy of the tree, which may lag. A broker's lease is the time until which
+//! its session is certainly alive. A broker epoch is the zxid of the broker's registration.
 
 mod brokers;
 mod coordinator;
@@ -40,7 +43,9 @@ use faults::FaultRates;
 
 /// Durations, in milliseconds.
 const TICK: u64 = 10;
+/// The session timeout.
 const SESSION: u64 = 400;
+/// `replica.lag.time.max.ms`.
 const LAG: u64 = 300;
 const RETRY: u64 = 150;
 
@@ -282,6 +287,7 @@ enum Answer {
 struct Tree {
     zxid: i64,
     state: PartitionState,
+    /// The version of the znode that holds `state`, and the zxid of its last write.
     version: i32,
     mzxid: i64,
     /// Each broker's epoch and the time of its last heartbeat.
@@ -299,6 +305,7 @@ pub struct ReplicationWorld {
     rng: fastrand::Rng,
     now: u64,
     sequence: u64,
+    /// By time in milliseconds, then by `sequence`: the order in which they were scheduled.
     events: BTreeMap<(u64, u64), Event>,
     brokers: Vec<Broker>,
     tree: Tree,
@@ -309,9 +316,11 @@ pub struct ReplicationWorld {
     /// Links, from sender to receiver, that deliver nothing. -1 is the coordinator.
     cut: BTreeSet<(i32, i32)>,
     next_value: u64,
+    /// The values that were acknowledged to producers, by offset.
     acknowledged: BTreeMap<i64, u64>,
     /// The committed values that readers may have seen, by offset.
     seen: Vec<u64>,
+    /// By leader epoch.
     leaders: BTreeMap<i32, EpochStart>,
     /// A violation found where no error can be returned.
     violation: Option<BrokenInvariant>,

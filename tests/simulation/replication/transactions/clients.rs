@@ -1,5 +1,5 @@
 //! The simulated producers. Each runs one transaction after the other, and aborts or starts again
-//! when it is refused.
+//! when it is refused. A parameter `at` is the index of a client.
 
 use super::*;
 
@@ -95,6 +95,7 @@ impl TransactionWorld {
     fn begin(&mut self, at: usize) {
         let client = &mut self.clients[at];
         let Some(producer) = client.producer else { return };
+        // No more transactions begin, so that all have ended by the final check.
         if self.now > self.faults_until + LAST_TRANSACTIONS {
             return;
         }

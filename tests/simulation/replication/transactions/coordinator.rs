@@ -1,5 +1,9 @@
 //! The transaction coordinator: runs the product's state machine over a simulated partition of
 //! `__transaction_state`, as the runtime of internal topics does.
+//!
+//! The shard is that state machine. A turn is one call of it, which collects records to append,
+//! timer changes, and answers to parked requests. Only the marker sender parks a request here: it
+//! asks for markers to write, and gets its answer when there are some.
 
 use std::sync::Arc;
 
@@ -30,6 +34,7 @@ pub(super) struct CoordinatorLeader {
     log: ReplicatedLog<(Record, LogPosition)>,
     shard: TransactionShard,
     settings: Arc<TransactionSettings>,
+    /// The cluster's metadata, which here holds only `transaction.version`.
     image: Arc<MetadataImage>,
     timers: Timers<TransactionTimer>,
     now_ms: u64,
@@ -152,6 +157,7 @@ impl CoordinatorLeader {
         let reply = decide(&mut self.shard, &mut turn);
         let Effects { records, answers, timers, .. } = turn.into_effects();
         let fails = self.refuses_appends && !records.is_empty();
+        // After a failed append, timers are set but not cancelled.
         self.timers.carry_out(timers, !fails);
         if fails {
             return Err(ErrorCode::CoordinatorNotAvailable);

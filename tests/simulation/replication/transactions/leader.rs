@@ -49,7 +49,7 @@ pub(super) struct PartitionLeader {
     producers: ProducerState,
     /// What `.txnindex` has.
     aborted: Vec<AbortedEntry>,
-    /// Of `__consumer_offsets` only.
+    /// The group coordinator's state machine, in `__consumer_offsets` only.
     groups: Option<GroupShard>,
     bug: Option<TransactionBug>,
 }
@@ -91,6 +91,7 @@ impl PartitionLeader {
         let log = std::mem::take(&mut self.log);
         log.entries().iter().for_each(|entry| self.apply(entry, 0));
         self.log = log;
+        // Leaves the high watermark as it is, but passes it to the new producer state.
         self.commit(0);
     }
 
@@ -171,6 +172,7 @@ impl PartitionLeader {
         Ok(())
     }
 
+    /// Whether the run's deliberate bug accepts a marker despite this error.
     fn ignores(&self, error: &ProducerError) -> bool {
         match error {
             ProducerError::OutdatedMarker { .. } => self.bug == Some(TransactionBug::LateMarker),
@@ -241,7 +243,8 @@ impl PartitionLeader {
     }
 
     /// What a consumer of committed records gets from offset `from` on. It leaves out the records
-    /// of aborted transactions as Kafka's own client does.
+    /// of aborted transactions as Kafka's own client does: it skips a producer's batches from the
+    /// first offset of a listed transaction until its abort marker.
     pub(super) fn read_committed(&self, from: usize) -> Vec<RecordValue> {
         let end = self.last_stable_offset();
         let mut aborted = self.aborted_between(from, end);
@@ -290,6 +293,7 @@ fn offset_record(groups: &mut GroupShard, write: &Write) -> Result<Option<Record
     Ok(turn.into_effects().records.pop())
 }
 
+/// Collects the records that one call of the group coordinator wants appended.
 fn new_turn() -> GroupTurn {
     GroupTurn::new(Now::default(), Arc::default(), Ids::Counted(1))
 }

@@ -1,4 +1,6 @@
-//! The marker senders of the coordinator and of the brokers that were it before.
+//! The marker senders of the current transaction coordinator and of former ones. They send the
+//! commit or abort marker of a decided transaction to each of its partitions until they get an
+//! answer, and report written markers to the coordinator.
 
 use ottla_broker::transactions::MarkerJob;
 use ottla_common::types::TopicPartition;

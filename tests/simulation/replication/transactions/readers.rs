@@ -77,6 +77,8 @@ impl TransactionWorld {
         let is_committed =
             |value: &RecordValue| !self.transactions[value.transaction].seen.is_empty();
         let offsets = &self.servers.partitions[OFFSETS];
+        // A transaction commits its own number as the offset, so the group must have that of the
+        // last committed one in the log.
         let last = offsets.values().filter(is_committed).last();
         let (expected, found) =
             (last.map(|value| value.transaction as i64), offsets.committed_offset());

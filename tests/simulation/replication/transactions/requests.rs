@@ -29,6 +29,7 @@ impl TransactionWorld {
         if result.is_ok() && init.is_none() {
             self.check_fencing(&call);
         }
+        // Even a refusal may depend on records that a new coordinator would lack.
         self.after_commit(STATE, Event::Answer(answer(&call, result, init)));
         self.coordinator_changed();
     }
@@ -97,7 +98,7 @@ impl TransactionWorld {
         }
     }
 
-    /// Nothing that a client sends after another one has got its transactional id succeeds (P18).
+    /// Nothing that a client sends after another one has got its transactional id succeeds.
     fn check_fencing(&mut self, call: &Call) {
         let id = self.clients[call.client].transactional_id;
         let Some(owner) = self.owners.get(id) else { return };

@@ -1,5 +1,8 @@
 //! The coordinator and all partition leaders, with the requests that clients and brokers send them.
 //! Replies are not held back until their records are committed: that is up to the caller.
+//!
+//! A `log` is an index into `partitions`, or `STATE`, the one after them, for the coordinator's.
+//! The `shard` is the coordinator's state machine, and a `turn` collects the effects of one call.
 
 use ottla_broker::internal_topics::CONSUMER_OFFSETS;
 use ottla_broker::transactions::{
@@ -105,6 +108,7 @@ impl Servers {
         write: &Write,
     ) -> Result<(), ErrorCode> {
         let producer = write.producer;
+        // Such clients send no AddPartitionsToTxn: their first write adds the partition (KIP-890).
         if write.bumps_epoch {
             return self.add(transactional_id, producer, &[at]);
         }

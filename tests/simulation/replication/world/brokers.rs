@@ -1,4 +1,9 @@
-//! The simulated brokers: start, lead, append, flush, commit and fetch.
+//! The simulated brokers: start, lead, append, flush, commit and fetch. The event loop in
+//! `world.rs` calls these methods.
+//!
+//! `at` is the index of a broker, and -1 in `send` is the coordinator. An image is a broker's copy
+//! of the coordinator's tree, which may lag. A broker epoch is the zxid of the broker's
+//! registration.
 
 use super::*;
 
@@ -49,7 +54,9 @@ impl ReplicationWorld {
         self.after(1, Event::Tick(at));
     }
 
-    /// Removes a broker with an empty disk from the ISR and the ELR before it registers.
+    /// Removes a broker with an empty disk from the ISR and the ELR (eligible leader replicas)
+    /// before it registers. Also ends the leadership of this broker, or of one whose session has
+    /// ended.
     pub(super) fn resign(&mut self, id: BrokerId) {
         let mut state = self.tree.state.clone();
         state.isr.retain(|member| *member != id);
@@ -92,6 +99,7 @@ impl ReplicationWorld {
         Ok(())
     }
 
+    /// A broker gets a newer image, and leads or follows as the partition's state in it says.
     pub(super) fn apply(
         &mut self,
         at: usize,
@@ -99,15 +107,18 @@ impl ReplicationWorld {
     ) -> Result<(), BrokenInvariant> {
         let partition = image.topics.values().next().and_then(|topic| topic.partition(0).cloned());
         if let Some(state) = &partition {
+            // A follower tells its old leader if the leader epoch has changed.
             self.leave(at, state);
         }
         let truncates = self.has_bug(ReplicationBug::TruncateToHighWatermark);
         let broker = &mut self.brokers[at];
         broker.image = image;
         let born_at = *broker.born_at.get_or_insert(broker.image.zxid.0);
+        // The broker epoch of this process. An older registration belongs to the previous one.
         let own = broker.image.brokers.get(&broker.id).map(|own| own.broker_epoch);
         let own =
             own.filter(|own| *own > born_at || self.bug == Some(ReplicationBug::MissedBounce));
+        // An image from before its election as the controller does not end that role.
         let has_ended = |(_, since): &mut (i32, i64)| {
             broker.image.zxid.0 >= *since && broker.image.controller != Some(broker.id)
         };
@@ -125,6 +136,8 @@ impl ReplicationWorld {
             Role::Leader { broker_epoch, .. } if known == state.leader_epoch => Some(*broker_epoch),
             _ => None,
         };
+        // A state written before this registration names an earlier process or session as the
+        // leader.
         let elected_broker_epoch = own.filter(|own| *own <= state.state_mzxid.0);
         let broker_epoch = elected_broker_epoch.or(kept_broker_epoch);
         let is_current_registration =
@@ -176,6 +189,8 @@ impl ReplicationWorld {
         self.advance(at)
     }
 
+    /// A leader appends a few records with `acks=all`. Writes stop before the run ends, so that the
+    /// logs can become equal.
     pub(super) fn produce(&mut self, at: usize) {
         let min_insync = self.min_insync();
         let status = self.leadership_status(at);
@@ -239,6 +254,7 @@ impl ReplicationWorld {
         ends
     }
 
+    /// Advances a leader's high watermark if it can, and acknowledges the records below it.
     pub(super) fn advance(&mut self, at: usize) -> Result<(), BrokenInvariant> {
         let has_session = self.has_session(at);
         let mut own = self.counted(&self.brokers[at].log);
@@ -298,6 +314,7 @@ impl ReplicationWorld {
         self.send(id.0, leader.0, event);
     }
 
+    /// Broker `to` handles a follower's fetch.
     pub(super) fn serve(
         &mut self,
         from: usize,
@@ -310,6 +327,7 @@ impl ReplicationWorld {
         if !self.brokers[at].runs {
             return Ok(());
         }
+        // Without a session, fetches are the leader's only evidence that it still leads.
         self.note_proof(at, self.brokers[from].id, &request);
         let (now, follower) = (self.now, self.brokers[from].id);
         let any_epoch = self.has_bug(ReplicationBug::CountOlderEpoch);
@@ -329,6 +347,7 @@ impl ReplicationWorld {
             now_ms: now,
         };
         let mut answer = Answer::Error;
+        // The follower's offsets count only if its log is a prefix of the leader's.
         if (is_same && is_prefix) || any_epoch {
             let _ = leadership.fetched(fetch, broker.log.end(), durability);
         }
@@ -350,6 +369,7 @@ impl ReplicationWorld {
         Ok(())
     }
 
+    /// A follower handles the response to a fetch. `sent` is when the leader sent it.
     pub(super) fn fetched(
         &mut self,
         at: usize,

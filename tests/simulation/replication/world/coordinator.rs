@@ -1,8 +1,14 @@
 //! The coordinator's tree and its writers: leaders change the ISR, the controller elects leaders.
+//!
+//! `at` is the index of a broker, and -1 in `send` and `is_cut` is the coordinator. An image is a
+//! broker's copy of the tree, which may lag. A broker epoch is the zxid of the broker's
+//! registration.
 
 use super::*;
 
 impl ReplicationWorld {
+    /// A leader sends the ISR change that is due, if any, to the coordinator. One is in flight at a
+    /// time.
     pub(super) fn propose(&mut self, at: usize) -> Result<(), BrokenInvariant> {
         if !self.has_session(at) || self.brokers[at].proposing {
             return Ok(());
@@ -51,6 +57,7 @@ impl ReplicationWorld {
         Ok(())
     }
 
+    /// The coordinator handles an ISR change: a write that is conditional on the state's version.
     pub(super) fn write_isr(
         &mut self,
         from: usize,
@@ -92,6 +99,7 @@ impl ReplicationWorld {
         }
     }
 
+    /// A leader learns the outcome of its ISR change, which may let its high watermark advance.
     pub(super) fn resolve(
         &mut self,
         at: usize,
@@ -142,6 +150,8 @@ impl ReplicationWorld {
         self.resolve(at, process, &proposal, outcome)
     }
 
+    /// A broker becomes the controller if there is none. The controller sends the election that its
+    /// image calls for.
     pub(super) fn control(&mut self, at: usize) {
         let broker = &self.brokers[at];
         let id = broker.id;
@@ -166,6 +176,7 @@ impl ReplicationWorld {
         if self.has_bug(ReplicationBug::MissedBounce)
             && let Some(topic) = image.topics.get_mut("t")
         {
+            // No registration is newer than such a state, so no broker seems to have restarted.
             Arc::make_mut(topic).partitions[0].state_mzxid = Zxid(i64::MAX);
         }
         let rules = |_: &str| ElectionRules {
@@ -193,6 +204,7 @@ impl ReplicationWorld {
         self.send(id.0, -1, event);
     }
 
+    /// The coordinator handles an election by the controller of controller epoch `epoch`.
     pub(super) fn elect(
         &mut self,
         epoch: i32,
@@ -213,6 +225,8 @@ impl ReplicationWorld {
         }
     }
 
+    /// Renews a broker's session, or registers the broker. The reply extends its lease: the time
+    /// until which it may rely on the session.
     pub(super) fn heartbeat(&mut self, from: usize, process: u64, sent: u64) {
         if self.brokers[from].process != process || !self.tree.has_majority {
             return;
@@ -221,6 +235,7 @@ impl ReplicationWorld {
         self.expire();
         let now = self.now;
         if let Some((_, heard)) = self.tree.registrations.get_mut(&id) {
+            // A new process waits until the session of the previous one has ended.
             if self.tree.processes.get(&id) != Some(&process) {
                 return;
             }
@@ -325,6 +340,7 @@ impl ReplicationWorld {
         }
     }
 
+    /// Sends an image to one broker, behind those that are on their way.
     pub(super) fn show(&mut self, at: usize, image: Arc<MetadataImage>) {
         let (id, process) = (self.brokers[at].id.0, self.brokers[at].process);
         if !self.brokers[at].runs || self.is_cut(-1, id) {

@@ -32,6 +32,7 @@ impl ReplicationWorld {
         let Role::Leader { leadership, .. } = &mut broker.role else {
             return LeadershipStatus::Replaced;
         };
+        // A successor is a later leader epoch that a follower has reported.
         if leadership.successor().is_none() && has_session {
             return LeadershipStatus::Certain;
         }
