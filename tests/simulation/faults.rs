@@ -155,7 +155,7 @@ impl World {
 
     /// Cuts a member off from the other members for a while.
     pub(crate) fn isolate(&mut self, id: u64) {
-        trace!(self, "the network is cut context member {id}");
+        trace!(self, "the network is cut around member {id}");
         for one in 1..=self.members.len() as u64 {
             if one != id {
                 self.network.cut(End::Member(one), End::Member(id));
