@@ -29,16 +29,18 @@ pub type Committing<T> = BoxFuture<Result<T, ErrorCode>>;
 pub enum WhileEnding {
     /// Replies CONCURRENT_TRANSACTIONS.
     Refuse,
-    /// Waits for the markers, within the limits of [`Verifier::retry_delay`]: the client would wait
-    /// longer before it tries again.
+    /// Waits for the markers, within the limits of [`Verifier::retry_delay`]. Retrying here is
+    /// faster than refusing, after which the client would back off.
     ///
     /// [`Verifier::retry_delay`]: crate::transactions::verification::Verifier::retry_delay
     Wait,
 }
 
 impl Context {
-    /// Runs `decide` on the shard of a transactional ID, which may write records. Runs it again
-    /// with the ID of a new producer if it needs one.
+    /// Runs `decide` on the shard of a transactional ID, which may write records. A shard cannot
+    /// wait for a producer ID under its lock. If it needs one, for a new transactional ID or a
+    /// producer whose epochs are used up, this fetches one, gives it to the shard and runs `decide`
+    /// again.
     pub fn write_transaction<T: Send + 'static>(
         &self,
         transactional_id: &str,

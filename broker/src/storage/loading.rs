@@ -62,7 +62,8 @@ pub(super) fn open_dir(
     Ok(Arc::new(dir))
 }
 
-/// Opens all logs of a directory. If its disk fails, the directory is offline, with no logs.
+/// Opens all logs of a directory. If its disk fails, the directory goes offline; the result still
+/// holds the logs that were opened.
 pub(super) fn load(config: &LogManagerConfig, dir: Arc<LogDir>, now_ms: i64) -> LoadedDir {
     let mut loaded = LoadedDir {
         dir: dir.clone(),
@@ -96,7 +97,7 @@ struct Folders {
     deleted: Vec<NamedFolder>,
 }
 
-/// Sorts the folders of a directory by their names, and enters stray and deleted ones in `loaded`.
+/// Classifies the folders of a directory by name, and adds stray and deleted ones to `loaded`.
 fn list_folders(file_system: &FileSystem, loaded: &mut LoadedDir) -> Result<Folders, StorageError> {
     let dir = loaded.dir.path();
     let mut folders = Folders::default();
@@ -150,8 +151,9 @@ fn load_logs(
     logs.extend(lost);
     let was_clean = loaded.was_clean;
     let is_same_boot = dir.generation().is_same_boot();
-    // Generation 0 means that only other programs, such as Kafka, have used the directory. They may
-    // leave a recovery point beyond the end of a log.
+    // Recovery treats records missing before `known_end` as lost. Generation 0 (see `generation`)
+    // means that only other programs, such as Kafka, have used the directory. They may leave a
+    // recovery point beyond the end of a log.
     let has_known_ends = dir.generation().number() > 0;
     // After a crash every log needs a sync. For many, one sync of the whole volume is faster.
     let syncing = dir.syncing(if was_clean { 0 } else { logs.len() });
@@ -218,7 +220,7 @@ fn open_logs(
 }
 
 /// Logs whose folders somebody has removed: records of them were on disk, and they were neither
-/// deleted nor moved. They are opened empty, and continue behind the records that they had.
+/// deleted nor moved. They are opened empty, and continue at their recovery point.
 fn lost_logs(
     config: &LogManagerConfig,
     loaded: &LoadedDir,

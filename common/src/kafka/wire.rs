@@ -26,7 +26,7 @@ pub const ARRAY_ELEMENTS_MAX: usize = 1_000_000;
 /// The maximum number of tagged fields in a struct, as in Kafka 4.4.
 pub const TAGGED_FIELDS_MAX: usize = 10_000;
 
-/// In bytes.
+/// In bytes: the most that a string's `i16` length can express. Also limits the compact form.
 pub const STRING_SIZE_MAX: usize = 0x7fff;
 
 /// The memory that decoded elements may always take, even if the frame is tiny, in bytes.

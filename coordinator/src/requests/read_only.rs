@@ -1,6 +1,7 @@
-//! What a member does for ZooKeeper clients while it knows no leader. It disconnects them, since
-//! their sessions may expire without its knowledge. Clients that accept a read-only connection may
-//! read this member's state until there is a leader.
+//! What a member does for ZooKeeper clients while it knows no leader. After
+//! `LEADERLESS_TIMEOUT_MS` it disconnects them, since their sessions may expire without its
+//! knowledge. Clients that accept a read-only connection may read this member's state until there
+//! is a leader.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -25,6 +26,7 @@ impl Service {
             since.store(now_ms, Ordering::Relaxed);
         }
         let timeout_ms = LEADERLESS_TIMEOUT_MS;
+        // With a leader, `since` is `u64::MAX`, so the difference saturates to 0.
         let is_leaderless = now_ms.saturating_sub(since.load(Ordering::Relaxed)) >= timeout_ms;
         self.leaderless.store(is_leaderless, Ordering::Relaxed);
         match (was_leaderless, is_leaderless) {
@@ -58,7 +60,8 @@ impl Service {
         let (session_id, password, session_timeout_ms) = match &opening.session {
             SessionRequest::New { session_timeout_ms } => {
                 let number = self.options.secrets.random_bytes()?;
-                // Negative, so that it is not a zxid, and not the ID of any other session.
+                // Negative, so that it differs from the IDs that the ensemble grants: those are
+                // zxids.
                 let session_id = SessionId(i64::from_le_bytes(number) | i64::MIN);
                 (session_id, vec![0; PASSWORD_SIZE], (*session_timeout_ms).clamp(shortest, longest))
             }

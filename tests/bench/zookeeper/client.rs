@@ -137,7 +137,8 @@ impl Session {
         }
     }
 
-    /// Sends a request and waits for its reply. Returns its error code, or 0.
+    /// Sends a request and waits for its reply. Returns its error code, or 0. Discards the events
+    /// and other replies that arrive first.
     pub async fn ask(&mut self, request: &Request) -> anyhow::Result<i32> {
         let number = self.put(request);
         self.flush().await?;
@@ -149,6 +150,7 @@ impl Session {
         }
     }
 
+    /// Reads the next message and returns it without its four-byte length prefix.
     async fn message(&mut self) -> anyhow::Result<BytesMut> {
         loop {
             if let Some(length) = self.incoming.first_chunk::<4>() {

@@ -14,6 +14,7 @@ use crate::config::relations::{Violation, violations};
 /// Checks each key and value separately. Returns all errors.
 pub(super) fn check_settings(settings: &Settings) -> Vec<ConfigError> {
     let find = |key: &str| keys::broker_key(key).or_else(|| keys::listener_key(key));
+    // Retired keys, such as those of older Kafka versions, are accepted so that old files work.
     let is_known = |key: &str| find(key).is_some() || retired::find(key).is_some();
     let names = keys::broker_keys().map(|key| key.name);
     let names = names.chain(retired::NAMES.map(|(name, _)| name));
@@ -41,7 +42,7 @@ pub(super) fn check_settings(settings: &Settings) -> Vec<ConfigError> {
     errors
 }
 
-/// The file of a KRaft node is accepted if the node is a broker.
+/// Accepts the properties file of a KRaft node only if `process.roles` includes `broker`.
 fn check_roles(value: &str) -> Result<(), Problem> {
     if value.split(',').any(|role| role.trim() == "broker") {
         return Ok(());

@@ -63,7 +63,9 @@ impl Sequences {
     /// `base_sequence` is its previous sequence, if that was under the same producer id. Returns
     /// the new one.
     pub fn sent_again(&mut self, base_sequence: Option<i32>, records_count: i32) -> i32 {
-        // The two differ only if a later batch was acknowledged or an earlier one was given up.
+        // The batch keeps its sequence if it may be in the log: a later batch was acknowledged, or
+        // an earlier one is unresolved. Otherwise it follows the last acknowledged batch, which
+        // closes the gap that a refused batch left.
         let keeps = |own: &i32| self.unresolved || precedes(*own, self.acknowledged);
         let base_sequence = base_sequence.filter(keeps).unwrap_or(self.acknowledged);
         self.send(base_sequence, records_count)

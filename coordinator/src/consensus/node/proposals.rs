@@ -168,7 +168,7 @@ impl OwnProposals {
     }
 
     /// Returns the forwarded proposals that the leader of `term` has not acknowledged, if it is
-    /// time to send them again.
+    /// time to send them again. `at_once` skips the retry delay, for use after a reconnect.
     pub fn take_to_forward_again(
         &mut self,
         term: u64,
