@@ -24,6 +24,8 @@ impl Trace {
         self.is_kept
     }
 
+    /// Records an event, prefixed with the simulated time in milliseconds. Drops the oldest line
+    /// if the trace is full.
     pub fn line(&mut self, now_us: u64, line: Arguments<'_>) {
         if !self.is_kept {
             return;

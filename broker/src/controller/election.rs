@@ -4,8 +4,9 @@
 //! The rules:
 //! 1. A broker leaves the ISR if it is gone, is shutting down, or registered after the state was
 //!    written (it restarted, perhaps too quickly to be noticed). It rejoins through its leader once
-//!    it has caught up. The last member never leaves. Members that leave while the ISR falls below
-//!    `min.insync.replicas` become eligible leader replicas (see [`eligible_after`]).
+//!    it has caught up. The last member stays until another replica is elected. Members that leave
+//!    while the ISR falls below `min.insync.replicas` become eligible leader replicas (ELR,
+//!    KIP-966; see [`eligible_after`]).
 //! 2. As long as the leader stays, its leader epoch stays, whatever happens to the ISR.
 //! 3. If the leader is gone or has restarted, the first live ISR member in replica order leads; if
 //!    there is none, the first live eligible replica; if there is none and unclean election is

@@ -31,6 +31,7 @@ pub async fn handle(
 ) -> AlterClientQuotasResponse {
     let entities: Vec<_> = request.entries.iter().map(entity_of).collect();
     let mut entries: Vec<response::EntryData> = Vec::with_capacity(request.entries.len());
+    // Every entry of a duplicate entity is refused, the first one too.
     let duplicates = keep_first(&mut entities.iter().flatten().collect(), |entity| *entity);
     for (asked, entity) in request.entries.iter().zip(&entities) {
         let altered = match entity {

@@ -91,7 +91,8 @@ fn prepare(context: &Context, request: &TxnOffsetCommitRequest) -> Result<Offset
         return Err(ErrorCode::InvalidGroupId);
     }
     let producer = producer_of(request);
-    // No marker would ever end the transaction of such a producer.
+    // Transaction markers with a negative producer ID or epoch are refused, so nothing would ever
+    // commit or abort these offsets.
     if producer.id < 0 {
         return Err(ErrorCode::InvalidProducerIdMapping);
     }
@@ -106,6 +107,7 @@ fn prepare(context: &Context, request: &TxnOffsetCommitRequest) -> Result<Offset
         let verification = Verification::NotNeeded;
         return Ok(OffsetWrite { partition, verification, is_confirmed: true });
     }
+    // The guard lets the append open the transaction in this partition, after `confirm`.
     let (guard, is_confirmed) =
         match groups.verify_first_write(partition, producer, adds_partition)? {
             FirstWrite::Open => (None, true),
@@ -159,6 +161,7 @@ fn commit(
         offsets: &offsets,
     };
     let producer = producer_of(&request);
+    // A turn is one call of the partition's state machine; its records are then appended.
     let pending = context.parts.groups.write(write.partition, |shard, turn| {
         if let Verification::Needed(guard) = write.verification {
             turn.verified_by(guard);

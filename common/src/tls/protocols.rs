@@ -8,8 +8,8 @@ use tokio_rustls::rustls::{SupportedCipherSuite, SupportedProtocolVersion};
 
 use super::error::TlsError;
 
-/// An empty list allows all. Names that rustls does not offer, such as `TLSv1.1` or suites with
-/// CBC, are skipped: the lists say what may be used, and something must remain.
+/// The allowed TLS versions and cipher suites. An empty list allows all that rustls offers. Other
+/// names, such as `TLSv1.1` or suites with CBC, are skipped; it is an error if none remains.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsProtocols {
     /// `TLSv1.2`, `TLSv1.3`.

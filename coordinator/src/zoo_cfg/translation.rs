@@ -177,7 +177,8 @@ impl Translation {
         is_enforced
     }
 
-    /// Chooses our data folder. Returns `dataDir`.
+    /// Sets our data folder to `ottla` in `dataLogDir`, or else in `dataDir`, and records where
+    /// ZooKeeper's own files are, for the import at the first start. Returns `dataDir`.
     fn data_dirs(&mut self) -> PathBuf {
         let data_dir = self.given.get("dataDir").map(|setting| PathBuf::from(&setting.value));
         if data_dir.is_none() {

@@ -1,5 +1,5 @@
-//! The properties of Kafka's clients, from the file of `--command-config` or the profile, and from
-//! the flags of Kafka's tools.
+//! The properties of Kafka's clients, from the file of `--command-config` or the profile (the
+//! default file, see [`crate::context`]), and from the flags of Kafka's tools.
 
 use std::path::Path;
 
@@ -46,7 +46,7 @@ impl Properties {
             let Some((key, value)) = text.split_once('=') else {
                 return Err(misuse(format!("expected key=value, not {text:?}")));
             };
-            // Not trimmed: many separators are white space.
+            // The value is not trimmed: that of `key.separator`, for example, may be white space.
             let (key, value) = (key.trim().to_owned(), value.to_owned());
             settings.set(key, value, Source::Flag, "a property flag".to_owned());
         }

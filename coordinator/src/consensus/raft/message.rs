@@ -198,6 +198,7 @@ mod plain_bytes {
 
 /// Encodes entries as one blob, so that decoding allocates once and not per entry: the first index
 /// (8 bytes), then for each entry its term (8), time (8), kind (1), length (4) and payload.
+/// Numbers are little-endian.
 mod packed_entries {
     use super::*;
 

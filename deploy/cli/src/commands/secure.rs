@@ -130,6 +130,7 @@ fn renew(flags: &CommonFlags, hosts: &[Host]) -> anyhow::Result<Vec<(PathBuf, Is
         let entries = servers.read_dir();
         let entries = entries.with_context(|| format!("cannot read {}", servers.display()))?;
         dirs.extend(entries.flatten().map(|entry| entry.path()).filter(|path| path.is_dir()));
+        // `read_dir` has no defined order, and the output lists the servers in this one.
         dirs.sort();
     }
     let mut renewed = Vec::new();
@@ -142,7 +143,7 @@ fn renew(flags: &CommonFlags, hosts: &[Host]) -> anyhow::Result<Vec<(PathBuf, Is
     Ok(renewed)
 }
 
-/// The subject alternative names of the certificate in a key store.
+/// The subject alternative names of the certificate in a PEM key store.
 fn server_names(path: &Path) -> anyhow::Result<Vec<String>> {
     let text = files::text(path)?;
     let mut blocks = Pem::iter_from_buffer(text.as_bytes()).map_while(Result::ok);

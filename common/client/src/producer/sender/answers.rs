@@ -65,7 +65,7 @@ impl Sender {
         }
     }
 
-    /// Requests without acknowledgement complete when they were written.
+    /// With `acks=0` there is no response: a request completes once it is written.
     fn written(
         &mut self,
         broker: BrokerId,
@@ -249,7 +249,8 @@ impl Sender {
                 tracing::debug!(%error, broker = id.0, "cannot connect to the broker");
                 broker.link = Link::Down;
                 broker.not_before = Some(Instant::now() + broker.backoff.next(fastrand::f64()));
-                // Partitions waiting for this broker report this error if their batches time out.
+                // Every active partition, whichever broker leads it, reports this error if its
+                // batches time out.
                 for partition in &mut self.partitions {
                     if partition.active {
                         partition.last_error = Some(error.clone());
@@ -295,6 +296,8 @@ impl Sender {
             }
             Err(error) => {
                 tracing::debug!(%error, "cannot refresh the metadata");
+                // `done` has cleared the request. Retry after the pause, not at the next periodic
+                // refresh.
                 self.refresh.want();
             }
         }
