@@ -27,8 +27,10 @@ pub struct Brokers {
     running: BTreeMap<i32, RunningBroker>,
     /// Each broker keeps its port when it restarts.
     ports: BTreeMap<i32, u16>,
+    /// The test's properties for every broker. They override those that `start_broker` sets.
     properties: Vec<(String, String)>,
     log_dirs: usize,
+    /// Stops only the coordinator; each broker has its own.
     shutdown: Shutdown,
     dir: TempDir,
 }

@@ -1,12 +1,15 @@
 //! Whether somebody has asked for a flush of a log. However many ask, the log is in the flusher's
 //! queue at most once, and is flushed once more for all who asked during a flush.
+//!
+//! `Flusher::request` calls `request`. The threads of the flusher and the journal committer call
+//! `begin` and `end` around each flush.
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
 const IDLE: u8 = 0;
 const QUEUED: u8 = 1;
 const RUNNING: u8 = 2;
-/// Running, and requested again since it began.
+/// Running, and requested again since it began: this flush may miss the latest appends.
 const REQUESTED_AGAIN: u8 = 3;
 
 #[derive(Debug, Default)]
@@ -31,6 +34,7 @@ impl FlushRequest {
         }
     }
 
+    /// Call before the flush determines what to write, so that a later request causes another one.
     pub fn begin(&self) {
         self.state.store(RUNNING, Ordering::Release);
     }
@@ -39,6 +43,8 @@ impl FlushRequest {
     pub fn end(&self) -> bool {
         let was_requested_again = !self.replace(RUNNING, IDLE);
         if was_requested_again {
+            // Only keeps the state accurate: `request` treats `REQUESTED_AGAIN` like `QUEUED`, and
+            // `begin` overwrites both.
             self.state.store(QUEUED, Ordering::Release);
         }
         was_requested_again

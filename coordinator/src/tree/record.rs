@@ -1,5 +1,7 @@
-//! The record of one child in a leaf. Small nodes without children, which are the majority, are
-//! packed: the record holds the whole node. For all other nodes it holds only the name.
+//! The in-memory encoding of one znode in a `Leaf`, the lowest block of the B-tree that holds a
+//! node's children. Small nodes without children, which are the majority, are *packed*: the record
+//! holds the whole node, which saves an allocation and a pointer. All other nodes are *shared*: the
+//! leaf keeps them in an `Arc`, and the record ends after the name.
 //!
 //! ```text
 //! length of the rest u16 | flags u8 | length of the name, the name
@@ -24,13 +26,17 @@ const PACKED_NAME_MAX: usize = 256;
 
 /// The node is not packed.
 const SHARED: u8 = 1;
+/// Distinguishes empty data from null data.
 const HAS_DATA: u8 = 1 << 1;
+/// This flag and the next two mark groups of fields that differ from those of a new node. A group
+/// is stored only if its flag is set.
 const DATA_CHANGED: u8 = 1 << 2;
 const CHILDREN_CHANGED: u8 = 1 << 3;
 const ACL_CHANGED: u8 = 1 << 4;
 const EPHEMERAL: u8 = 1 << 5;
 const CONTAINER: u8 = 2 << 5;
 const TTL: u8 = 3 << 5;
+/// The mask of the two bits that hold one of the three values above, or 0 for a persistent node.
 const KIND: u8 = 3 << 5;
 
 const LENGTH_SIZE: usize = 2;
@@ -99,6 +105,7 @@ fn begin(name: &str, flags: u8, data_size: usize) -> Vec<u8> {
     record
 }
 
+/// Fills in the length prefix that `begin` reserved.
 fn end(record: &mut [u8]) {
     let length = u16::try_from(record.len().saturating_sub(LENGTH_SIZE));
     match (record.first_chunk_mut(), length) {

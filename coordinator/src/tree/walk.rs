@@ -6,11 +6,13 @@ use super::children;
 use super::node::Node;
 use super::path;
 
-/// The nodes of a subtree as it was when the iteration began, parents before children.
+/// The nodes of a subtree as it was when the iteration began, parents before children. The tree
+/// is copy-on-write, so later changes do not affect the nodes that the iterator holds.
 #[derive(Debug)]
 pub struct Walk {
+    /// The root of the subtree with its path, until it has been returned.
     top: Option<(String, Arc<Node>)>,
-    /// The nodes on the path, each with its remaining children.
+    /// The stack of the depth-first search: the path of each ancestor, and its remaining children.
     way: Vec<(String, children::ChildrenIter)>,
 }
 

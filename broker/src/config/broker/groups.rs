@@ -25,6 +25,8 @@ pub struct GroupsConfig {
 }
 
 impl GroupsConfig {
+    /// The types and ranges of the keys are in `config/keys/groups.rs`. Valid values fit the `i16`
+    /// fields.
     pub(super) fn read(read: &Read<'_>) -> Self {
         Self {
             group_initial_rebalance_delay_ms: read.u64("group.initial.rebalance.delay.ms"),

@@ -282,6 +282,7 @@ impl Accumulator {
         drop(self.memory.acquire_many(bytes).await);
     }
 
+    /// Returns the memory of a settled batch (`Batch::reserved`).
     pub fn release(&self, bytes: usize) {
         self.memory.add_permits(bytes);
     }

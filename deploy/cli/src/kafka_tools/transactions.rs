@@ -1,4 +1,5 @@
-//! `kafka-transactions`: finds and aborts hanging transactions.
+//! `kafka-transactions`: finds and aborts hanging transactions. The flags and texts follow Kafka's
+//! tool of that name, so that existing scripts work unchanged.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -113,7 +114,7 @@ struct FindHanging {
     partition: Option<i32>,
 }
 
-/// Prints an error without the name of the tool, as the tool does.
+/// Prints an error without the name of the tool, as Kafka's tool does.
 fn fail(message: impl Display) -> anyhow::Error {
     eprintln!("{message}");
     AlreadyPrinted.into()
@@ -272,7 +273,8 @@ async fn open_at(
     })
 }
 
-/// The transaction that the flags for older brokers name.
+/// The transaction identified by `--producer-id`, `--producer-epoch` and `--coordinator-epoch`.
+/// Its start offset and timestamp are unknown (-1); an abort does not need them.
 fn named(partition: TopicPartition, arguments: &Abort) -> Result<OpenTransaction, &'static str> {
     let Some(producer_id) = arguments.producer_id else {
         return Err("The transaction to abort must be identified either with --start-offset (for \

@@ -89,6 +89,7 @@ impl GroupsArguments {
     }
 }
 
+/// Sends `intervals` to the members of all groups; does nothing for `None`.
 fn set_intervals(groups: &[Group], intervals: Option<Intervals>) {
     for (group, intervals) in groups.iter().zip(intervals.into_iter().cycle()) {
         group.intervals.send_replace(intervals);
