@@ -126,6 +126,7 @@ async fn a_broker_can_be_removed_after_its_replicas_have_moved() {
     assert!(second.code == 1 && second.stderr.contains("--additional"), "{second:?}");
 
     brokers.start_broker(2).await.unwrap();
+    // `remove` only drains a running broker. Once it is stopped, a second run unregisters it.
     let drained = operator.json(&brokers, &["cluster", "remove", "1"]).await;
     assert_eq!(drained, serde_json::json!({ "broker": 1, "state": "drained" }));
     until(&brokers, partition_of("orders", |partition| partition.replicas == ids(&[3, 2]))).await;

@@ -6,8 +6,8 @@
 //! - Transaction coordinators send this. So does `kafka-transactions abort`, for a transaction that
 //!   no coordinator knows.
 //! - Refuses the marker of an older producer epoch (INVALID_PRODUCER_EPOCH) or of an older
-//!   coordinator (TRANSACTION_COORDINATOR_FENCED). Coordinators repeat all others until they
-//!   succeed.
+//!   coordinator (TRANSACTION_COORDINATOR_FENCED). A coordinator gives up on these two errors, and
+//!   retries a marker that failed for another reason.
 //! - A marker for `__consumer_offsets` also ends the transaction in the group coordinator.
 //!
 //! Version notes: 1 flexible; 2 `transaction.version` of the transaction (KIP-1228).
@@ -38,6 +38,7 @@ pub fn handle(context: Context, mut request: WriteTxnMarkersRequest) -> Result<R
             (topic.name.clone(), &mut topic.partition_indexes)
         });
     }
+    // Either right is enough, so a denial of the first is not audited.
     let may_write = context.is_authorized_unaudited(Operation::Alter, Resource::Cluster)
         || context.is_authorized(Operation::ClusterAction, Resource::Cluster);
     if !may_write {

@@ -27,9 +27,9 @@ pub struct ClientFirst {
     pub name: String,
     pub is_token: bool,
     nonce: String,
-    /// Up to the second comma.
+    /// The RFC's `gs2-header`: the message up to and including the second comma.
     header: String,
-    /// The rest.
+    /// The RFC's `client-first-message-bare`: the rest.
     bare: String,
 }
 
@@ -37,7 +37,8 @@ pub struct ClientFirst {
 #[derive(Debug)]
 pub struct ScramAccount {
     pub credential: ScramCredential,
-    /// The login that a right proof earns. For a decoy, why there is none.
+    /// The login that a valid proof grants. An error, with the cause, if the credential is a decoy:
+    /// one made up for a name that has none.
     pub login: Result<Login, &'static str>,
 }
 
@@ -110,6 +111,8 @@ impl ScramChallenge {
         let mut field = |prefix: &str| {
             fields.next().and_then(|field| field.strip_prefix(prefix)).ok_or_else(malformed)
         };
+        // The proof covers the header only through `c=`, so this detects a header changed in
+        // transit.
         if field("c=")? != STANDARD.encode(&self.first.header) {
             return Err(LoginFailure::open("c= does not repeat the header of the first message"));
         }

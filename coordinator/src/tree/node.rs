@@ -1,4 +1,7 @@
 //! A node of the tree, with its stat.
+//!
+//! To save memory, a small node without children is stored *packed*, as a record of bytes in its
+//! parent. Any other node is *shared*: it lives in an `Arc`. See `leaf`.
 
 use std::sync::Arc;
 
@@ -157,7 +160,8 @@ impl Node {
                 && self.acl == other.acl
     }
 
-    /// The node's share of the tree's digest.
+    /// The node's share of the tree's digest, which the ensemble's members compare to detect
+    /// diverging states. A difference in a field that is not hashed here goes unnoticed.
     pub fn digest(&self, path: &str) -> u64 {
         let mut hash = digest::Hasher::new(path);
         let stat = self.stat();

@@ -1,10 +1,13 @@
-//! Decides when a client sends heartbeats and when it considers the member dead. Pure.
+//! Decides when a client sends heartbeats and when it considers the member dead. A member is
+//! one server of the coordinator's ensemble. Does no I/O and reads no clock.
 //!
 //! A missing response can also mean that the client itself was paused: a process that was
 //! suspended, or did not get a processor for seconds, finds the response to its last heartbeat
 //! unread. If it switched members for that, its session would only survive for the disconnect
 //! grace, and a broker could lose all its leaderships just for being slow. So silence is measured
 //! in ticks during which the client was running, and a pause of any length counts as one tick.
+//! The disconnect grace is the time for which a session outlives its connection; it can be shorter
+//! than the session timeout.
 
 use std::time::Duration;
 
@@ -43,7 +46,7 @@ impl HeartbeatTimer {
         self.unanswered_ticks = None;
     }
 
-    /// Must be called [`TICKS_PER_INTERVAL`] times per interval; later calls are tolerated.
+    /// Must be called [`TICKS_PER_INTERVAL`] times per interval; a call may come late.
     pub fn tick(&mut self, now: Instant) -> HeartbeatAction {
         if let Some(ticks) = &mut self.unanswered_ticks {
             *ticks += 1;
@@ -58,6 +61,7 @@ impl HeartbeatTimer {
             return HeartbeatAction::Wait;
         }
         self.sent_at = now;
+        // Starts measuring silence. A repeated heartbeat must not restart the count.
         self.unanswered_ticks.get_or_insert(0);
         HeartbeatAction::Send
     }

@@ -1,4 +1,7 @@
 //! Handles the events of the fetcher: responses to Fetch and ListOffsets, and new metadata.
+//!
+//! A partition gets a new generation when it is assigned or given another position. A response to
+//! a request of an older generation does not change the partition's state.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;

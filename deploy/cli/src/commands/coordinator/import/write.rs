@@ -1,4 +1,5 @@
-//! Writes the differences to the copy, many znodes in one transaction.
+//! The writing step of `ottla coordinator import`. Applies the differences between the source (the
+//! ensemble that is imported) and the copy (the target coordinator), many znodes per transaction.
 
 use std::collections::HashSet;
 
@@ -60,7 +61,7 @@ impl Writer<'_> {
             let found = nodes::read(self.source, &paths).await?;
             let parents = self.siblings_created(&paths).await?;
             for ((found, (_, replaces)), siblings) in found.into_iter().zip(batch).zip(parents) {
-                // Deleted or replaced since the comparison: left to the next run.
+                // Deleted or no longer readable since the comparison: left to the next run.
                 let Found::Node(node) = found else { continue };
                 size += node.path.len() + node.data.as_ref().map_or(0, Vec::len);
                 ops.extend(imported(*node, siblings, *replaces));
@@ -78,6 +79,7 @@ impl Writer<'_> {
     async fn siblings_created(&mut self, paths: &[String]) -> anyhow::Result<Vec<i32>> {
         let parents: Vec<String> = paths.iter().map(|path| parent_of(path).to_owned()).collect();
         let mut distinct = parents.clone();
+        // Only saves reads: consecutive siblings need their parent once. Repeats are harmless.
         distinct.dedup();
         let found = nodes::read(self.source, &distinct).await?;
         let created: std::collections::HashMap<String, i32> = distinct
@@ -110,7 +112,8 @@ impl Writer<'_> {
                 })) => (index, error),
                 Err(error) => return Err(error).context("cannot write to the coordinator"),
             };
-            // The record of the import goes first.
+            // `ImportRecord::write` puts its own update at index 0, before `ops`. That update fails
+            // if another import has changed the record.
             let Some(index) = index.checked_sub(1).filter(|index| *index < ops.len()) else {
                 bail!("cannot write the record of imports ({error}); is another import running?");
             };
