@@ -82,6 +82,7 @@ async fn a_fetch_waits_for_records_until_max_wait_ms() {
     assert!(began.elapsed() >= Duration::from_millis(50));
     assert_eq!(values(&response.responses[0].partitions[0]), ["a"]);
 
+    // At the end of the log, a fetch that may not wait returns no records and no error.
     let mut request = fetch(&[("t", 0, 1)]);
     request.max_wait_ms = 0;
     let response = consumer.call(12, &request).await.unwrap();

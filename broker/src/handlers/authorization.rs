@@ -2,8 +2,8 @@
 //! each resource of a request before it looks whether the resource exists, so that a client cannot
 //! tell a forbidden name from a missing one, and [`Context::audit`] after each change.
 //!
-//! The ACLs are those of the context's image. Without an authorizer, and for other brokers,
-//! everything is allowed.
+//! The ACLs come from the metadata image at the time when the request arrived. Without an
+//! authorizer, and for other brokers, everything is allowed.
 
 pub use ottla_common::acl::AclOperation as Operation;
 use ottla_common::acl::{Access, CLUSTER_NAME, Requester, ResourceType, Verdict, WILDCARD};

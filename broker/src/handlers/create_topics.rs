@@ -38,10 +38,12 @@ const CLUSTER_METADATA_TOPIC: &str = "__cluster_metadata";
 /// The first version whose response contains partitions, replicas and configs.
 const DETAILS_FROM: i16 = 5;
 
-/// The first version that returns an error when the quota is exceeded.
+/// The first version that returns an error when the controller mutation quota (KIP-599) is
+/// exceeded. Older clients are only throttled.
 const STRICT_FROM: i16 = 6;
 
 pub async fn handle(context: Context, mut request: CreateTopicsRequest) -> CreateTopicsResponse {
+    // The limit for one topic also applies to the request as a whole.
     let is_excessive = partitions_in_all(&request.topics) > PARTITIONS_PER_TOPIC_MAX;
     let duplicates = keep_first(&mut request.topics, |topic| topic.name.clone());
     let mut topics = Vec::with_capacity(request.topics.len());

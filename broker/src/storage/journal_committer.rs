@@ -7,6 +7,8 @@
 //! While the disk is fast, the driver commits by itself. That saves two wake-ups of threads, which
 //! together take about as long as such a commit. The committer's thread then only looks now and
 //! then whether the disk has stalled.
+//!
+//! The journal has two files, which it fills in turn. A **lap** is one filling of a file.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,7 +27,7 @@ const FAST_COMMIT: Duration = Duration::from_micros(500);
 /// How often the committer's thread looks at a driver that commits by itself.
 pub const STALL: Duration = Duration::from_millis(20);
 
-/// Each commit reduces the weight of a slower one before it by one part in this many.
+/// With each commit, `recent_commit_us` decays by one part in this many.
 const FORGETTING: u64 = 4;
 
 /// Has a log sync its own files.
@@ -35,7 +37,8 @@ pub(super) type Fallback = Box<dyn Fn(Arc<Log>) + Send + Sync>;
 pub trait CommitDriver: Send + Sync {
     /// Makes the driver call [`JournalCommitter::drive`] soon.
     fn wake(&self);
-    /// The driver's thread has been waiting for the disk for longer than [`STALL`].
+    /// The driver's thread has been waiting for the disk for longer than [`STALL`]. The driver
+    /// wakes another worker of the runtime, so that sockets and timers are still polled.
     fn report_stall(&self);
 }
 
@@ -201,12 +204,15 @@ impl JournalCommitter {
         mut buffer: MutexGuard<'_, CommitBuffer>,
         logs: &'a [Arc<Log>],
     ) -> &'a [Arc<Log>] {
-        // Segments with journaled batches cannot be closed until they are synced.
+        // With too many files open, logs bypass the journal: segments with journaled batches cannot
+        // be closed until they are synced.
         let is_crowded = self.dir.file_system().is_crowded();
         let (mut taken, mut ended) = (Vec::with_capacity(logs.len()), Vec::new());
         let mut rest = logs;
         buffer.clear();
         while let Some((log, others)) = rest.split_first() {
+            // Before the offer: a flush requested from here on may be for batches that this commit
+            // misses, so `end` must queue the log again. Without `begin`, it would always do so.
             log.sync().request().begin();
             let offer = match is_crowded {
                 true => JournalOffer::Declined,
@@ -252,6 +258,7 @@ impl JournalCommitter {
         let segments = taken.iter().map(|(_, flush)| &flush.journaled);
         let outcome = self.dir.journal().commit(buffer, segments);
         taken.iter_mut().for_each(|(_, flush)| flush.note_lap(outcome.lap));
+        // Lap 0 means that nothing was written, so the time says nothing about the disk.
         if outcome.lap > 0 {
             let took_us = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
             let recent_us = self.recent_commit_us.load(Ordering::Relaxed);

@@ -116,8 +116,8 @@ impl AclPolicy {
     }
 
     /// Decides whether there can be any resource of a type on which the operation is allowed, such
-    /// as a topic to write to. Implied operations do not count. Visits the patterns of the type
-    /// until it finds one.
+    /// as a topic to write to. Implied operations do not count: here an Allow of Read does not
+    /// grant Describe. Visits the patterns of the type until it finds one.
     pub fn decide_for_any<'a>(
         &self,
         acls: &'a AclSet,

@@ -1,7 +1,7 @@
 //! ZooKeeper's four-letter words: a client sends a word, receives a text, and the connection is
-//! closed. Only the words that the configuration allows are answered. A client cannot log in but
-//! by a certificate, so a member that requires a login answers others only `ruok`. The texts have
-//! ZooKeeper's format (`report`).
+//! closed. Only the words that the configuration allows are answered. A word carries no
+//! credentials, so if the member requires a login, a client gets only `ruok` unless its TLS
+//! certificate counts as one. The texts have ZooKeeper's format (`report`).
 
 pub mod figures;
 mod monitor;
@@ -145,7 +145,7 @@ impl FourLetterWords {
         Report { words: self, live, status: self.service.status(&live.view()) }
     }
 
-    /// Reads the trace mask after the word. It has no effect here.
+    /// Reads the trace mask after the word, and stores it for `gtmk`. It does not affect logging.
     async fn set_trace_mask(&self, arrival: &mut Arrival) -> std::io::Result<String> {
         // The word and an 8-byte mask.
         while arrival.read.len() < 12 {

@@ -4,7 +4,7 @@
 //! ([`Service::open_session`]) and gets a [`SessionQueue`], which answers its requests in order
 //! (`session_queue`): writes go to the ensemble, reads are answered from this member's state
 //! (`reads`). `upkeep` is background work of the leader: it expires sessions and deletes idle
-//! nodes.
+//! nodes (containers without children, and nodes past their TTL).
 
 mod admin;
 mod authentication;
@@ -155,7 +155,8 @@ impl Service {
         self.ensemble.touch(session_id);
     }
 
-    /// Records a client's clock. Returns the clocks of this member and of its other clients.
+    /// Records a client's clock. Returns the clocks of this member and of its other clients, so
+    /// that the client can tell whether its own clock is wrong.
     fn compare_clocks(&self, client: SessionId, wall_time_ms: i64) -> Vec<i64> {
         let clock = self.clock();
         let others = self.client_clocks.exchange(client, wall_time_ms, clock.monotonic_ms());

@@ -54,7 +54,7 @@ struct Until {
 /// How to take part in a group.
 pub struct GroupRole {
     pub group: String,
-    /// The newer protocol that the broker offers, if `None`.
+    /// `None`: the consumer protocol (KIP-848) if the broker offers it, or else the classic one.
     pub protocol: Option<GroupProtocol>,
     /// The name of a static member (KIP-345).
     pub instance_id: Option<String>,

@@ -12,7 +12,7 @@ use ottla_common::kafka::records::RecordHeader;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
 
-/// A field that may be missing, null, or a string.
+/// A field that may be missing (`None`), null (`Some(None)`), or a string.
 type Text = Option<Option<String>>;
 
 #[derive(Debug, Default, Deserialize)]
