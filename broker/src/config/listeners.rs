@@ -97,7 +97,7 @@ pub fn parse_listeners(
     for entry in text.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
         let endpoint = parse_listener(entry, protocols)?;
         if endpoints.iter().any(|other| other.listener == endpoint.listener) {
-            return Err(format!("the listener name {} stands twice", endpoint.listener));
+            return Err(format!("the listener name {} is listed twice", endpoint.listener));
         }
         endpoints.push(endpoint);
     }

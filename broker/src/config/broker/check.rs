@@ -133,7 +133,8 @@ pub(super) fn inter_broker_listener(
     let protocol = read.text("security.inter.broker.protocol");
     let by_protocol = listeners.iter().find(|end| end.security_protocol == protocol);
     by_protocol.map(|end| end.listener.clone()).ok_or_else(|| {
-        let reason = format!("no listener speaks {protocol}, in which brokers are to talk");
+        let reason =
+            format!("no listener speaks {protocol}, which brokers are to use with each other");
         Problem::new("security.inter.broker.protocol", reason)
     })
 }
@@ -155,7 +156,7 @@ pub(super) fn log_dirs(read: &Read<'_>) -> Result<Vec<PathBuf>, Problem> {
             return Err(Problem::new("log.dirs", reason));
         }
         if dirs.iter().take(index).any(|other| other == dir) {
-            return Err(Problem::new("log.dirs", format!("{dir} stands twice")));
+            return Err(Problem::new("log.dirs", format!("{dir} is listed twice")));
         }
     }
     Ok(dirs.into_iter().map(PathBuf::from).collect())
@@ -164,7 +165,7 @@ pub(super) fn log_dirs(read: &Read<'_>) -> Result<Vec<PathBuf>, Problem> {
 pub(super) fn replication_factor(read: &Read<'_>) -> Result<i16, Problem> {
     let factor = read.i64("default.replication.factor");
     i16::try_from(factor).ok().filter(|factor| *factor > 0).ok_or_else(|| {
-        Problem::new("default.replication.factor", format!("{factor} replicas cannot be"))
+        Problem::new("default.replication.factor", format!("must be from 1 to 32767, not {factor}"))
     })
 }
 

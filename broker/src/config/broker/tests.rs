@@ -135,7 +135,7 @@ fn mistakes_are_named_with_their_place() {
         ("advertised.listeners=PLAINTEXT://0.0.0.0:1", "clients cannot connect to 0.0.0.0"),
         ("inter.broker.listener.name=SSL", "line 3: inter.broker.listener.name: there is no"),
         ("security.inter.broker.protocol=SSL", "no listener speaks SSL"),
-        ("default.replication.factor=0", "0 replicas cannot be"),
+        ("default.replication.factor=0", "must be from 1 to 32767, not 0"),
         (
             "queued.max.request.bytes=5",
             "line 3: queued.max.request.bytes=5 must be -1 (the default) or at least \
