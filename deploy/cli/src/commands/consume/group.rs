@@ -13,13 +13,14 @@ use ottla_client::cluster::Cluster;
 use ottla_client::consumer::{Consumer, Position};
 use ottla_client::membership::{GroupProtocol, HeartbeatResult, Membership, MembershipOptions};
 use ottla_common::kafka::client::{ClientError, ClientOptions, Connection};
+use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::kafka::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use ottla_common::shutdown::signalled;
 use ottla_common::types::TopicPartition;
 use tokio::time::Instant;
 
 use super::{Finished, LATEST, Reading, Shown, Start, offsets, partitions, print, starts};
-use crate::output::misuse;
+use crate::output::{misuse, printable};
 
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long --exit-at-end waits for an assignment.
@@ -282,8 +283,11 @@ impl Reader {
         match self.member.commit(&news).await {
             Ok(()) => self.committed.extend(news),
             Err(error) if error.is_retriable() => self.recover(error).await?,
-            Err(error) if error.code().is_some() => {
+            Err(error) if error.code().is_some_and(is_rebalance) => {
                 tracing::debug!(%error, "offsets were not committed");
+            }
+            Err(error) if error.code().is_some() => {
+                eprintln!("warning: offsets were not committed: {}", printable(&error.to_string()));
             }
             Err(error) => return Err(error.into()),
         }
@@ -306,4 +310,16 @@ impl Reader {
         self.commit().await?;
         Ok(self.member.leave().await?)
     }
+}
+
+/// Whether a commit was refused only because the group has moved on.
+fn is_rebalance(code: ErrorCode) -> bool {
+    matches!(
+        code,
+        ErrorCode::RebalanceInProgress
+            | ErrorCode::IllegalGeneration
+            | ErrorCode::UnknownMemberId
+            | ErrorCode::StaleMemberEpoch
+            | ErrorCode::FencedMemberEpoch
+    )
 }
