@@ -84,7 +84,8 @@ struct Abort {
     /// Partition number.
     #[arg(long)]
     partition: i32,
-    /// Start offset of the transaction to abort. Replaces the other three.
+    /// Start offset of the transaction to abort. Replaces --producer-id, --producer-epoch and
+    /// --coordinator-epoch.
     #[arg(long)]
     start_offset: Option<i64>,
     /// Producer id.

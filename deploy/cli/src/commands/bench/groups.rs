@@ -64,7 +64,7 @@ pub struct GroupsArguments {
     #[arg(long, default_value = "consumer")]
     protocol: GroupProtocol,
     /// The heartbeat interval of a member; by default 3,000 ms in the classic protocol, and what
-    /// the broker asks for in the other.
+    /// the broker asks for in the consumer protocol.
     #[arg(long)]
     heartbeat_ms: Option<u64>,
     /// The commit interval of a member; 0 means no commits.
