@@ -30,6 +30,7 @@ async fn produce(cluster: &Cluster, acks: Acks) {
     let options = ProducerOptions { acks, idempotent, linger_ms: 0, ..ProducerOptions::default() };
     let producer = Producer::new(cluster.clone(), options).unwrap();
     let record = ProducerRecord { topic: TOPIC, value: Some(b"v"), ..ProducerRecord::default() };
+    // The first await queues the record; the second waits for its acknowledgement.
     producer.send(record).await.unwrap().await.unwrap();
     producer.close(TIMEOUT).await;
 }

@@ -3,8 +3,8 @@
 //! Behaviour:
 //! - Returns the requested topics, or all if none is named, sorted by name. A response has a
 //!   limited number of partitions, and a cursor at which the next request continues.
-//! - A topic that the client may not describe is left out of all topics, and is
-//!   TOPIC_AUTHORIZATION_FAILED if requested, whether or not it exists.
+//! - A topic that the client may not describe is omitted if no topic is named. If named, it gets
+//!   TOPIC_AUTHORIZATION_FAILED, whether or not it exists.
 //! - The cursor names the first topic, which may have been deleted since, and its first partition.
 //!
 //! Missing: the last known eligible leader replicas, which are not stored; the list is empty.

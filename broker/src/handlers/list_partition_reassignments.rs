@@ -1,8 +1,8 @@
 //! ListPartitionReassignments (key 46), version 0.
 //!
 //! Behaviour:
-//! - Lists the partitions that are being reassigned, among the requested ones or, if none is
-//!   requested, all. Omits partitions that are unknown or not being reassigned.
+//! - Lists the partitions that are being reassigned, among the requested ones or, if the topic list
+//!   is null, all. An empty list selects none. Omits partitions that are unknown.
 //!
 //! Version notes: 0 is flexible already.
 //!

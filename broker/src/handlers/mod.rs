@@ -323,6 +323,7 @@ impl Handlers {
         }
     }
 
+    /// Calls the request's handler. `charge` tracks the request's usage of client quotas.
     fn serve(
         &self,
         connection: &Arc<ConnectionInfo>,
@@ -330,6 +331,8 @@ impl Handlers {
         charge: Option<&Arc<Charge>>,
         body: Reader,
     ) -> Served {
+        // An unknown version of ApiVersions gets a response, so that the client can retry with a
+        // lower one (KIP-511). Any other unsupported request closes the connection.
         if header.unsupported_api_versions {
             return Served::Now(api_versions::refuse_version(&header));
         }

@@ -115,6 +115,7 @@ fn to_segment(name: &str) -> String {
         let needs_escape = match letter {
             '.' => matches!(name, "." | ".."),
             '%' => escaped_byte(&name.as_bytes()[at..]).is_some(),
+            // ZooKeeper forbids these ranges and control characters in a path.
             '/' | '\u{e000}'..='\u{f8ff}' | '\u{fff0}'.. => true,
             _ => letter.is_control(),
         };

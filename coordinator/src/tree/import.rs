@@ -1,5 +1,6 @@
 //! [`Op::Import`](ottla_common::coordination::protocol::Op::Import): writes a node as it is in
 //! another ensemble, with the versions, times and counters that its clients rely on.
+//! `ottla coordinator import` uses it to copy that ensemble, the source, into this one.
 
 use std::sync::Arc;
 
@@ -64,8 +65,9 @@ impl Tree {
         let stat = node.stat();
         context.note(ChangeKind::Created, path, &node, &parent_acl);
         self.attach(path, node, |parent| {
-            // The source's counter includes this child. If ours is higher, other clients create
-            // children here too: then this is one more, so that `cversion` keeps increasing.
+            // `siblings_created` is the parent's counter in the source, which numbers sequential
+            // children and includes this child. If ours is higher, other clients create children
+            // here too: then this is one more, so that `cversion` keeps increasing.
             if new.siblings_created.wrapping_sub(parent.children_created) < 0 {
                 parent.children_created = parent.children_created.wrapping_add(1);
             }
@@ -97,7 +99,8 @@ impl Tree {
             return Err(CoordinationError::NodeExists { path: path.to_owned() });
         }
         let parent_acl = self.parent_acl(path);
-        // An import never turns an existing container or TTL node into a persistent one.
+        // An import never turns an existing container or TTL node into a persistent one, because
+        // ZooKeeper does not tell its clients which nodes are of those kinds.
         let kind = if kind == NodeKind::Persistent { node.kind } else { kind };
         if kind != node.kind {
             // A container or a TTL leads to the node's deletion, so it needs that permission.

@@ -83,6 +83,7 @@ impl Admin {
     }
 }
 
+/// Also used for DescribeAcls, whose request has the same filter fields.
 fn wire_filter(filter: &AclFilter) -> DeleteAclsFilter {
     DeleteAclsFilter {
         resource_type_filter: filter.resource_type.map_or(ANY_CODE, ResourceType::code),

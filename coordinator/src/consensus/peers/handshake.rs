@@ -69,6 +69,7 @@ struct Proof {
 #[derive(Clone, Debug)]
 pub struct Side<'a> {
     pub member_id: MemberId,
+    /// The secret shared by all members. Empty if none is set; anyone can then compute a proof.
     pub key: &'a [u8],
     pub cluster_id: Option<Uuid>,
     /// Where this side accepts connections.
@@ -200,8 +201,8 @@ pub async fn accept(
         if hello.from == side.member_id || !(is_of_ours || known.is_some()) {
             return Err(HandshakeError::NotAMember(hello.from));
         }
-        // A new or moved member tells its address itself. That counts only with the key, since the
-        // authority may have signed the certificates of other machines too.
+        // A new or moved member reports its own address. That is trusted only if a key is set,
+        // since the certificate authority may have signed the certificates of other machines too.
         let told = (!side.key.is_empty()).then_some(&hello.address);
         let is_named = |address: &String| stream.peer_has_name(host_of(address));
         if matches!(stream, Stream::Tls(_)) && !known.iter().chain(told).any(is_named) {
@@ -241,6 +242,7 @@ fn mac(key: &[u8], side: &[u8], hello: &[u8], nonce: &Nonce) -> Hmac<Sha256> {
     let mut mac =
         mac.unwrap_or_else(|error| unreachable!("HMAC takes keys of any length: {error}"));
     for part in [side, hello, nonce] {
+        // The length prefix keeps different parts from concatenating to the same input.
         mac.update(&(part.len() as u64).to_be_bytes());
         mac.update(part);
     }

@@ -138,7 +138,7 @@ impl Sender {
     /// if a record was not delivered.
     async fn end(&mut self, is_complete: bool) -> anyhow::Result<()> {
         let may_commit = |transactions: &InputTransactions| {
-            // A commit that was interrupted may have happened.
+            // An interrupted commit may have taken effect, so it can only be repeated, not aborted.
             is_complete || transactions.is_committing()
         };
         let ended = match self.transactions.as_ref().is_none_or(may_commit) {
