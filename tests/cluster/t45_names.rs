@@ -107,7 +107,8 @@ async fn requests_with_an_outdated_topic_id_change_nothing() {
     assert!(late.create_partitions(deleted, 2, None, false).await.is_err());
     let moved = BTreeMap::from([(0, Some(vec![BrokerId(2)]))]);
     let moves = BTreeMap::from([(deleted.name.clone(), moved)]);
-    // The image shows the deletion while the first attempt is in progress.
+    // `reassign` retries a refused write with a newer image, so publish one that shows the deletion
+    // while its first attempt is in progress.
     let mut newer = MetadataImage::clone(&outdated);
     newer.topics.clear();
     let (outcomes, ()) = tokio::join!(late.reassign(moves, false), async {

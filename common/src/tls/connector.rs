@@ -30,9 +30,10 @@ pub struct Connector(Arc<Shared>);
 struct Shared {
     options: ConnectorOptions,
     config: ArcSwap<ClientConfig>,
-    /// The files that were last tried. Held during a reload.
+    /// The versions of the store files at the last attempt to load them. Held during a reload.
     seen: Mutex<Stamps>,
-    /// `None` if an acceptor decides when to reload.
+    /// When the files were last checked for changes. `None` if this connector belongs to an
+    /// acceptor (the server's side), which then decides when to reload.
     checked_at: Option<Mutex<Instant>>,
 }
 

@@ -30,6 +30,7 @@ pub struct LogWriter {
     wal: Wal,
     folder: PathBuf,
     files: Files,
+    /// Figures that the member reports to administrators and as metrics.
     status: Arc<SharedStatus>,
     /// Whether a separate thread removes old segments.
     has_threads: bool,
@@ -117,7 +118,7 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Publishes the first index and the size of the log.
+    /// Publishes the first index and the size of the log, for the member's status and metrics.
     fn note_extent(&self) {
         self.status.first_index.store(self.wal.first_index(), Ordering::Relaxed);
         self.status.log_size.store(self.wal.size(), Ordering::Relaxed);
@@ -178,7 +179,7 @@ impl LogThread {
     }
 
     /// Returns the writer if the thread has nothing to persist: writing directly then keeps the
-    /// order.
+    /// order. Only a single-member ensemble does that.
     pub fn if_idle(&self) -> Option<&Mutex<LogWriter>> {
         let is_idle = self.thread.is_some() && self.under_way.load(Ordering::Acquire) == 0;
         is_idle.then_some(&self.writer)

@@ -2,6 +2,9 @@
 //!
 //! A **stray** log is one that no topic owns: it is kept on disk and not served. A **future** log
 //! is the unfinished copy of a log that is moving to another directory.
+//!
+//! `fail_unless_short` takes a directory offline after an I/O error, unless the error is a shortage
+//! of disk space or file handles.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -154,7 +157,8 @@ impl LogManager {
             info!(log = %topic_partition, "deleting an unfinished copy of the log");
             let path = self.rename_folder(&future, DELETE_SUFFIX)?;
             self.remove_later(path, 0);
-            // Not earlier: a copy that the next start finds is continued.
+            // Allows compaction again. Only after the rename: the next start would continue a copy
+            // that it finds, and compaction could remove a tombstone that the copy lacks.
             let log = self.logs.read().online.get(topic_partition).cloned();
             if let Some(log) = log {
                 log.set_moving(false);
@@ -188,7 +192,8 @@ impl LogManager {
         self.drop_future(log.topic_partition())?;
         self.logs.write().online.remove(log.topic_partition());
         close_and_keep(log);
-        // Otherwise the journal may still have entries for the folder's present name.
+        // If the directory is offline, its journal (the write-ahead log that its logs share) may
+        // still have entries for the folder's present name.
         log.dir().check_online()?;
         let renamed = self.rename_folder(log, STRAY_SUFFIX)?;
         self.logs.write().stray.push(renamed);

@@ -69,7 +69,8 @@ struct Outgoing {
 pub(super) struct Sender {
     cluster: Cluster,
     accumulator: Arc<Accumulator>,
-    /// Queues that have become non-empty. Each arrives again only after it was unlisted.
+    /// Queues that have become non-empty. Each arrives again only after this task has found it
+    /// empty ([`PartitionQueue::oldest_or_unlist`]).
     listed: mpsc::UnboundedReceiver<Arc<PartitionQueue>>,
     /// By the index that their queues carry.
     partitions: Vec<Partition>,
@@ -279,6 +280,7 @@ impl Sender {
         let in_flight_max = self.accumulator.options.in_flight_max;
         let backoff = self.cluster.backoff();
         let broker = self.brokers.entry(id).or_insert_with(|| Broker::new(backoff));
+        // Set after a failed attempt to connect, or when the broker throttles this client.
         if let Some(not_before) = broker.not_before.filter(|&time| time > now) {
             return Readiness::NotBefore(not_before);
         }

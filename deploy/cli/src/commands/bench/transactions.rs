@@ -1,8 +1,8 @@
 //! `ottla bench produce --transactions`: producers that write in transactions, and the latency of
 //! their commits.
 //!
-//! They are those of the client library, while `produce` sends prepared requests: a transaction
-//! takes requests to several brokers, and applications wait for all of them.
+//! This mode uses the client library's [`Producer`], while plain `produce` sends prepared requests:
+//! a transaction takes requests to several brokers, and applications wait for all of them.
 
 use std::collections::VecDeque;
 use std::str::FromStr;

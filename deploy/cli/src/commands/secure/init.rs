@@ -102,6 +102,7 @@ impl<'a> Plan<'a> {
             if !path.is_absolute() {
                 return Err(misuse(format!("{} is not an absolute path", path.display())));
             }
+            // Refuses a path that would need escaping in a properties file.
             path_value(path)?;
         }
         path_value(folder.root())?;
