@@ -174,6 +174,7 @@ fn login(claims: &Value, config: &OauthConfig, now_ms: i64) -> Result<Login, Jwt
     let subject = text(claims, &config.subject_claim).filter(|name| !name.trim().is_empty());
     Ok(Login {
         principal: Principal::user(subject.ok_or(JwtError::Claim("of the subject"))?),
+        // The broker cannot revoke this login; it only expires.
         source: LoginSource::Fixed,
         // A token that is valid only thanks to the clock skew still gets a session with time left.
         expires_at_ms: Some(if expires_at_ms > now_ms {

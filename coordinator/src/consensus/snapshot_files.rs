@@ -1,5 +1,6 @@
 //! The thread that reads snapshots to send to other members, assembles received ones, and persists
-//! the commit index.
+//! the commit index. It does this file I/O for the *driver*, the thread that runs the raft node and
+//! must not delay heartbeats, and sends the results back to it as events.
 
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -231,7 +232,7 @@ enum Unusable {
     Gap,
     #[error("{0}")]
     State(String),
-    /// The snapshot may or may not replace the log at the next start.
+    /// Keeping the snapshot failed, so it may or may not replace the log at the next start.
     #[error("{0}")]
     Undecided(StorageError),
 }

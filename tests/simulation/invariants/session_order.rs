@@ -1,5 +1,6 @@
 //! Replies arrive in the order of the requests, a session reads its own writes, and requests of an
-//! earlier connection are not executed after the session was resumed on another one (Z3).
+//! earlier connection are not executed after the session was resumed on another one. This is
+//! guarantee Z3 of the list in `mod.rs`.
 
 use std::collections::BTreeMap;
 

@@ -209,6 +209,7 @@ impl Partition {
         };
         let Some(offset) = advanced else { return };
         self.log().set_high_watermark(offset);
+        // Waking needs neither lock. Holding them would delay appends, fetches and role changes.
         drop(leadership);
         drop(role);
         self.waiters.advanced(offset);

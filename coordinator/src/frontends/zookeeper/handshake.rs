@@ -68,8 +68,8 @@ where
     let opened = if service.ensemble().leader_id().is_some() {
         service.open_session(opening, outbox.clone()).await
     } else if !service.is_leaderless() {
-        // An election may have just begun. The client can find out sooner than this member whether
-        // another member has a leader.
+        // There is no leader, but not for long yet: an election may have just begun. The client can
+        // find out sooner than this member whether another member has a leader.
         Err(CoordinationError::Unavailable)
     } else if request.read_only == Some(true) && service.options().zookeeper.read_only_mode {
         service.open_read_only(opening, outbox.clone())
@@ -87,6 +87,8 @@ where
             };
             if let Err(error) = send(&mut stream, &response).await {
                 let (session_id, id) = (session_queue.session_id(), session_queue.connection_id());
+                // `false`: the client is not taken to have left, so the session keeps its full
+                // timeout.
                 service.connection_ended(session_id, id, false);
                 return Err(error);
             }

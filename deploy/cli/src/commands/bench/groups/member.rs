@@ -1,5 +1,5 @@
-//! A group member as a task: joins, sends heartbeats and commits when they are due, and leaves when
-//! it is cancelled.
+//! A member of the group benchmark as a task: joins, sends heartbeats and commits when they are
+//! due, and leaves when it is cancelled.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -140,6 +140,8 @@ impl Task {
         interval.map(|interval| Instant::now() + interval.mul_f64(share))
     }
 
+    /// The tracker times rebalances. It sees one as complete only when all members have reported
+    /// the same new epoch, and their partition counts add up to the expected total.
     fn report(&self) {
         let has = (self.member.epoch(), self.member.assignment().len());
         self.tracker.report(self.number, Some(has));
