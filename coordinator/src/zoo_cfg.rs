@@ -74,7 +74,8 @@ fn add_file(given: &mut Settings, file: &Path) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// Adds a system property. Ignores properties that concern only Java.
+/// Adds a system property, which overrides the same setting in a file. Ignores properties that are
+/// neither ZooKeeper's nor ours, such as Java's.
 fn add_property(given: &mut Settings, property: &str) -> Result<(), ConfigError> {
     let malformed = |reason: &str| ConfigError::Malformed {
         place: property.split('=').next().unwrap_or_default().to_owned(),

@@ -1,5 +1,6 @@
 //! The simulated network: decides whether and when a message arrives. Messages between members may
-//! be lost, duplicated and reordered. Connections of clients deliver in order until they break.
+//! be lost, duplicated and reordered. Connections of clients deliver in order until they break;
+//! `world.rs` keeps that order, and takes only latencies and cut links from here.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +26,7 @@ pub struct NetworkConditions {
     pub doubled: u32,
     /// Messages with up to 100 times the latency.
     pub late: u32,
-    /// Whether each link between members delivers in order.
+    /// Whether each link between members delivers in order. Duplicates may still be overtaken.
     pub is_ordered: bool,
 }
 

@@ -89,7 +89,8 @@ fn one_group(request: OffsetFetchRequest) -> OffsetFetchRequestGroup {
     OffsetFetchRequestGroup { group_id, topics, ..OffsetFetchRequestGroup::default() }
 }
 
-/// Reads a group's offsets, for topics that the client may see.
+/// Reads a group's offsets, for topics that the client may see. The inner error is a failed check
+/// of the member, which waits for the replicas like any other result.
 fn look(
     context: &Context,
     group: &OffsetFetchRequestGroup,
@@ -146,6 +147,8 @@ impl Seen<'_> {
         }
     }
 
+    /// Relies on the shard to list the partitions sorted by topic. Omits topics that the client may
+    /// not see, without auditing the denial: the client did not name them.
     fn all_topics(&self) -> Vec<OffsetFetchResponseTopics> {
         let mut topics: Vec<(Arc<str>, OffsetFetchResponseTopics)> = Vec::new();
         for (name, number) in self.shard.partitions_with_offsets(self.group_id) {

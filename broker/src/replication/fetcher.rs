@@ -96,7 +96,9 @@ struct Session {
     id: i32,
     epoch: i32,
     /// When the leader sent the last response that was processed, by the leader's clock. The next
-    /// request returns it, which proves to the leader that this broker still followed then.
+    /// request returns it, which proves to the leader that this broker still followed then. A
+    /// leader that cannot renew its session with the coordinators needs this proof to keep serving
+    /// clients (see `leadership::succession`).
     answered_at_ms: Option<u64>,
     /// Pending requests, each with its number on this connection.
     in_flight: VecDeque<(u64, Pending<FetchRequest>)>,
@@ -125,7 +127,8 @@ impl Fetcher {
     }
 
     pub fn leave(&self, partition: &Partition) {
-        // Read first: a flush may hold the role's lock while it waits for the assignments.
+        // Read before locking `assignments`, to avoid a deadlock: `elected` locks the partition's
+        // role, and a flush may hold that lock while its callback waits for `assignments`.
         let elected = partition.elected();
         if self.assignments.lock().leave(key_of(partition), elected) {
             self.news.notify_one();
@@ -273,7 +276,7 @@ impl Fetcher {
         Ok(())
     }
 
-    /// Processes a leader's response.
+    /// Processes the leader's response to the request with this `number`.
     fn take(
         &self,
         session: &mut Session,

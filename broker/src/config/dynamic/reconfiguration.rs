@@ -1,5 +1,6 @@
 //! Checks whether a running broker can change from one set of dynamic configs to another. These
-//! checks compare the effective values before and after. The error messages are Kafka's.
+//! checks compare the effective values before and after. The controller runs them before it stores
+//! a change. The error messages about thread counts are Kafka's.
 
 use super::super::BrokerLayers;
 use super::super::broker::BrokerConfig;
@@ -74,8 +75,11 @@ impl Check<'_> {
         }
     }
 
-    /// Refuses changes of a listener's TLS configs. Operators make Kafka reload a key store by
-    /// setting its location to the same value; that passes, and replaced files are reloaded anyway.
+    /// Refuses changes of a listener's TLS configs: listeners read them only at startup, so the
+    /// change would be stored but have no effect.
+    ///
+    /// Operators make Kafka reload a key store by setting its location to the same value; that
+    /// passes, and replaced files are reloaded anyway.
     fn tls(&self) -> Result<(), Refusal> {
         if BrokerConfig::differ_in_tls(&self.before, &self.after) {
             let message = "The ssl.* configs of a TLS listener cannot be updated dynamically. To \
@@ -85,6 +89,7 @@ impl Check<'_> {
         Ok(())
     }
 
+    /// Refuses SASL configs that the running listeners would not apply.
     fn sasl(&self) -> Result<(), Refusal> {
         if BrokerConfig::changes_sasl(&self.before, &self.after) {
             let message = "The sasl.* configs of a SASL listener cannot be updated dynamically. \
@@ -94,8 +99,8 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// Refuses changes that violate a constraint. A violation that existed before does not prevent
-    /// other changes.
+    /// Refuses changes that violate a constraint between configs, such as a minimum above its
+    /// maximum. A violation that existed before does not prevent other changes.
     fn relations(&self) -> Result<(), Refusal> {
         let before = violations(&self.before);
         match violations(&self.after).into_iter().find(|found| !before.contains(found)) {

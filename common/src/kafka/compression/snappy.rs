@@ -29,7 +29,8 @@ pub(super) fn compress(input: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
 pub(super) struct SnappyReader<'a> {
     input: &'a [u8],
     framed: bool,
-    /// The largest accepted uncompressed size of a block.
+    /// The largest accepted uncompressed size of a block. A block states its own size, so this is
+    /// checked before memory is allocated for it.
     limit: usize,
     too_large: bool,
     block: Vec<u8>,

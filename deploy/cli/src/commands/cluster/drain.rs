@@ -232,8 +232,9 @@ impl BrokerReplicas {
     }
 }
 
-/// Replaces `broker` in each partition, preferably by a broker of another rack, and among those by
-/// the one with the fewest replicas.
+/// Replaces `broker` in each partition, preferably by a broker in a rack that the partition's other
+/// replicas do not use, and among those by the one with the fewest replicas. `candidates` are the
+/// other brokers that are running and not cordoned, each with its rack.
 fn plan_moves(
     broker: BrokerId,
     present: &[Placed],

@@ -1,4 +1,5 @@
-//! Offset indexes, time indexes and indexes of aborted transactions.
+//! Prints and checks a segment's offset index, time index and index of aborted transactions. Each
+//! `dump_*` function returns a description of the damage that it found, if any.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -47,7 +48,9 @@ impl Entries {
         Ok(Self { entries: entries.collect(), rest: bytes.len() % entry_size })
     }
 
-    /// What a broker checks when it starts, to see whether it must rebuild the index.
+    /// Describes damage that shows without the log: a partial entry at the end, or entries out of
+    /// order. A broker's check at startup differs: it tests the last entry against the segment, but
+    /// not the order.
     fn damage(&self) -> Option<String> {
         if self.rest != 0 {
             return Some(format!("{} bytes after the last whole entry", self.rest));
