@@ -184,7 +184,7 @@ fn load_logs(
             Err(error) => {
                 error!(log = %topic_partition, %error, "cannot open the log");
                 // Takes the directory offline, unless it only lacks space or file handles.
-                dir.fail_unless_short(&error);
+                dir.fail_unless_shortage(&error);
                 loaded.damaged.insert(topic_partition, error.to_string());
             }
         }
@@ -288,7 +288,7 @@ fn load_future(
         Err(error) => {
             // The copy can be made again.
             warn!(folder = %path.display(), %error, "deleting an unfinished copy of a log");
-            loaded.dir.fail_unless_short(&error);
+            loaded.dir.fail_unless_shortage(&error);
             loaded.deleted.push(path);
         }
     }

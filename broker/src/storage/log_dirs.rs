@@ -178,7 +178,7 @@ impl LogDir {
 
     /// Takes the directory offline for a disk failure. A shortage of space or file handles passes:
     /// a full disk is only reported to operators.
-    pub fn fail_unless_short(self: &std::sync::Arc<Self>, error: &StorageError) {
+    pub fn fail_unless_shortage(self: &std::sync::Arc<Self>, error: &StorageError) {
         if error.is_disk_full() {
             self.space.refused(&self.path, self.free_bytes(), error);
         } else if matches!(error, StorageError::Io { .. }) && !error.is_shortage() {

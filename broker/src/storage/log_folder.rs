@@ -114,7 +114,7 @@ impl LogFolder {
         match &error {
             // The log was truncated while somebody read there.
             StorageError::Io { source, .. } if source.kind() == ErrorKind::UnexpectedEof => {}
-            _ => self.dir.fail_unless_short(&error),
+            _ => self.dir.fail_unless_shortage(&error),
         }
         error
     }

@@ -21,7 +21,7 @@ impl LogManager {
         for dir in self.dirs.iter().filter(|dir| dir.check_online().is_ok()) {
             if let Err(error) = self.checkpoint_dir(dir) {
                 warn!(directory = %dir.path().display(), %error, "checkpoint failed");
-                dir.fail_unless_short(&error);
+                dir.fail_unless_shortage(&error);
             }
         }
     }

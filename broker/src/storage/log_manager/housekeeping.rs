@@ -74,7 +74,7 @@ impl LogManager {
             // and that has no folder would seem to be lost.
             if let Err(error) = dir.checkpoints().write_deletions(&due) {
                 warn!(directory = %dir.path().display(), %error, "deleted logs are removed later");
-                return dir.fail_unless_short(&error);
+                return dir.fail_unless_shortage(&error);
             }
         }
         // Keeps those that were removed. The others are tried again next time.

@@ -3,7 +3,7 @@
 //! A **stray** log is one that no topic owns: it is kept on disk and not served. A **future** log
 //! is the unfinished copy of a log that is moving to another directory.
 //!
-//! `fail_unless_short` takes a directory offline after an I/O error, unless the error is a shortage
+//! `fail_unless_shortage` takes a directory offline after an I/O error, unless the error is a shortage
 //! of disk space or file handles.
 
 use std::path::PathBuf;
@@ -86,17 +86,17 @@ impl LogManager {
             // The new log must not inherit the offsets of an earlier one of this name.
             dir.checkpoints()
                 .forget(topic_partition)
-                .inspect_err(|error| dir.fail_unless_short(error))?;
+                .inspect_err(|error| dir.fail_unless_shortage(error))?;
         }
         // A folder that is there belongs to a stray log, which is opened as after a crash.
         let options = dir.open_options(topic_partition, now_ms);
         let opened = recovery::open(&dir, topic_partition.clone(), config.clone(), options);
-        let log = opened.inspect_err(|error| dir.fail_unless_short(error))?;
+        let log = opened.inspect_err(|error| dir.fail_unless_shortage(error))?;
         match log.topic_id() {
             Some(id) if id == topic_id => {}
             None => {
                 let set = log.set_topic_id(topic_id);
-                set.inspect_err(|error| dir.fail_unless_short(error))?;
+                set.inspect_err(|error| dir.fail_unless_shortage(error))?;
             }
             Some(_) => {
                 let log = Arc::new(log);
@@ -212,7 +212,7 @@ impl LogManager {
         };
         rename()
             .map_err(StorageError::io("rename", log.folder()))
-            .inspect_err(|error| dir.fail_unless_short(error))?;
+            .inspect_err(|error| dir.fail_unless_shortage(error))?;
         dir.checkpoints().forget_deleted(log.topic_partition(), &renamed);
         Ok(renamed)
     }

@@ -263,7 +263,7 @@ impl LogManager {
                 Err(error) => {
                     let directory = dir.path().display();
                     warn!(%directory, %error, "cannot advance the directory's generation");
-                    dir.fail_unless_short(&error);
+                    dir.fail_unless_shortage(&error);
                 }
             }
         }

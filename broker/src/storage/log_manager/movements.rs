@@ -81,7 +81,7 @@ impl LogManager {
         }
         to.check_online()?;
         let future =
-            self.create_future(&log, to, now_ms).inspect_err(|e| to.fail_unless_short(e))?;
+            self.create_future(&log, to, now_ms).inspect_err(|e| to.fail_unless_shortage(e))?;
         info!(log = %topic_partition, to = %to.path().display(), "moving to another directory");
         log.set_moving(true);
         self.logs.write().future.insert(topic_partition.clone(), Arc::new(future));
@@ -133,7 +133,7 @@ impl LogManager {
             dir.checkpoints().update(update)?;
             mark_complete(&self.config.file_system, future.folder())
         };
-        complete().inspect_err(|error| dir.fail_unless_short(error))?;
+        complete().inspect_err(|error| dir.fail_unless_shortage(error))?;
         // From here on the copy counts, whatever fails.
         let synced = self.config.file_system.sync_folder(future.folder());
         {
@@ -161,7 +161,7 @@ impl LogManager {
             }
         };
         let reopened = self.reopen(&future, is_renamed, now_ms);
-        let log = Arc::new(reopened.inspect_err(|error| dir.fail_unless_short(error))?);
+        let log = Arc::new(reopened.inspect_err(|error| dir.fail_unless_shortage(error))?);
         log.set_config(old.config());
         log.set_high_watermark(old.high_watermark());
         let start = old.log_start_offset();
