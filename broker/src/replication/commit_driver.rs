@@ -50,9 +50,7 @@ async fn drive_commits(committer: Arc<JournalCommitter>, shutdown: Shutdown) {
         loop {
             driver.due.notified().await;
             // Other connections that have data get to append first, and share the commit.
-            if std::env::var_os("NO_YIELD").is_none() {
-                tokio::task::yield_now().await;
-            }
+            tokio::task::yield_now().await;
             committer.drive();
         }
     };

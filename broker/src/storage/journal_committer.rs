@@ -4,9 +4,9 @@
 //!
 //! A commit runs on the committer's thread, unless a **driver** is attached: a task of the async
 //! runtime, which gets its turn when the connection that asked has appended all that it has read.
-//! While the disk is fast, the driver commits by itself. That saves two wake-ups of threads, which
-//! together take about as long as such a commit. The committer's thread then only looks now and
-//! then whether the disk has stalled.
+//! While the disk is fast, the driver makes small commits by itself. That saves two wake-ups of
+//! threads, which together take about as long as such a commit. The committer's thread then only
+//! looks now and then whether the disk has stalled.
 //!
 //! The journal has two files, which it fills in turn. A **lap** is one filling of a file.
 
@@ -23,6 +23,10 @@ use super::log_sync::{JournalOffer, JournaledFlush};
 
 /// A driver commits by itself while recent commits took less than this.
 const FAST_COMMIT: Duration = Duration::from_micros(500);
+
+/// A driver leaves commits of more records than this to the committer's thread: their producers
+/// keep a worker busy, which can append their next requests while the disk writes.
+const DRIVEN_RECORDS_MAX: i64 = 64;
 
 /// How often the committer's thread looks at a driver that commits by itself.
 pub const STALL: Duration = Duration::from_millis(20);
@@ -114,8 +118,9 @@ impl JournalCommitter {
     /// the committer's thread do it.
     pub fn drive(&self) {
         let recent = Duration::from_micros(self.recent_commit_us.load(Ordering::Relaxed));
-        let is_fast = recent < FAST_COMMIT && std::env::var_os("NO_INLINE").is_none();
         let mut work = self.work.lock();
+        let records = || work.logs.iter().map(|log| log.unflushed_records()).sum::<i64>();
+        let is_fast = recent < FAST_COMMIT && records() <= DRIVEN_RECORDS_MAX;
         let Some(buffer) = self.buffer.try_lock().filter(|_| is_fast) else {
             return self.call_thread(&mut work);
         };

@@ -3,8 +3,8 @@
 //! A **stray** log is one that no topic owns: it is kept on disk and not served. A **future** log
 //! is the unfinished copy of a log that is moving to another directory.
 //!
-//! `fail_unless_shortage` takes a directory offline after an I/O error, unless the error is a shortage
-//! of disk space or file handles.
+//! `fail_unless_shortage` takes a directory offline after an I/O error, unless the error is a
+//! shortage of disk space or file handles.
 
 use std::path::PathBuf;
 use std::sync::Arc;
