@@ -109,7 +109,7 @@ async fn a_member_can_join_a_running_ensemble_and_another_can_leave_it() {
     let mut members: Vec<_> = (1..=3).map(|id| four.start(id, 3)).collect();
     four.write(1, "/before").await;
 
-    // Its configuration contains all four members. It waits until it is added.
+    // Member 4 is configured with all four members. It waits until it is added.
     members.push(four.start(4, 4));
     let (peer, client) = (four.peers[3].as_str(), four.clients[3].as_str());
     let add = ["add", "4", "--peer", peer, "--client", client];
@@ -122,7 +122,7 @@ async fn a_member_can_join_a_running_ensemble_and_another_can_leave_it() {
     through_it.close().await;
     four.write(4, "/through-4").await;
 
-    // Its configuration contains three members, but the later change has to win.
+    // Member 1 restarts with three members configured, but must keep the four that it has stored.
     members[0].kill().unwrap();
     members[0].restart().unwrap();
     four.voters(1, &["1", "2", "3", "4"]).await;

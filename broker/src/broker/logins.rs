@@ -16,7 +16,7 @@ use crate::handlers::context::Parts;
 /// How long a connection can outlive its user or its delegation token.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Fails if the keys of an OAuth provider cannot be loaded.
+/// Fails if the keys of an OAuth provider cannot be loaded, or an initial user cannot be created.
 pub async fn start(parts: &Arc<Parts>, background: &Shutdown) -> Result<(), Error> {
     for provider in parts.logins.authenticator.providers() {
         provider.load().await.map_err(Error::Config)?;

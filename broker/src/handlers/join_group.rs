@@ -25,10 +25,14 @@ use crate::network::{Close, Reply};
 const NO_PROTOCOL_FROM: i16 = 7;
 
 pub fn handle(context: Context, request: JoinGroupRequest) -> Result<Reply, Close> {
+    // The member id is copied, so that a waiting reply does not keep the request's frame alive.
     let (group_id, member_id) = (request.group_id.clone(), request.member_id.detached());
     let version = context.version();
     let waiting = if context.is_authorized(Operation::Read, Resource::Group(&group_id)) {
         let client = context.group_client();
+        // `shard` is the state machine of the group's `__consumer_offsets` partition. `turn`
+        // collects the records, timers and responses of this call. `ticket` identifies the request,
+        // so that the shard can answer it now or in a later call, when the join phase ends.
         context.ask_group(&group_id, |shard, ticket, turn| {
             shard.join(&JoinRequest { request, version, client, ticket }, turn);
         })

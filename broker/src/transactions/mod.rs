@@ -10,8 +10,8 @@
 //! ```
 //!
 //! A transaction is decided by its Prepare record. Markers may go out only when that is committed:
-//! otherwise a new coordinator without it could decide the opposite. The shard hands them out in an
-//! answer to a parked request, which the runtime holds back until then.
+//! otherwise a new coordinator without it could decide the opposite. The marker sender asks the
+//! shard for work with a parked request, and the runtime holds the answer back until that commit.
 //!
 //! - `shard`: the state machine of one partition. Finds the transaction of a request and carries
 //!   out its decision.

@@ -145,7 +145,8 @@ impl Membership {
         self.epoch
     }
 
-    /// The member id; empty before the group has assigned one.
+    /// The member id; empty before the first join. The group assigns it in the classic protocol;
+    /// the member generates it in the consumer protocol.
     pub fn id(&self) -> &str {
         &self.id
     }
@@ -239,7 +240,7 @@ impl Membership {
         self.check("OffsetCommit", refused, None)
     }
 
-    /// The committed offsets of the assigned partitions.
+    /// The committed offsets of the assigned partitions. Omits partitions that have none.
     pub async fn committed(&self) -> Result<BTreeMap<TopicPartition, i64>, ClientError> {
         let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
         for name in &self.assignment {

@@ -114,6 +114,7 @@ fn of_jks(contents: jks::JksContents) -> Result<Contents, String> {
 }
 
 fn of_pkcs12(bytes: &[u8], password: &str) -> Result<Contents, String> {
+    // `Relaxed` keeps a key that has no certificate, so that `certified_key` can report that.
     let store = KeyStore::from_pkcs12(bytes, password, Pkcs12ImportPolicy::Relaxed);
     let store = store.map_err(|error| format!("not opened: {error}"))?;
     let certificate = |certificate: &p12_keystore::Certificate| {

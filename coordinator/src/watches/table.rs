@@ -152,6 +152,7 @@ impl WatchTable {
             watchers.append(&mut self.take(WatchKind::Child, &change.path));
         }
         watchers.extend(self.watchers(WatchKind::Persistent, &change.path));
+        // `ancestors` starts with the node itself.
         for path in path::ancestors(&change.path) {
             watchers.extend(self.watchers(WatchKind::Recursive, path));
         }

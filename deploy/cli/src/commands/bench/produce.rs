@@ -1,4 +1,5 @@
-//! `ottla bench produce`.
+//! `ottla bench produce`: measures the throughput and latency of Produce requests. Each connection
+//! to a leader has a task that pipelines requests of one batch each.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -127,7 +128,7 @@ async fn identify(
     identified.await
 }
 
-/// Runs the senders until the extent is reached.
+/// Runs the senders until the limit of --records or --duration is reached.
 async fn send_all(
     senders: Vec<Sender>,
     extent: &ExtentArguments,
@@ -239,6 +240,7 @@ impl Sender {
         Ok(Some(InFlight { pending, records, due, bytes }))
     }
 
+    /// Counts the records of a response. An error ends the benchmark: batches are not retried.
     fn acknowledged(
         &self,
         response: &ProduceResponse,

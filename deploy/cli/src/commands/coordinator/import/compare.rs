@@ -1,5 +1,8 @@
-//! Finds the differences between the source and the copy by walking both trees. The `ImportRecord`
-//! tells which changes on the copy came from earlier imports; undoing any other is a conflict.
+//! The first step of `ottla coordinator import`: walks the tree that is imported (the source) and
+//! the tree that receives it (the copy), and lists their differences.
+//!
+//! The `ImportRecord` holds the zxids of the changes that earlier imports made on the copy. Undoing
+//! any other change is a conflict, which needs --overwrite.
 
 use std::collections::{HashSet, VecDeque};
 
@@ -168,6 +171,8 @@ impl Trees<'_> {
         if !is_imported && !copy.has_content_of(source) {
             return Some("changed");
         }
+        // The import copies `aversion`, so a lower one means that the source's ACL has changed.
+        // An `mzxid` of 0 marks a znode of the initial tree, whose ACL no import has written.
         let is_newer = copy.stat.aversion.wrapping_sub(source.stat.aversion) >= 0;
         (is_imported && is_newer && !copy.has_acl_of(source) && copy.stat.mzxid != 0)
             .then_some("given another access list")
