@@ -1,4 +1,4 @@
-//! Removes the records of a broker that will not return, for UnregisterBroker.
+//! Removes the stored metadata of a broker that will not return, for UnregisterBroker.
 //!
 //! The tree is the coordinator's znode tree; the image is this broker's snapshot of it, which may
 //! lag.
@@ -12,10 +12,11 @@ use tracing::info;
 use super::admin::{AdminError, ClusterAdmin};
 
 impl ClusterAdmin {
-    /// Deletes the record of a broker's log directories. Its registration ended with its session.
+    /// Deletes the znode that lists a broker's log directories. The broker's registration has
+    /// already ended with its session.
     ///
     /// # Errors
-    /// `BROKER_ID_NOT_REGISTERED` if there is no such record; `INVALID_REQUEST` if the broker is
+    /// `BROKER_ID_NOT_REGISTERED` if there is no such znode; `INVALID_REQUEST` if the broker is
     /// alive, or if it is in the ISR or ELR of a partition: it may have the only copy of records.
     pub async fn unregister_broker(&self, id: BrokerId) -> Result<(), AdminError> {
         let refused = |text: String| Err(AdminError::new(ErrorCode::InvalidRequest, text));

@@ -21,7 +21,7 @@ pub struct Opening {
     /// The highest zxid that the client has seen.
     pub last_zxid_seen: Zxid,
     pub address: IpAddr,
-    /// Identities that the client has proved by a certificate or in its hello.
+    /// Identities that the client has proved by a certificate or in its handshake.
     pub proved: Vec<Identity>,
     /// Whether the client must log in first.
     pub must_authenticate: bool,
@@ -80,6 +80,8 @@ impl Service {
         let reached = self.ensemble.read_barrier().await;
         reached.map_err(|_| CoordinationError::Unavailable)?;
         if opening.last_zxid_seen > self.live.zxid() {
+            // Even after the barrier, the client has seen changes that this member lacks. Serving
+            // it would take its view of the tree back in time.
             return Err(CoordinationError::MemberBehind);
         }
         Ok(())

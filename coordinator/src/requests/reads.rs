@@ -42,6 +42,7 @@ impl SessionQueue {
                     requests.into_iter().map(|request| self.result_of_common(view, request));
                 Ok(Answer::Many(answers.collect()))
             }
+            // Unlike `Request::AddWatch`, needs no read permission: ACLs filter the events instead.
             ClientRequest::AddWatch { path, recursive } => {
                 path::validate(&path)?;
                 self.add_watch(view, recursive, &path)
@@ -69,6 +70,7 @@ impl SessionQueue {
                 Ok(Answer::Data(self.readable(view, reconfig::CONFIG)?.into_shared()))
             }
             ClientRequest::Sasl(_) => unreachable!("a SASL token is not a read"),
+            // The session queue has already waited until the session was certain to be alive.
             ClientRequest::ConfirmedPing => Ok(Answer::Done),
             ClientRequest::WhoAmI => Ok(Answer::Identities(Arc::clone(&self.identities))),
         }

@@ -35,6 +35,7 @@ impl Partition {
     pub(super) fn check_takes(&self, role: &Role, acks: i16) -> Result<(), ErrorCode> {
         match self.leadership_status(role) {
             LeadershipStatus::Certain => Ok(()),
+            // Safe: these records are committed only if no other broker leads.
             LeadershipStatus::Doubtful if acks == ACKS_ALL => Ok(()),
             LeadershipStatus::Doubtful | LeadershipStatus::Replaced => {
                 Err(ErrorCode::NotLeaderOrFollower)
@@ -79,7 +80,8 @@ impl Partition {
         }
     }
 
-    /// The latest leader epoch that this broker knows, and its leader.
+    /// The leader epoch and leader of the current role. Ignores a later election that only a
+    /// replica has reported: see [`Self::successor`].
     pub fn elected(&self) -> Successor {
         match &*self.role.read() {
             Role::Leader { leader_epoch, .. } => {
@@ -92,7 +94,8 @@ impl Partition {
         }
     }
 
-    /// The election that ended this broker's leadership, if the image does not show it yet.
+    /// The election that ended this broker's leadership, if the metadata image does not show it
+    /// yet.
     pub fn successor(&self) -> Option<Successor> {
         match &*self.role.read() {
             Role::Leader { leadership, .. } => leadership.lock().successor(),

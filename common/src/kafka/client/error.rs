@@ -96,7 +96,7 @@ fn after_colon(message: &Option<String>) -> String {
 }
 
 impl ClientError {
-    /// Converts an error code for `subject` to a `Refused` error.
+    /// Returns a `Refused` error for `subject`, unless `code` is `ErrorCode::None`.
     pub fn check(
         subject: impl FnOnce() -> String,
         code: ErrorCode,
@@ -146,7 +146,7 @@ impl ClientError {
                 ErrorCode::RequestTimedOut
                     | ErrorCode::NotEnoughReplicasAfterAppend
                     | ErrorCode::UnknownServerError
-                    // Also the answers to records that were appended and wait for their commit.
+                    // A broker also returns these two for appended records that await their commit.
                     | ErrorCode::NotLeaderOrFollower
                     | ErrorCode::KafkaStorageError
             ),

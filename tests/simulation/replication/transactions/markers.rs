@@ -11,6 +11,7 @@ use super::*;
 /// A marker on its way to one partition.
 #[derive(Clone, Debug)]
 pub(super) struct Delivery {
+    /// The key in `TransactionWorld::deliveries`, which holds the markers that await an answer.
     number: u64,
     /// Counts how often it was sent.
     attempt: u32,
@@ -53,15 +54,19 @@ impl TransactionWorld {
         self.coordinator_changed();
     }
 
+    /// Whether the marker comes from the current coordinator rather than a former one.
     fn is_current(&self, delivery: &Delivery) -> bool {
         delivery.job.job_id.coordinator_epoch == self.servers.coordinator.leader_epoch()
     }
 
+    /// Sends a marker and schedules its retry. Does nothing if it is no longer in `deliveries`.
     fn send_marker(&mut self, number: u64) {
         let Some(delivery) = self.deliveries.get_mut(&number) else { return };
         delivery.attempt += 1;
         let delivery = delivery.clone();
-        // Other markers would end the next transaction if they came late.
+        // Delays only markers that an epoch can fence: the producer epoch, which transaction
+        // version 2 bumps for each transaction (KIP-890), or a former coordinator's epoch. Any
+        // other late marker would end the producer's next transaction.
         let has_own_epoch = delivery.job.marker.transaction_version >= 2;
         let may_be_late = has_own_epoch || !self.is_current(&delivery);
         self.send(Event::Marker(delivery), may_be_late);
