@@ -8,7 +8,8 @@
 //!   UNSUPPORTED_SASL_MECHANISM, and UNACCEPTABLE_CREDENTIAL for an invalid name, salt, salted
 //!   password or number of iterations.
 //!
-//! Missing: the name `<default>`, which stands for all users in the tree.
+//! Missing: a user named `<default>`. Credentials are stored with the user's quotas in the
+//! coordinator's node `/config/users/<name>`, and that name holds the defaults for all users.
 
 use ottla_common::cluster_tree::DEFAULT_ENTITY;
 use ottla_common::kafka::ErrorCode;
@@ -106,6 +107,8 @@ fn credential(
     if !(1..=FIELD_SIZE_MAX).contains(&new.salt.len()) {
         return Err(unacceptable("The salt must have 1 to 1024 bytes"));
     }
+    // A salted password is as long as the hash (RFC 5802). Keys can be derived from any other
+    // length too, so without this check we would store a credential that no password matches.
     if new.salted_password.len() != mechanism.key_size() {
         return Err(unacceptable("The salted password does not have the length of the hash"));
     }

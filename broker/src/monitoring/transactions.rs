@@ -6,8 +6,8 @@ use ottla_common::clock::wall_time_ms;
 use super::GaugeFigure;
 use crate::handlers::context::Parts;
 
-/// How long a transaction may stay open beyond the longest timeout. Later, its marker was probably
-/// lost.
+/// How long a transaction may stay open beyond the longest timeout before it counts as late. The
+/// commit or abort marker of a late transaction was probably lost.
 const GRACE_MS: i64 = 5 * 60 * 1000;
 
 pub fn gauges(parts: &Parts) -> Vec<GaugeFigure> {

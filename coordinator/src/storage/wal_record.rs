@@ -9,7 +9,8 @@ pub const SEGMENT_HEADER_SIZE: usize = 32;
 /// The size of a record header in bytes.
 pub const RECORD_HEADER_SIZE: usize = 40;
 
-/// Records begin at multiples of this, so that a search only needs to check those offsets.
+/// Records begin at multiples of this, so that the search for intact records after a damaged one
+/// only needs to check those offsets.
 pub const RECORD_ALIGNMENT: usize = 8;
 
 /// The longest payload of a record, in bytes. A request has at most
@@ -51,7 +52,7 @@ pub enum EntryKind {
     /// The membership from this index on.
     Membership = 1,
     /// The first entry of a leader's term, which commits the entries before it. Has no command. Its
-    /// payload is the leader's random number; see `leader_history`.
+    /// payload is the leader's random number; see `leader_history.rs`.
     Blank = 2,
 }
 

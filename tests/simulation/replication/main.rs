@@ -37,7 +37,7 @@ trait Simulation: Sized {
 }
 
 /// Deliberate bugs in replication. Most are bugs that similar systems have had. S1 to S22 are
-/// labels for the table of results.
+/// labels for the table of results; bugs without a number are labelled `own`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplicationBug {
     /// S1: a leader without followers commits alone despite `min.insync.replicas` (Kafka 0.8).
@@ -66,7 +66,7 @@ pub enum ReplicationBug {
     /// S12: no replica waits for its disk, and all lose power at the same time.
     NobodyFlushes,
     /// S17: a leader that is cut off from the coordinator serves clients without proof that it
-    /// still leads.
+    /// still leads. Its followers provide that proof: see the broker's `succession.rs`.
     NoProof,
     /// The arrival time of a fetch counts as proof that the leader still led, though the fetch may
     /// have waited in a socket while the leader was suspended.
@@ -176,6 +176,7 @@ fn run_many<S: Simulation>(arguments: &Arguments) -> bool {
     failures.is_empty()
 }
 
+/// Runs one seed and prints the last `lines` of its trace. Returns whether all invariants held.
 fn replay<S: Simulation>(seed: u64, lines: usize) -> bool {
     let mut world = S::new(seed, None);
     let outcome = world.run();

@@ -1,4 +1,5 @@
-//! Typed methods for the most common requests.
+//! Typed methods for the most common requests. Reads set no watch and are not linearizable: the
+//! connected member of the ensemble may lag, unless [`Client::sync`] is called first.
 
 use bytes::Bytes;
 

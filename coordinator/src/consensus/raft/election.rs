@@ -127,6 +127,8 @@ impl Raft {
         self.count_votes();
     }
 
+    /// Starts a real election. `transfer_round` is set during a leadership transfer: the leader's
+    /// newest round of heartbeats, which lets members vote although that leader is alive.
     pub(super) fn ask_for_votes(&mut self, transfer_round: Option<u64>) {
         if self.hard.term + 1 >= super::NUMBER_MAX {
             return;
@@ -162,7 +164,9 @@ impl Raft {
         };
         match (says(true), says(false), campaign.is_real()) {
             (true, _, true) => self.become_leader(),
-            // The pre-vote is won, but this member may be a restored copy: see `fork.rs`.
+            // The pre-vote is won, but this member's disk may have been restored from an older
+            // copy. It does not campaign if it lacks committed entries, and just after its start it
+            // waits for the other voters' responses: see `fork.rs`.
             (true, _, false) if campaign.lacks || self.waits_for_more(&campaign.votes) => {}
             (true, _, false) => self.ask_for_votes(None),
             // Waits for the next election timeout.

@@ -150,7 +150,8 @@ pub async fn run(arguments: &ConsoleConsumer) -> anyhow::Result<()> {
     done.map(drop)
 }
 
-/// The group, if the flags name one. The default protocol is classic, as in Kafka.
+/// The group, if `--group` or the property `group.id` names one. The default protocol is classic,
+/// as in Kafka.
 fn group(
     arguments: &ConsoleConsumer,
     properties: &Properties,

@@ -2,7 +2,8 @@
 //! groups whose offsets are committed with it.
 //!
 //! A coordinator is looked up again after each error that may mean that it has moved. Requests are
-//! retried until `api_timeout_ms` has passed; all of them can be repeated without harm.
+//! retried until `api_timeout_ms` has passed; all of them can be repeated without harm. The
+//! exception is AddPartitionsToTxn, which is sent once and retried by the caller.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
