@@ -4,7 +4,9 @@
 //! - 10000, in each partition of the request, 8 bytes: the follower's flushed offset. Everything
 //!   before it is on the follower's disk.
 //! - 10001, in the response and in the next request, 8 bytes: when the leader answered, by its own
-//!   clock. The follower sends it back.
+//!   clock. The follower sends it back, which proves that it still followed this leader at that
+//!   time. With that proof a leader can go on serving while the coordinators are unreachable (see
+//!   [`super::leadership::succession`]).
 //! - 10002, in each forgotten topic of the request, 8 bytes for each partition: the later leader
 //!   epoch because of which the follower left, or -1, and the leader elected in it, or -1.
 

@@ -20,7 +20,8 @@ use crate::watches::LiveState;
 /// The state loaded from a member's folder.
 #[derive(Debug)]
 pub struct Loaded {
-    /// The state machine after the last entry that is known to be committed.
+    /// The state machine after the last applied entry. Committed entries that other members may
+    /// still need are not applied yet: they are in `restored`.
     pub live: LiveState,
     /// The index, term and membership of that entry.
     pub applied: SnapshotMeta,
@@ -47,8 +48,8 @@ pub enum SnapshotFault {
 }
 
 /// Loads everything. In a single-member ensemble the whole log is committed and gets applied.
-/// Otherwise only the entries up to the persisted commit index are applied; the rest waits for a
-/// leader.
+/// Otherwise entries are applied at most up to the persisted commit index, and the rest becomes the
+/// log of the raft core.
 pub fn load(options: &EnsembleOptions) -> Result<Loaded, StartError> {
     let (folder, files) = (&options.folder, &options.files);
     files.create_folder(folder)?;

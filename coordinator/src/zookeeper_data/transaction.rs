@@ -1,5 +1,6 @@
-//! The transactions in ZooKeeper's logs. They contain the result of a change, not the request: the
-//! name of a sequential node already has its number.
+//! Decodes the transactions in ZooKeeper's logs, which [`super::take_over`] replays to start a
+//! member from the files of a ZooKeeper server. They contain the result of a change, not the
+//! request: the name of a sequential node already has its number.
 
 use ottla_common::coordination::protocol::Acl;
 

@@ -82,6 +82,7 @@ async fn a_user_logs_in_at_every_broker_until_it_is_deleted() {
         .results;
     let users: Vec<_> =
         users.iter().map(|it| (&*it.user, it.credential_infos[0].mechanism)).collect();
+    // 1 is SCRAM-SHA-256, 2 SCRAM-SHA-512. `admin` comes from `sasl.scram.initial.users`.
     assert_eq!(users, [(NAME, 1), ("admin", 2)]);
 
     assert_eq!(alter(&admin, deleting(NAME)).await, [ErrorCode::None]);

@@ -1,5 +1,8 @@
-//! One of the two files of a journal. All its blocks are written before it is used, so a commit
-//! changes neither its length nor its extents, and a sync has no metadata to write.
+//! One of the two files that a journal fills in turn. A *commit* is one write and one sync that
+//! make the new batches of many partition logs durable.
+//!
+//! All blocks of the file are written before it is used, so a commit changes neither its length nor
+//! its extents, and a sync has no metadata to write.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -42,7 +45,8 @@ impl JournalFile {
         let mut end = self.size;
         while end < size {
             if let Err(error) = self.file.write_all_at(zeros.bytes(), end) {
-                // Logs need the space more.
+                // The disk may be full. The journal only saves time, so the space goes back to the
+                // partition logs.
                 self.file.set_length(self.size)?;
                 return Err(error);
             }

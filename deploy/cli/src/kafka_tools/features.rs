@@ -1,4 +1,5 @@
-//! `kafka-features`: the features of a cluster and their levels.
+//! `kafka-features`: shows and changes the feature levels of a cluster. It accepts the flags and
+//! prints the texts of Kafka's tool, so that existing scripts work.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;

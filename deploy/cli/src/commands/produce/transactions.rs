@@ -62,7 +62,7 @@ impl TransactionArguments {
 /// Where the latest transaction is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// Committed or aborted, or none was begun yet.
+    /// Committed, aborted or given up after an error, or none was begun yet.
     Idle,
     Open,
     /// The commit was requested but not confirmed: it can only be repeated.
@@ -102,7 +102,7 @@ impl InputTransactions {
         *self.acknowledged.entry(partition).or_default() += 1;
     }
 
-    /// Whether a commit was requested but not confirmed.
+    /// Whether the future of [`Self::commit`] was dropped before the outcome was known.
     pub fn is_committing(&self) -> bool {
         self.stage == Stage::Committing
     }
