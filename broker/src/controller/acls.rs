@@ -101,7 +101,8 @@ impl ClusterAdmin {
                     info!(%pattern, changed = changed.len(), now = acls.0.len(), "changed ACLs");
                     return Ok((zxid, changed));
                 }
-                // After an unknown outcome, a second attempt could not tell what was changed.
+                // Retries only if the coordinator refused the write. `is_lost_race` also covers an
+                // unknown outcome, after which a retry could not tell what was changed.
                 Err(error) if error.refusal().is_some() && is_lost_race(&error) => has_lost = true,
                 Err(error) => return Err(failed(error)),
             }

@@ -42,7 +42,8 @@ use super::Arrival;
 use crate::limits::{KAFKA_IDLE_MS, KAFKA_LINGER_MS, KAFKA_REQUEST_SIZE_MAX, KAFKA_STALL_MS};
 use crate::requests::Service;
 
-/// The supported APIs with their versions.
+/// The supported APIs with their versions. InitProducerId only gets a retriable error: a producer
+/// may send it here before it knows any broker.
 pub const APIS: [(ApiKey, (i16, i16)); 5] = [
     (ApiKey::Metadata, (0, 13)),
     (ApiKey::FindCoordinator, (0, 6)),
@@ -95,6 +96,7 @@ impl FrontEnd {
     }
 
     pub(super) async fn serve(&self, arrival: Arrival, shutdown: Shutdown) {
+        // `_connection` is a guard: it keeps the connection listed until this function returns.
         let Arrival { stream, peer, read, connection: _connection, .. } = arrival;
         let served = tokio::select! {
             served = self.serve_requests(stream, read) => served,
@@ -149,6 +151,8 @@ impl FrontEnd {
     fn answer(&self, frame: Bytes) -> Result<(EncodedFrame, bool), Close> {
         let mut body = Reader::new(frame);
         let header = decode_header(&mut body)?;
+        // An ApiVersions request that is too new must not close the connection: the client reads
+        // our range from a version 0 response and retries with a lower version (KIP-511).
         if header.unsupported_api_versions {
             let refusal = answers::unknown_api_versions();
             return Ok((encode_response(0, header.correlation_id, &refusal)?, false));

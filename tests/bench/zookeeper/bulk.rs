@@ -1,4 +1,5 @@
-//! Loads of many nodes and many idle sessions.
+//! Three tasks of `zookeeper-load`: `fill` creates many nodes, `hold` keeps many idle sessions
+//! open, and `wait` measures the time until every server answers.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -77,6 +78,7 @@ pub async fn fill(servers: &[SocketAddr], fill: Fill) -> anyhow::Result<Value> {
     Ok(json!({ "nodes": parents * NODES_PER_PARENT, "seconds": began.elapsed().as_secs_f64() }))
 }
 
+/// Pings so that the session does not expire. The random delay spreads the pings of all sessions.
 async fn idle(mut session: Session) -> anyhow::Result<()> {
     sleep(PING_EVERY.mul_f64(fastrand::f64())).await;
     let mut pings = interval(PING_EVERY);
@@ -88,7 +90,7 @@ async fn idle(mut session: Session) -> anyhow::Result<()> {
     }
 }
 
-/// Opens sessions, reports that they are open, and keeps them alive until the input ends.
+/// Opens sessions, reports that they are open, and keeps them alive until stdin is closed.
 pub async fn hold(servers: &[SocketAddr], sessions: usize) -> anyhow::Result<Value> {
     let began = Instant::now();
     let opened = open_all(servers, sessions).await?;

@@ -203,7 +203,8 @@ impl ConsumerGroup {
         if !must_rejoin {
             return Ok(ConsumerDecision::new(Ok(()), Vec::new(), timers));
         }
-        // The timeout starts with the first of these responses.
+        // The `Join` timer removes a member that keeps sending heartbeats but does not join again.
+        // Only the first of these responses sets it, so that later heartbeats cannot postpone it.
         if self.rejoin_requested.insert(id.clone()) {
             timers.push(TimerChange::Set(ConsumerTimer::Join(id), rejoin_deadline_ms));
         }

@@ -127,7 +127,8 @@ impl Membership {
             let topics = subscribed_topics(member.metadata.clone());
             let topics = topics.map_err(|error| self.wire_error(ApiKey::JoinGroup, error))?;
             for topic in &topics {
-                // A topic that does not exist has no partitions to assign.
+                // Skips a topic whose lookup fails, whether it does not exist or for any other
+                // reason: this assignment then has none of its partitions.
                 if !counts.contains_key(topic)
                     && let Ok(found) = self.cluster.topic(topic).await
                 {

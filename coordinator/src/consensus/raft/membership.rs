@@ -94,6 +94,7 @@ impl Raft {
             return Err(self.not_leader().into());
         };
         let (newest_index, newest) = self.memberships.newest();
+        // Only a build with the feature `seeded-bugs` can skip these two checks.
         if !allows_early_changes() {
             if self.log.commit() < leading.first_index {
                 return Err(ChangeRefused::LeaderIsNew);
@@ -182,6 +183,8 @@ fn changed(membership: &Membership, change: MembershipChange) -> Result<Membersh
             if count >= MEMBERS_MAX {
                 return Err(ChangeRefused::TooMany);
             }
+            // Every new member starts as a learner. `rejoining` marks one that is to be promoted
+            // once it has caught up.
             member.rejoining = member.role == MemberRole::Voter;
             member.role = MemberRole::Learner;
             next.members.insert(id, member);

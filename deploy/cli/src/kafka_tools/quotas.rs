@@ -126,6 +126,7 @@ impl Entities {
         changes: &[ConfigChange],
     ) -> anyhow::Result<Vec<(String, Option<f64>)>> {
         let known = self.keys();
+        // The type that the error names. Of `users` and `clients`, `max` picks `users`.
         let kind = self.parts.iter().map(|(part, _)| type_name(*part)).max().unwrap_or_default();
         let is_unknown = |change: &&ConfigChange| !known.contains(&change.name.as_str());
         let unknown: Vec<&str> =
