@@ -2,7 +2,7 @@
 //! coordinator members and the monitoring server accept their connections through it.
 //!
 //! It counts connections, in total and per address, and closes those over a limit immediately, so
-//! that the peer sees a refusal instead of a hang. Some places are reserved for the loopback
+//! that the peer sees a refusal instead of a hang. Some slots are reserved for the loopback
 //! address, so that an administrator on the machine still gets in when all others are taken. When
 //! the process runs out of file descriptors, the listener waits and tries again.
 //!
@@ -143,9 +143,9 @@ impl Listener {
             // On `[::]`, IPv4 peers arrive as `::ffff:a.b.c.d`. Limits, quotas and ACLs name them
             // as `a.b.c.d`.
             peer.set_ip(peer.ip().to_canonical());
-            // Requests and responses are small: waiting to fill a packet (Nagle) would only add
-            // delay.
+            // The peer waits for each response: filling a packet first (Nagle) only adds delay.
             let _ = stream.set_nodelay(true);
+            // Detects peers that vanished without closing, which would otherwise keep their slots.
             let _ = rustix::net::sockopt::set_socket_keepalive(&stream, true);
             if let Some(permit) = self.admit(peer) {
                 return (stream, peer, permit);

@@ -100,6 +100,8 @@ pub fn run(serve: &Serve) -> anyhow::Result<()> {
     for warning in warnings {
         tracing::warn!("{warning}");
     }
+    // On the first start with --zoo-cfg, imports the data of a standalone ZooKeeper. The warning
+    // tells the operator that ZooKeeper's own files will not receive later changes.
     if let Some(folders) = zookeeper
         && let Some(warning) = zookeeper_data::take_over(&folders, &config)?
     {
@@ -112,8 +114,9 @@ pub fn run(serve: &Serve) -> anyhow::Result<()> {
     runtime.block_on(run_member(config))
 }
 
-/// Number of threads that serve connections. The log and the state machine have their own threads.
-/// More threads than cores would only add wakeups for work that a running thread could have done.
+/// Number of threads that serve connections: half the cores, since the log and the state machine
+/// have their own threads. More threads than cores would only add wakeups for work that a running
+/// thread could have done.
 fn connection_threads() -> usize {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     cores.div_ceil(2)

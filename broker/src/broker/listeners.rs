@@ -28,6 +28,7 @@ use crate::replication::peer::Dialler;
 use crate::security::inter_broker::Secret;
 use crate::storage::meta_properties;
 
+/// A listener whose socket is bound, but whose connections are not accepted until [`serve_all`].
 pub struct Bound {
     pub name: String,
     protocol: SecurityProtocol,
@@ -112,6 +113,8 @@ pub fn dialler(config: &BrokerConfig, bound: &[Bound], secret: Secret) -> Result
     Ok(Dialler { broker_id: config.broker_id, secret, listener, options })
 }
 
+/// Spawns the accept loop of each listener, to run until `serving` stops. The listeners share one
+/// memory budget for requests and one for unread responses.
 pub fn serve_all(
     listeners: Vec<Bound>,
     limits: ListenerLimits,

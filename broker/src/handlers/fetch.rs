@@ -129,7 +129,7 @@ fn session_request(context: &Context, request: FetchRequest) -> SessionRequest {
         if uses_topic_ids {
             return TopicKey::Id(id);
         }
-        // Shares the name's memory with the image.
+        // Shares the name's memory with the metadata image.
         let known = context.image.topic(name);
         TopicKey::Name(known.map_or_else(|| name.as_str().into(), |topic| topic.name.clone()))
     };

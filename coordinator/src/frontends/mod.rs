@@ -144,7 +144,8 @@ impl FrontEnds {
         shutdown: Shutdown,
     ) -> Option<Serving> {
         let Entrance { acceptor, guard } = entrance;
-        // With `zookeeper.require.sasl` sessions have a login, and the guard protects the rest.
+        // If sessions need a login, a peer that protected mode would refuse may stay to log in.
+        // Kafka clients and four-letter words have no login, so `must_log_in` restricts them.
         let is_allowed = guard.allows(&stream, peer);
         if !is_allowed && !self.service.requires_login() {
             guard.log_refusal(peer);

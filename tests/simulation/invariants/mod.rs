@@ -1,5 +1,5 @@
-//! The invariants, one file for each. The world reports events to them, and the first violation
-//! ends the run.
+//! The invariants, one file for each. The simulator reports events to them, and the first
+//! violation ends the run.
 //!
 //! Z1 to Z15 are the guarantees of ZooKeeper: linearizable writes (Z1) and reads after a `sync`
 //! (Z2), ordered requests in a session (Z3), zxids that never go back for a client (Z4), watch
@@ -45,11 +45,12 @@ pub fn violation(invariant: &'static str, what: impl Into<String>) -> Violation 
     Violation { invariant, what: what.into() }
 }
 
-/// A digest of a log entry.
+/// A digest of a log entry. The raft invariants compare digests to detect different entries at the
+/// same index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EntryDigest {
     pub term: u64,
-    /// A checksum of everything else in the entry.
+    /// A checksum of the entry's kind, time and payload.
     pub content: u32,
 }
 

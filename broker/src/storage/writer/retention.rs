@@ -1,6 +1,6 @@
 //! Deleting the oldest segments, whole, when they are too old or the log is too large.
 //!
-//! Only the leader decides what that is. A follower deletes what lies before the leader's log start
+//! Only the leader applies these limits. A follower deletes what lies before the leader's log start
 //! offset, which comes with each fetch, so that neither its clock nor its settings can delete what
 //! the leader keeps. The leader deletes by age only while its clock is trusted
 //! ([`super::super::trusted_clock`]).
@@ -35,12 +35,12 @@ impl LogWriter {
             return Ok(0);
         }
         if count == self.segments.list().load().len() {
-            // The log continues after what is deleted.
+            // The active segment goes too, so appends need a new one.
             self.roll(config, self.offsets.get().end, now_ms)?;
         }
         let start = self.segments.list().load().get(count).map(|segment| segment.base_offset());
         let Some(start) = start else { return Ok(0) };
-        // In this order, so that no reader looks for records that are gone.
+        // The log start offset moves first, so that no reader looks for records that are gone.
         self.advance_start(start);
         let due_ms = now_ms.saturating_add(config.file_delete_delay_ms);
         // There may be thousands. Each is dropped, and so closed, before the next one is renamed.

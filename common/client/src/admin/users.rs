@@ -27,7 +27,8 @@ pub struct NewCredential<'a> {
 }
 
 impl Admin {
-    /// Returns the credentials of one user, or of all. A user without any is left out.
+    /// Returns the credentials of one user, or of all. A user without any is left out, and so is a
+    /// mechanism that this client does not know.
     pub async fn describe_users(
         &self,
         user: Option<&str>,

@@ -1,4 +1,5 @@
-//! `kafka-acls`.
+//! `kafka-acls`: adds, removes and lists ACLs with the flags and the output of Kafka's tool, so
+//! that existing scripts work unchanged.
 
 use std::collections::BTreeSet;
 use std::io::{self, BufRead, IsTerminal};
@@ -122,6 +123,7 @@ impl Acls {
     fn changes(&self) -> anyhow::Result<Vec<Change>> {
         let mut changes = Vec::new();
         for resource in self.resources.named() {
+            // `or_all` turns an empty list into one `None`: naming no operation means `All`.
             let operations = or_all(self.operations.on(resource.0)?).into_iter();
             let operations: Vec<_> =
                 operations.map(|one| one.unwrap_or(AclOperation::All)).collect();

@@ -18,8 +18,9 @@ const RATES: [&str; 2] =
 const REPLICAS: [&str; 2] =
     ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
 
-/// For each topic, the replicas that send and those that fetch during a plan. Every present replica
-/// counts as a sender, since it may become the leader.
+/// For each topic, the replicas that send and those that fetch during a plan, as `partition:broker`
+/// and in the order of [`REPLICAS`]. `present` is the current assignment of the plan's partitions.
+/// Every current replica counts as a sender, since it may become the leader.
 fn replicas_of(plan: &Plan, present: &Plan) -> BTreeMap<String, [BTreeSet<String>; 2]> {
     let now: BTreeMap<_, _> = present.partitions.iter().map(|held| (held.name(), held)).collect();
     let mut topics: BTreeMap<String, [BTreeSet<String>; 2]> = BTreeMap::new();
