@@ -168,6 +168,7 @@ async fn clients_can_push_the_metrics_of_a_subscription() {
     assert!(line.contains("topic=\"t\""), "{line}");
     assert!(metrics.contains("ottla_broker_telemetry_clients_info{"), "{metrics}");
 
+    // Deleting all of its configs deletes the subscription.
     let none = [("metrics", None), ("interval.ms", None), ("match", None)];
     assert_eq!(alter(&mut client, &none).await, 0);
     assert_eq!(listed(&mut client).await, [0, 0]);

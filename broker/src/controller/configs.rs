@@ -171,6 +171,8 @@ impl ClusterAdmin {
                     self.shown_at(newest_zxid(&results)).await;
                     return Ok(());
                 }
+                // The topic was deleted, and perhaps created again. This arm must come first: the
+                // guard's NoNode also counts as a lost race, and every retry would fail alike.
                 Err(error) if guard.is_some() && is_refused_first(&error) => {
                     return Err(unknown_topic());
                 }

@@ -1,6 +1,6 @@
-//! Metrics that clients pushed (KIP-714), named `ottla_broker_client_` and the client's own name,
-//! labelled with the client ID and instance ID. `telemetry_clients_info` has everything else that
-//! is known about a client.
+//! Exports the metrics that clients pushed (KIP-714) to Prometheus. Each is named
+//! `ottla_broker_client_` plus the metric's name, and labelled with the client ID and instance ID.
+//! `telemetry_clients_info` has each client's software and address.
 
 use std::fmt;
 
@@ -37,6 +37,7 @@ pub fn encode(figures: &TelemetryFigures, encoder: &mut DescriptorEncoder) -> fm
             let instance = id.to_string();
             let mut labels = vec![(ID, client.client_id.as_str()), (INSTANCE_ID, &instance)];
             let own = own.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+            // Label names must be unique in a series, so the broker's two replace the client's.
             labels.extend(own.filter(|(name, _)| ![ID, INSTANCE_ID].contains(name)));
             let mut series = family.encode_family(&labels)?;
             match kind {

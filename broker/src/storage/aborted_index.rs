@@ -1,5 +1,5 @@
-//! `.txnindex`: the aborted transactions whose markers are in a segment. A segment without any has
-//! no such file.
+//! `.txnindex`: the aborted transactions whose markers are in a segment. The file is created with
+//! the first entry; truncation may leave it empty.
 //!
 //! Entries of 34 bytes, big-endian, in the order of the markers: version (i16, 0), producer ID
 //! (i64), the transaction's first offset (i64), the offset of its abort marker (i64), the last
@@ -100,7 +100,7 @@ impl AbortedIndex {
         Ok(())
     }
 
-    /// Syncs the file, if it exists.
+    /// Syncs the file, unless the index is empty.
     pub fn sync(&self, file_system: &FileSystem) -> io::Result<()> {
         if self.entries.is_empty() {
             return Ok(());

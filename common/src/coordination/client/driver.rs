@@ -275,6 +275,8 @@ impl Driver {
                 let _ = reply.send(Err(CoordinationError::SessionExpired.into()));
             }
         }
+        // Ends the lease and makes the owners of ephemeral nodes create them again. Must follow the
+        // increment of `rewinds`, so that a caller that sees the expiry also sees the rewind.
         self.session_expired();
     }
 

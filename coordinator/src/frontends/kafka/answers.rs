@@ -1,4 +1,6 @@
-//! The responses to Kafka requests. All of them come from the tree alone.
+//! The coordinator's responses to Kafka clients that have it in their `bootstrap.servers`: enough
+//! for them to find the brokers and continue there. No broker is asked; the data comes from the
+//! `Directory`, which is read from the znode tree.
 
 use std::collections::BTreeSet;
 

@@ -40,7 +40,8 @@ pub enum RefusedBy {
     Partition,
 }
 
-/// Whether the producer must stop.
+/// Whether the producer must stop. After any other permanent error, aborting the transaction is
+/// enough.
 pub fn is_fatal(error: &ClientError, refused_by: RefusedBy) -> bool {
     let Some(code) = error.code() else {
         return matches!(error, ClientError::Closed | ClientError::UnsupportedVersion { .. });

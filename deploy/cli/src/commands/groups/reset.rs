@@ -189,7 +189,7 @@ pub async fn wanted(
                 let from = of(committed);
                 from.with_context(|| format!("the group has no committed offset of {name}"))? + by
             }
-            // No record is that recent.
+            // Falls back to the end if no record is that recent.
             Target::Time(_) => of(&at_time).unwrap_or(end),
         };
         offsets.insert(name.clone(), offset.clamp(start, end.max(start)));
@@ -212,6 +212,7 @@ async fn listed(
     Ok(offsets)
 }
 
+/// Parses the lines of `--from-file`. Unlike `wanted`, it does not clamp the offsets.
 fn offsets_of(text: &str) -> anyhow::Result<BTreeMap<TopicPartition, i64>> {
     let mut offsets = BTreeMap::new();
     for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {

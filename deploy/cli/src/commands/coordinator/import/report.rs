@@ -1,4 +1,5 @@
-//! Prints the differences and the results of an import.
+//! The output of `ottla coordinator import`, which copies the znodes of a running ZooKeeper or
+//! coordinator (the source) into another tree (the copy).
 
 use serde_json::{Value, json};
 
@@ -6,9 +7,10 @@ use super::compare::{Comparison, Difference, Named};
 use super::write::Written;
 use crate::output::Output;
 
-/// How many paths of each kind are printed.
+/// How many conflicts, and how many skipped, kept or unreadable paths, the text output lists.
 const PATHS_SHOWN: usize = 20;
 
+/// Prints what an import would change, for `--dry-run`.
 pub fn print_differences(output: Output, comparison: &Comparison) -> anyhow::Result<()> {
     if output.json {
         let differences = comparison.differences.iter().map(difference_json);
@@ -71,6 +73,7 @@ pub fn print_conflicts(comparison: &Comparison) {
     }
 }
 
+/// Lists the znodes that the import neither copies nor deletes.
 fn print_what_stays(output: Output, comparison: &Comparison) -> anyhow::Result<()> {
     some(output, "skipped (ephemeral)", &comparison.ephemerals)?;
     some(output, "only on the copy, kept", &comparison.only_on_copy)?;
@@ -80,6 +83,7 @@ fn print_what_stays(output: Output, comparison: &Comparison) -> anyhow::Result<(
     Ok(())
 }
 
+/// Prints the first `PATHS_SHOWN` paths, then the number of the others.
 fn some(output: Output, what: &str, paths: &[String]) -> anyhow::Result<()> {
     for path in paths.iter().take(PATHS_SHOWN) {
         output.line(format_args!("{what}: {path}"))?;
