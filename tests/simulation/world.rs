@@ -1,5 +1,6 @@
-//! The simulated world: one queue of events in the order of time. Each event runs to its end before
-//! the next one starts.
+//! The event loop of the coordinator simulator. It runs an ensemble's members, their clients and
+//! the network in one thread, so that a seed reproduces a run. Events wait in one queue in the
+//! order of time, and each runs to its end before the next one starts.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
@@ -84,7 +85,8 @@ impl Ord for Scheduled {
 }
 
 /// A client's connection to a member's process. Each direction delivers in order: the times are
-/// those of its last message.
+/// the arrival times of its last message. After a lost message the time is `u64::MAX / 2`, which no
+/// run reaches.
 #[derive(Clone, Copy, Debug)]
 struct Route {
     client: usize,
@@ -112,7 +114,7 @@ pub struct World {
     /// False once the faults have ended.
     pub is_faulty: bool,
     pub events: u64,
-    /// Each pending membership change holds a clone.
+    /// Each pending membership change holds a clone, so a count above 1 means that one is pending.
     pub changes_wanted: Rc<()>,
     /// Disk copies by member.
     pub copies: BTreeMap<u64, DiskCopy>,

@@ -60,7 +60,7 @@ pub struct FollowerSession {
 
 #[derive(Default)]
 struct State {
-    /// The epoch of the latest fetch.
+    /// The session epoch that the next fetch must carry. It also identifies the latest fetch.
     epoch: i32,
     entries: BTreeMap<Key, Entry>,
     /// Partitions that may have something to send, in the order in which they became due.
@@ -103,8 +103,9 @@ impl FollowerSession {
         self.id
     }
 
-    /// Begins a fetch: applies its partitions to the session and returns the fetch's epoch. Returns
-    /// INVALID_FETCH_SESSION_EPOCH if it is not the next fetch of this session.
+    /// Begins a fetch: applies its partitions to the session and returns the session's new epoch,
+    /// for [`Self::is_overtaken`]. Returns INVALID_FETCH_SESSION_EPOCH if it is not the next fetch
+    /// of this session.
     pub fn begin(
         self: &Arc<Self>,
         epoch: i32,
@@ -145,15 +146,16 @@ impl FollowerSession {
         Ok(epoch)
     }
 
-    /// Records that the follower had received the response of that time when it sent its latest
-    /// fetch.
+    /// Records the send time of the last response that the follower received, which it echoes in
+    /// its fetch.
     pub fn had_answer_of(&self, answered_at_ms: u64) {
         let mut state = self.state.lock();
         state.answered_at_ms = state.answered_at_ms.max(Some(answered_at_ms));
     }
 
     /// The last time at which the follower certainly followed a partition in this leader epoch;
-    /// `None` if unknown.
+    /// `None` if unknown. A leader whose coordinator session may have expired uses this as evidence
+    /// that it still leads.
     pub fn followed_at_ms(&self, key: Key, leader_epoch: i32) -> Option<u64> {
         let state = self.state.lock();
         let entry = state.entries.get(&key).filter(|entry| entry.partition.is_ok())?;

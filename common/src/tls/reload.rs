@@ -64,7 +64,8 @@ pub fn check_successor(
     }
 }
 
-/// Performs a handshake in memory.
+/// Performs a handshake in memory, to reject unusable stores before a client depends on them.
+/// `client` must not check the server's name: the name used here is a placeholder.
 pub fn try_handshake(client: ClientConfig, server: Arc<ServerConfig>) -> Result<(), String> {
     /// More flights than any handshake has.
     const FLIGHTS_MAX: usize = 10;

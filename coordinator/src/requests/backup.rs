@@ -1,6 +1,6 @@
-//! Streams the tree to an administrator who backs it up. It is a clone of the state, which costs
-//! almost nothing, so changes continue meanwhile. Sessions and ephemeral nodes are left out: they
-//! would have expired by the time the backup is restored.
+//! Streams the tree to an administrator who backs it up. The backup reads a clone of the state,
+//! which costs almost nothing, so changes continue meanwhile. Sessions and ephemeral nodes are left
+//! out: they would have expired by the time the backup is restored.
 
 use bytes::BytesMut;
 use ottla_common::coordination::codec::encode_frame;
@@ -46,8 +46,8 @@ fn send_pieces(machine: &StateMachine, term: u64, pieces: &mpsc::Sender<BackupPi
             }
         }
     }
-    // Fails only if the connection is closed.
     let last = BackupPiece { zxid, term, records: bytes.to_vec(), is_last: true };
+    // Fails only if the connection is closed.
     let _ = pieces.blocking_send(last);
 }
 

@@ -56,7 +56,7 @@ impl Tasks {
 }
 
 impl RunningTask {
-    /// Whether the task has completed.
+    /// Whether the task has completed. Stays false if it panicked.
     pub fn is_finished(&self) -> bool {
         self.has_ended.load(Ordering::Acquire)
     }

@@ -1,4 +1,9 @@
-//! The difference between a restored tree and the last image of a broker. Pure.
+//! Plans the writes that repair the coordinator's tree after it was restored from an older copy
+//! while brokers kept running. Does no I/O.
+//!
+//! The tree is the coordinator's znodes, and an image is a broker's snapshot of it. The lost
+//! history is the changes made after the copy was taken. `known` is what the broker saw last,
+//! `held` what the restored tree holds.
 //!
 //! The newest image of the lost history wins wherever the two differ, except that:
 //! - a leader epoch is never lowered: a partition with a higher one in the tree stays as it is;
@@ -8,9 +13,6 @@
 //!
 //! Partition states are written back without a leader: the old leader may have lost the end of its
 //! log since, so the controller elects again among the same in-sync replicas.
-//!
-//! The tree is the coordinator's znodes, and an image a snapshot of it. `known` is what the broker
-//! saw last, `held` what the restored tree holds.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -83,7 +85,8 @@ impl Plan {
     fn update_topic(&mut self, topic: &TopicImage, held: &TopicImage) {
         let mut ops = vec![topic_check(held)];
         let (known, in_tree) = (assignment(topic), assignment(held));
-        // The number of partitions never shrinks.
+        // The number of partitions never shrinks: if `known` has fewer, the tree's assignment
+        // stays.
         let is_shorter = in_tree.partitions.len() > known.partitions.len();
         if known != in_tree && !is_shorter {
             ops.push(Op::SetData {

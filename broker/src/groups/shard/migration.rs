@@ -223,8 +223,8 @@ impl GroupShard {
         results
     }
 
-    /// Removes members. If only members of the classic protocol are left, the group becomes a
-    /// classic one.
+    /// Removes members. If only members of the classic protocol are left, and the settings allow
+    /// it, the group becomes a classic one.
     pub(super) fn remove_members(
         &self,
         group_id: &str,
