@@ -57,8 +57,9 @@ pub fn handle(context: Context, request: ListOffsetsRequest) -> Result<Reply, Cl
     })))
 }
 
-/// The partitions whose uncommitted end affects the response, each with its log end offset and
-/// leader epoch. Requests a flush of each.
+/// The partitions whose high watermark may be behind records acknowledged with `acks=1` only
+/// because these are not flushed yet, each with its log end offset and leader epoch. Requests a
+/// flush of each.
 fn uncommitted(
     context: &Context,
     request: &ListOffsetsRequest,

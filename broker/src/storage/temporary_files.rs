@@ -93,7 +93,7 @@ pub fn resolve(file_system: &FileSystem, folder: &Path) -> Result<FolderContents
 
 /// Empty segments that begin inside the one before them. The disk was full when such a segment was
 /// created, and the log continued without it. As a part of the log, it would hide the records that
-/// the one before has from there on.
+/// the one before has from there on. `files` must be sorted by name, and so by base offset.
 fn find_overlapped(
     file_system: &FileSystem,
     folder: &Path,

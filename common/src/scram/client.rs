@@ -79,7 +79,8 @@ impl ScramClient {
 }
 
 impl ClientProof {
-    /// Checks the server's final message.
+    /// Checks the server's final message, whose signature proves that the server knows the user's
+    /// credential. An error from the server (`e=`) is reported as [`ScramError::Malformed`].
     pub fn verify(&self, last: &[u8]) -> Result<(), ScramError> {
         let field = last.split(|byte| *byte == b',').next();
         let signature = field.and_then(|field| STANDARD.decode(field.strip_prefix(b"v=")?).ok());

@@ -46,6 +46,7 @@ impl Service {
         let (own_id, mut leadership) = (self.member_id(), self.ensemble.leadership());
         let mut known = Box::pin(leadership.wait_for(|now| now.leader_id.is_some()));
         while tokio::time::timeout(LOG_INTERVAL, &mut known).await.is_err() {
+            // `Amnesiac`: this member has no data, and may not vote until the others admit it.
             let is_outside = self.ensemble.status().standing == Standing::Amnesiac;
             if let Some(own) = configured.members.get(&own_id).filter(|_| is_outside) {
                 let command = addition(own_id, own);
@@ -94,7 +95,7 @@ fn addition(id: MemberId, member: &Member) -> String {
 
 /// What to run if the configuration and the log have different members.
 fn differences(configured: &Membership, known: &Membership) -> Vec<String> {
-    // A standalone member is not listed.
+    // The log of a standalone member lists no members, so each configured one would seem missing.
     if known.members.is_empty() {
         return Vec::new();
     }
@@ -116,8 +117,8 @@ fn differences(configured: &Membership, known: &Membership) -> Vec<String> {
     missing.chain(unnamed).collect()
 }
 
-/// This member with its configured addresses, if they differ from those in the log. Omits addresses
-/// that other members cannot use: a file may have `0.0.0.0` for its own member.
+/// This member with its configured addresses, if they differ from those in the log. Returns `None`
+/// if other members cannot use the peer address: a file may have `0.0.0.0` for its own member.
 fn announced(id: MemberId, configured: &Membership, known: &Membership) -> Option<Member> {
     let (own, before) = (configured.members.get(&id)?, known.members.get(&id)?);
     let or_before = |new: &String, before: &String| {

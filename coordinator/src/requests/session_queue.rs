@@ -305,6 +305,7 @@ impl SessionQueue {
         if self.is_read_only() {
             return Task::Wait(request);
         }
+        // Before a required login, only SASL, `Auth` and `CloseSession` are allowed.
         if self.must_authenticate && !request.is_for_all() {
             return Task::Wait(ClientRequest::Refused(CoordinationError::SaslRequired));
         }
@@ -434,7 +435,7 @@ impl SessionQueue {
     }
 }
 
-/// Refuses whatever a member without a leader cannot do.
+/// On a read-only connection, refuses the requests that need a leader.
 fn only_read(task: Task) -> Task {
     match task {
         Task::Wait(ClientRequest::Common(Request::CloseSession)) => task,

@@ -1,5 +1,6 @@
 //! A client that watches a node receives the event before it sees any effect of the change (Z5),
-//! even if it changes members in between (Z6), and receives no event without a watch.
+//! even if it changes members in between (Z6), and receives no event without a watch. The
+//! [parent module](super) lists the numbered guarantees.
 //!
 //! While a connection lasts, every change is reported. When a client restores its watches on a new
 //! connection, it is notified only if the node's state differs then. A node that was created and

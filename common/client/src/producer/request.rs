@@ -121,6 +121,7 @@ impl Answers {
     pub fn new(response: ProduceResponse, metadata: &ClusterMetadata) -> Self {
         let mut partitions = HashMap::new();
         for topic in response.responses {
+            // Depending on its version, a response has either the topic's id or its name.
             let name = match metadata.topic_by_id(topic.topic_id) {
                 Some(known) => known.name.to_string(),
                 None => topic.name.to_string(),
@@ -138,6 +139,7 @@ impl Answers {
         let answer = self.partitions.remove(&(topic.to_owned(), partition));
         let Some(answer) = answer else {
             let message = Some("missing in the broker's response".to_owned());
+            // A retriable code, so that the batch is sent again.
             let code = ErrorCode::NetworkException;
             return Err(ClientError::Refused { subject: subject(), code, message });
         };

@@ -70,11 +70,13 @@ pub async fn run(context: &Context, command: TokensCommand) -> anyhow::Result<()
         }
         TokensCommand::Renew { id, period } => {
             let hmac = hmac_of(&admin, &id).await?;
+            // -1 asks for the brokers' default period.
             let expiry_ms = admin.renew_token(hmac, signed(period).unwrap_or(-1)).await?;
             output.done(format_args!("Renewed token {id} until {}", time_text(expiry_ms)))
         }
         TokensCommand::Expire { id, after } => {
             let hmac = hmac_of(&admin, &id).await?;
+            // -1 expires the token at once.
             let expiry_ms = admin.expire_token(hmac, signed(after).unwrap_or(-1)).await?;
             match after {
                 Some(_) => output.done(format_args!("Token {id} expires {}", time_text(expiry_ms))),

@@ -216,6 +216,7 @@ fn plural(names: &[TopicPartition]) -> &'static str {
     if names.len() == 1 { "" } else { "s" }
 }
 
+/// Sorts by topic and partition number, so that the output does not depend on the plan's order.
 fn joined(mut names: Vec<TopicPartition>) -> String {
     names.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
     names.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")

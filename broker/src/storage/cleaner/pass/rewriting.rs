@@ -1,5 +1,5 @@
-//! The second half of a pass: writes what remains of several segments to a new one, and replaces
-//! them.
+//! The second half of a compaction pass: writes the records that remain of several segments to a
+//! new one, and replaces them.
 
 use std::sync::Arc;
 
@@ -45,9 +45,10 @@ impl Pass<'_> {
     }
 
     /// Puts the complete `.cleaned` segment in the place of its sources. Returns `false` if the log
-    /// has changed too much.
+    /// is being copied to another directory, was truncated during the pass, or has lost a source.
     fn replace(&self, sources: &[Arc<Segment>]) -> Result<bool, StorageError> {
-        // The sources are closed, so they get no new entries.
+        // The journal must have no entries for the sources. Retiring them is slow, so it happens
+        // before the writer's lock is taken; the sources are closed and get no new entries.
         self.log.retire_journal_entries()?;
         let mut writer = self.log.writer()?;
         if self.log.cleaning().is_moving() {
@@ -116,6 +117,8 @@ impl Pass<'_> {
                 now_ms: self.now_ms,
                 delete_retention_ms: self.config.delete_retention_ms,
                 discard: decision == BatchDecision::Discard,
+                // Even if empty, these stay: a producer's last batch, a leader epoch's first, and
+                // the last of the sources, which preserves the segment's end offset.
                 keep_empty: self.is_last_of_producer(header)
                     || self.epoch_starts.contains(&header.base_offset)
                     || (is_last && scanned.end() == size),
