@@ -95,7 +95,11 @@ impl AbortedIndex {
         let count = self.entries.partition_point(|entry| entry.last_offset < offset);
         if count < self.entries.len() {
             self.entries.truncate(count);
-            file_system.open(&self.path)?.set_length((count * ENTRY_BYTES) as u64)?;
+            let file = file_system.open(&self.path)?;
+            file.set_length((count * ENTRY_BYTES) as u64)?;
+            // `sync` skips an empty index. Entries that a power cut brought back would hide the
+            // committed records that take these offsets next.
+            file.sync_data()?;
         }
         Ok(())
     }

@@ -260,3 +260,16 @@ fn a_truncation_is_on_disk_before_the_recovery_point_is_passed() {
     assert_eq!(std::fs::read_to_string(path).unwrap(), "0\n1\nt 0 4\n");
     assert_eq!(log.prepare_checkpoint().unwrap(), 4);
 }
+
+#[test]
+fn cutting_off_the_last_aborted_transaction_of_a_segment_is_synced() {
+    use crate::storage::aborted_index::{AbortedEntry, AbortedIndex};
+    let (fixture, faults) = Fixture::with_faults(LogConfig::default());
+    let (files, path) = (&fixture.file_system, fixture.folder.path().join("0.txnindex"));
+    let mut index = AbortedIndex::create(files, &path).unwrap();
+    let entry =
+        AbortedEntry { producer_id: 1, first_offset: 0, last_offset: 5, last_stable_offset: 6 };
+    index.append(files, entry).unwrap();
+    index.truncate_to(files, 0).unwrap();
+    assert_eq!(faults.count(FileOperation::SyncData, ".txnindex"), 1);
+}
