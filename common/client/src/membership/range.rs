@@ -2,7 +2,7 @@
 //! ids get consecutive partitions. If the division leaves a remainder, the first members get one
 //! more.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Partitions by topic for each member.
 pub type Assignments = BTreeMap<String, BTreeMap<String, Vec<i32>>>;
@@ -15,7 +15,8 @@ pub fn assign(
 ) -> Assignments {
     let mut readers: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (member, topics) in subscriptions {
-        for topic in topics {
+        // A subscription may name a topic twice.
+        for topic in topics.iter().collect::<BTreeSet<_>>() {
             readers.entry(topic).or_default().push(member);
         }
     }
@@ -45,7 +46,7 @@ mod tests {
     fn the_first_members_get_the_remainder() {
         let topics = |names: &[&str]| names.iter().map(ToString::to_string).collect::<Vec<_>>();
         let subscriptions = BTreeMap::from([
-            ("a".to_owned(), topics(&["t", "u"])),
+            ("a".to_owned(), topics(&["t", "u", "t"])),
             ("b".to_owned(), topics(&["t"])),
             ("c".to_owned(), topics(&["t", "gone"])),
         ]);
