@@ -86,7 +86,17 @@ pub async fn run(output: Output, admin: &Admin, arguments: &ResetArguments) -> a
     let committed: BTreeMap<TopicPartition, i64> =
         committed.into_iter().map(|(name, committed)| (name, committed.offset)).collect();
     let new = match (&arguments.from_file, arguments.to) {
-        (Some(file), _) => offsets_of(&files::text(file)?)?,
+        (Some(file), _) => {
+            let mut offsets = offsets_of(&files::text(file)?)?;
+            if !arguments.topics.is_empty() {
+                let names = selected_partitions(admin, &arguments.topics, &committed).await?;
+                offsets.retain(|name, _| names.contains(name));
+            }
+            if offsets.is_empty() {
+                return Err(misuse(format!("{} has no offsets to set", file.display())));
+            }
+            offsets
+        }
         (None, Some(target)) => {
             let names = selected_partitions(admin, &arguments.topics, &committed).await?;
             wanted(admin, &names, target, &committed).await?
@@ -187,7 +197,8 @@ pub async fn wanted(
             Target::Offset(offset) => offset,
             Target::Shift(by) => {
                 let from = of(committed);
-                from.with_context(|| format!("the group has no committed offset of {name}"))? + by
+                from.with_context(|| format!("the group has no committed offset of {name}"))?
+                    .saturating_add(by)
             }
             // Falls back to the end if no record is that recent.
             Target::Time(_) => of(&at_time).unwrap_or(end),
