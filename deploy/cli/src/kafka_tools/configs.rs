@@ -297,6 +297,11 @@ fn entity(arguments: &Configs) -> anyhow::Result<Entity> {
         ("client-metrics", &arguments.client_metrics),
         ("groups", &arguments.group),
     ];
+    let specific = flags.iter().filter(|(_, name)| name.is_some()).count()
+        + usize::from(arguments.broker_defaults);
+    if specific + arguments.entity_name.len() > 1 {
+        return Err(misuse("Only one entity may be specified"));
+    }
     if let Some((kind, name)) = flags.into_iter().find(|(_, name)| name.is_some()) {
         return Entity::new(kind, name.clone());
     }
