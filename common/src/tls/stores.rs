@@ -53,7 +53,9 @@ pub fn certified_key(store: &Store) -> Result<Arc<CertifiedKey>, TlsError> {
 pub fn trusted(store: &Store) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let read = read(store).map_err(|reason| TlsError::store(store, reason))?;
     if read.certificates.is_empty() {
-        return Err(TlsError::store(store, "no certificate to trust is in it"));
+        let reason = "no certificate to trust is in it (in PKCS #12, only those count that keytool \
+                      has marked as trusted; a PEM file needs no mark)";
+        return Err(TlsError::store(store, reason));
     }
     Ok(read.certificates)
 }

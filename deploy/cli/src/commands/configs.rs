@@ -116,9 +116,8 @@ fn resource(kind: ResourceKind, name: &str) -> anyhow::Result<ConfigResource> {
     let is_of_broker =
         matches!(kind, ConfigResourceType::Broker | ConfigResourceType::BrokerLogger);
     if is_of_broker && name.parse::<i32>().is_err() {
-        return Err(misuse(format!(
-            "{name:?} is not a broker ID; expected a number or \"default\""
-        )));
+        let default = if kind == ConfigResourceType::Broker { " or \"default\"" } else { "" };
+        return Err(misuse(format!("{name:?} is not a broker ID; expected a number{default}")));
     }
     Ok(ConfigResource { kind, name: name.to_owned() })
 }
