@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_client::admin::{Admin, ConfigChange, ConfigResource};
+use ottla_client::admin::{Admin, ConfigChange, ConfigResource, OngoingReassignment};
 use ottla_common::kafka::client::ClientError;
 use ottla_common::types::BrokerId;
 
@@ -38,6 +38,21 @@ fn replicas_of(plan: &Plan, present: &Plan) -> BTreeMap<String, [BTreeSet<String
     topics
 }
 
+/// Adds the moves that are in progress in the same topics. Each list replaces the topic's config,
+/// and without them they would lose their throttle.
+fn add_ongoing(
+    topics: &mut BTreeMap<String, [BTreeSet<String>; 2]>,
+    ongoing: &[OngoingReassignment],
+) {
+    for OngoingReassignment { partition, replicas, adding, .. } in ongoing {
+        let Some([senders, fetchers]) = topics.get_mut(&*partition.topic) else { continue };
+        for broker in replicas {
+            let side = if adding.contains(broker) { &mut *fetchers } else { &mut *senders };
+            side.insert(format!("{}:{broker}", partition.partition));
+        }
+    }
+}
+
 /// The brokers with replicas of a plan, before or after it.
 fn brokers_of(plan: &Plan, present: &Plan) -> BTreeSet<BrokerId> {
     let replicas = |placed: &Placed| placed.replicas.clone();
@@ -61,7 +76,9 @@ pub async fn set(
     present: &Plan,
     bytes_per_second: u64,
 ) -> Result<(), ClientError> {
-    let topics = replicas_of(plan, present).into_iter().map(|(topic, sides)| {
+    let mut topics = replicas_of(plan, present);
+    add_ongoing(&mut topics, &admin.list_partition_reassignments().await?);
+    let topics = topics.into_iter().map(|(topic, sides)| {
         let lists = sides.map(|side| side.into_iter().collect::<Vec<_>>().join(","));
         let changes = REPLICAS.into_iter().zip(lists);
         let changes = changes.map(|(key, list)| ConfigChange::set(key, list)).collect();
@@ -96,6 +113,20 @@ mod tests {
     fn plan(replicas: &[i32]) -> Plan {
         let replicas: Vec<_> = replicas.iter().copied().map(BrokerId).collect();
         Plan::new(vec![Placed::new(&TopicPartition::new("orders", 4), &replicas)])
+    }
+
+    #[test]
+    fn a_move_in_progress_keeps_its_throttle() {
+        let mut topics = replicas_of(&plan(&[1]), &plan(&[1]));
+        let ongoing = OngoingReassignment {
+            partition: TopicPartition::new("orders", 0),
+            replicas: vec![BrokerId(1), BrokerId(2)],
+            adding: vec![BrokerId(2)],
+            removing: Vec::new(),
+        };
+        add_ongoing(&mut topics, &[ongoing]);
+        let [senders, fetchers] = &topics["orders"];
+        assert!(senders.contains("0:1") && fetchers.contains("0:2"));
     }
 
     #[test]
