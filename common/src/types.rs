@@ -52,6 +52,10 @@ impl ProducerId {
     pub const NONE: Self = Self(-1);
 }
 
+/// How far the zxid jumps when a new ensemble is made of a backup or a survivor: three years of
+/// 10,000 changes a second.
+pub const ZXID_STEP: u64 = 1 << 40;
+
 /// 128 random bits that identify a topic, a log directory or a cluster (KIP-516). As text, unpadded
 /// URL-safe base64 like Kafka's `Uuid.toString`.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -8,7 +8,7 @@
 use std::path::{Path, PathBuf};
 
 use ottla_common::coordination::codec::encode_message;
-use ottla_common::types::{MemberId, Uuid, Zxid};
+use ottla_common::types::{MemberId, Uuid, ZXID_STEP, Zxid};
 
 use super::config_node::config_text;
 use super::load::{SnapshotFault, index_of, load, machine_of, zxid_of};
@@ -20,9 +20,6 @@ use crate::storage::leader_history::LeaderHistory;
 use crate::storage::snapshot::{SnapshotReader, Snapshots};
 use crate::storage::wal::{Wal, WalOptions};
 use crate::tree::{Action, Command, Expiry, StateMachine};
-
-/// How far the zxid jumps: three years of 10,000 changes a second.
-pub const ZXID_STEP: u64 = 1 << 40;
 
 /// The files and folders of a member, besides its lock.
 const PARTS: [&str; 4] = ["log", "snapshots", "committed", "hard_state"];

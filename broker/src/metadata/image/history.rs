@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use ottla_common::types::Zxid;
+use ottla_common::types::{ZXID_STEP, Zxid};
 
 use super::{MetadataImage, TopicImage};
 
@@ -13,6 +13,11 @@ impl MetadataImage {
     /// copy in between. Zxids alone do not tell: those of the lost history are used again.
     pub fn contradicts(&self, earlier: &Self) -> bool {
         if self.zxid < earlier.zxid || self.history.value.repairs != earlier.history.value.repairs {
+            return true;
+        }
+        // A new ensemble jumps by this step from the zxid of its backup or survivor, which may lack
+        // any change: a topic, a config, an ACL.
+        if self.zxid.0.abs_diff(earlier.zxid.0) > ZXID_STEP / 2 {
             return true;
         }
         let is_rewritten = |topic: &Arc<TopicImage>| {
@@ -54,11 +59,13 @@ mod tests {
     }
 
     #[test]
-    fn a_restored_tree_is_detected_by_its_old_partition_states() {
+    fn a_restored_tree_is_detected_by_its_zxid_or_its_old_partition_states() {
         let earlier = image(20, 20);
         assert!(!image(40, 20).contradicts(&earlier), "nothing has changed");
         assert!(!image(40, 30).contradicts(&earlier), "it was written since");
         assert!(image(40, 10).contradicts(&earlier), "what was written at 20 is gone");
         assert!(image(19, 10).contradicts(&earlier), "it is older");
+        let new_ensemble = 15 + i64::try_from(ZXID_STEP).unwrap();
+        assert!(image(new_ensemble, 20).contradicts(&earlier), "all after 15 may be gone");
     }
 }
