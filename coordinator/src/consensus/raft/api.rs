@@ -281,7 +281,7 @@ pub enum ChangeRefused {
     #[error("it is a member already")]
     AlreadyMember,
     /// The change would have no effect.
-    #[error("the member is so already")]
+    #[error("the member already has this role and address")]
     NothingToDo,
     /// The change would leave no voter.
     #[error("the last voter cannot go")]
