@@ -86,7 +86,7 @@ class Prometheus:
         self.process.wait()
 
 
-def check_dashboards(prometheus):
+def check_dashboards(prometheus, cause_error):
     """Returns the number of the panels' queries."""
     queries = []
     for path in glob.glob(os.path.join(MONITORING, "dashboards", "*.json")):
@@ -106,7 +106,15 @@ def check_dashboards(prometheus):
         raise Failed(f"no server exposes {sorted(missing)}") from None
     for query in queries:
         query = re.sub(r"\$(topic|group)", ".*", query.replace("$__rate_interval", "5m"))
-        until(lambda: prometheus.query(query), f"there is data for {query}", timeout_s=30)
+
+        def has_data():
+            found = prometheus.query(query)
+            if not found:
+                # The rate of errors needs one after the scrape that first saw their counter.
+                cause_error()
+            return found
+
+        until(has_data, f"there is data for {query}", timeout_s=30)
     return len(queries)
 
 
@@ -229,7 +237,8 @@ def main():
             cluster.ottla("topics", "create", "orders")
             cluster.client("consume", "orders", "--group", "billing", "--exit-at-end")
             load.goes_on()
-        print(f"{check_dashboards(prometheus)} queries of the dashboards have data", flush=True)
+        count = check_dashboards(prometheus, lambda: cluster.ottla("topics", "create", "orders"))
+        print(f"{count} queries of the dashboards have data", flush=True)
         if "--hold" in sys.argv:
             input(f"Prometheus listens on {prometheus.address}; Enter continues\n")
         load.end()
