@@ -83,9 +83,10 @@ class Server:
             sys.exit(f"ottla bench {' '.join(words)} failed:\n{done.stderr}")
         return json.loads(done.stdout.strip().splitlines()[-1])
 
-    def wait_until_it_answers(self):
+    def wait_until_it_answers(self, topic):
+        """Creates the topic. Kafka names the leaders of a new topic before they accept records."""
         deadline = time.monotonic() + 90
-        while (done := self.try_bench("produce", "warm-up", "-n", "100")).returncode != 0:
+        while (done := self.try_bench("produce", topic, "-n", "1000")).returncode != 0:
             if time.monotonic() > deadline or any(process.poll() is not None for process in self.processes):
                 with open(self.log.name) as log:
                     sys.exit(f"the server does not answer: {done.stderr}\n{log.read()[-2000:]}")
@@ -171,7 +172,8 @@ def memory(server, count):
 def measure(kind, arguments):
     server = Server(kind, arguments)
     try:
-        server.wait_until_it_answers()
+        for topic in "warm-up", "measured":
+            server.wait_until_it_answers(topic)
         # Memory first, before the other loads have made the heap grow.
         return [*memory(server, arguments.connections), *handshakes(server, arguments.seconds),
                 *throughput(server, arguments.seconds)]
