@@ -116,7 +116,7 @@ mod tests {
         let mut builder = tokio::runtime::Builder::new_multi_thread();
         let runtime = builder.worker_threads(2).enable_time().build().unwrap();
         runtime.spawn(drive_commits(logs.flusher().committers().remove(0), Shutdown::new()));
-        // A timer that is far away makes an idle worker wait for timers.
+        // Never fires. A pending timer makes an idle worker watch the timers.
         runtime.spawn(async { tokio::time::sleep(Duration::from_secs(3600)).await });
         let (origin, verification) = (AppendOrigin::Coordinator, Verification::NotNeeded);
         let has_fired = loop {

@@ -29,10 +29,10 @@ const FAST_COMMIT: Duration = Duration::from_micros(500);
 const DRIVEN_RECORDS_MAX: i64 = 64;
 
 /// How often the committer's thread looks at a driver that commits by itself.
-pub const STALL: Duration = Duration::from_millis(20);
+pub const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// With each commit, `recent_commit_us` decays by one part in this many.
-const FORGETTING: u64 = 4;
+const DECAY_DIVISOR: u64 = 4;
 
 /// Has a log sync its own files.
 pub(super) type Fallback = Box<dyn Fn(Arc<Log>) + Send + Sync>;
@@ -41,8 +41,8 @@ pub(super) type Fallback = Box<dyn Fn(Arc<Log>) + Send + Sync>;
 pub trait CommitDriver: Send + Sync {
     /// Makes the driver call [`JournalCommitter::drive`] soon.
     fn wake(&self);
-    /// The driver's thread has been waiting for the disk for longer than [`STALL`]. The driver
-    /// wakes another worker of the runtime, so that sockets and timers are still polled.
+    /// The driver's thread has been waiting for the disk for longer than [`STALL_CHECK_INTERVAL`].
+    /// The driver wakes another worker of the runtime, so that sockets and timers are still polled.
     fn report_stall(&self);
 }
 
@@ -52,7 +52,7 @@ struct Work {
     driver: Option<Arc<dyn CommitDriver>>,
     /// Counts both the beginnings and the ends of the driver's commits, so it is odd during one.
     driver_steps: u64,
-    /// The committer's thread wakes each [`STALL`].
+    /// The committer's thread wakes each [`STALL_CHECK_INTERVAL`].
     is_watching: bool,
     /// The committer's thread is to take `logs`.
     is_thread_called: bool,
@@ -94,7 +94,7 @@ impl JournalCommitter {
         }
         work.logs.push(log);
         match &work.driver {
-            // Whoever is called for the first log takes all.
+            // The driver or thread that was woken for the first log takes all of them.
             _ if work.logs.len() > 1 => {}
             Some(driver) => driver.wake(),
             None => self.call_thread(&mut work),
@@ -156,7 +156,9 @@ impl JournalCommitter {
             return self.commit_due.wait(work);
         }
         let steps = work.driver_steps;
-        if !self.commit_due.wait_for(work, STALL).timed_out() || work.driver_steps != steps {
+        if !self.commit_due.wait_for(work, STALL_CHECK_INTERVAL).timed_out()
+            || work.driver_steps != steps
+        {
             return;
         }
         // The driver is idle, or has been in one commit all the time.
@@ -267,7 +269,7 @@ impl JournalCommitter {
         if outcome.lap > 0 {
             let took_us = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
             let recent_us = self.recent_commit_us.load(Ordering::Relaxed);
-            let recent_us = took_us.max(recent_us - recent_us / FORGETTING);
+            let recent_us = took_us.max(recent_us - recent_us / DECAY_DIVISOR);
             self.recent_commit_us.store(recent_us, Ordering::Relaxed);
         }
         if outcome.needs_maintenance {

@@ -1,6 +1,6 @@
 //! Keeps a log's entries in the [journal](super::journal) true. Replay would undo a truncation, or
-//! write into the files of another log. So whoever does anything but append to a log first has its
-//! entries retired, and keeps new ones out until the change is complete.
+//! write into the files of another log. So any change other than an append first retires the log's
+//! entries, and blocks new ones until it is complete.
 //!
 //! A *lap* is one filling of a journal file; laps are numbered. *Retiring* one syncs its segments
 //! and clears the file, so that its entries are never replayed.

@@ -231,7 +231,7 @@ enum Event {
         process: u64,
         broker_epoch: i64,
         proposal: Box<Proposal>,
-        /// False if the reply is to be lost.
+        /// False if the simulator drops the reply.
         heard: bool,
     },
     Proposed {

@@ -1,5 +1,5 @@
 //! The journal of a log directory: one write and one sync bring the new batches of any number of
-//! logs to disk. Segment files are written as ever and left to the kernel; after a crash,
+//! logs to disk. Segment files are still written, but synced later; after a crash,
 //! [`replay`] writes into them what they may have lost.
 //!
 //! The journal has two files. A **lap** fills one of them with commits. Then the other takes over,
@@ -170,7 +170,7 @@ impl Journal {
 
     fn pause(&self, laps: &mut Laps, error: &io::Error) {
         let directory = self.dir.display();
-        warn!(%directory, %error, "cannot write the journal; each log is synced by itself for now");
+        warn!(%directory, %error, "cannot write the journal; bypassing it until the next checkpoint");
         laps.is_paused = true;
     }
 

@@ -82,7 +82,7 @@ impl Raft {
         let (header, sent_ms) = (self.header(), self.now_ms);
         let (commit_index, last_index) = (self.log.commit(), self.log.last_index());
         let Some(leading) = &mut self.leading else { return };
-        // Once the successor was told to campaign, the round must not increase: voters take a newer
+        // After the request to campaign is sent, the round must not increase: voters take a newer
         // round to mean that the transfer was cancelled (`is_released`).
         if !leading.is_handed_over() {
             leading.round += 1;

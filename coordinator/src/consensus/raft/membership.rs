@@ -183,7 +183,7 @@ fn changed(membership: &Membership, change: MembershipChange) -> Result<Membersh
             if count >= MEMBERS_MAX {
                 return Err(ChangeRefused::TooMany);
             }
-            // Every new member starts as a learner. `rejoining` marks one that is to be promoted
+            // Every new member starts as a learner. `rejoining` marks one that becomes a voter
             // once it has caught up.
             member.rejoining = member.role == MemberRole::Voter;
             member.role = MemberRole::Learner;
