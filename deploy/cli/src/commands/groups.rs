@@ -222,7 +222,7 @@ impl Lags {
         if let Some(first) = lags.failures.first() {
             let partitions = count_of(lags.failures.len(), "partition");
             let text = format!("the lag of group {group} leaves out {partitions} ({first})");
-            eprintln!("warning: {}", printable(&text));
+            eprintln!("Warning: {}", printable(&text));
         }
         Ok(lags)
     }

@@ -287,7 +287,7 @@ impl Reader {
                 tracing::debug!(%error, "offsets were not committed");
             }
             Err(error) if error.code().is_some() => {
-                eprintln!("warning: offsets were not committed: {}", printable(&error.to_string()));
+                eprintln!("Warning: offsets were not committed: {}", printable(&error.to_string()));
             }
             Err(error) => return Err(error.into()),
         }
