@@ -296,3 +296,12 @@ async fn addresses_must_have_a_port() {
     let error = Connection::connect(&address, &ClientOptions::default()).await.unwrap_err();
     assert!(error.to_string().contains("check the address"), "{error}");
 }
+
+#[test]
+fn a_batch_may_be_in_the_log_after_its_leader_lost_its_role_or_its_disk() {
+    use crate::kafka::error_code::ErrorCode;
+    let refused = |code| ClientError::Refused { subject: String::new(), code, message: None };
+    assert!(refused(ErrorCode::NotLeaderOrFollower).is_ambiguous());
+    assert!(refused(ErrorCode::KafkaStorageError).is_ambiguous());
+    assert!(!refused(ErrorCode::NotEnoughReplicas).is_ambiguous());
+}
