@@ -170,7 +170,7 @@ impl Journal {
 
     fn pause(&self, laps: &mut Laps, error: &io::Error) {
         let directory = self.dir.display();
-        warn!(%directory, %error, "cannot write the journal; bypassing it until the next checkpoint");
+        warn!(%directory, %error, "cannot write the journal; unused until the next checkpoint");
         laps.is_paused = true;
     }
 
