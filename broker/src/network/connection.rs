@@ -12,10 +12,11 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use ottla_common::held_memory::HeldMemory;
+use ottla_common::kafka::ApiKey;
+use ottla_common::kafka::frame::EncodedFrame;
 use ottla_common::kafka::request::RequestHeader;
 use ottla_common::kafka::wire::{KafkaString, Reader};
 use ottla_common::shutdown::Shutdown;
-use rustix::net::sockopt::set_socket_linger;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::frame_reader::FrameReader;
@@ -96,12 +97,15 @@ pub async fn run<D: Dispatch>(
         connection.poll(context, dispatching.as_mut(), &start)
     })
     .await;
-    if let Close::NotReading { .. } = close {
+    match close {
         // Otherwise the kernel would keep the unsent data for as long as the client stays
         // connected.
-        let _ = set_socket_linger(connection.transport.socket(), Some(Duration::ZERO));
+        Close::NotReading { .. } => connection.transport.reset(),
+        // franz-go takes an orderly close before its first response for a sign of wrong security
+        // settings, and fails the application's records. After a reset it tries again.
+        Close::Stopping if !connection.has_served() => connection.transport.reset(),
+        _ => connection.transport.close(),
     }
-    connection.transport.close();
     close
 }
 
@@ -139,6 +143,10 @@ struct Connection {
     active_at: Instant,
     /// Set when reading has stopped. Pending responses can still be sent until the given time.
     closing: Option<(Close, Instant)>,
+    /// How many ApiVersions requests were dispatched.
+    greetings: u64,
+    /// How many responses were passed to `writer`.
+    responses: u64,
 }
 
 /// Iterations before the task yields to others.
@@ -166,7 +174,19 @@ impl Connection {
             rules,
             active_at: now,
             closing: None,
+            greetings: 0,
+            responses: 0,
         }
+    }
+
+    /// Whether the client has had a response to anything but ApiVersions.
+    fn has_served(&self) -> bool {
+        self.responses > self.greetings
+    }
+
+    fn send(&mut self, response: EncodedFrame) {
+        self.responses += 1;
+        self.writer.push(response);
     }
 
     /// Stops reading. Pending responses are still sent for a short time.
@@ -275,7 +295,10 @@ impl Connection {
             self.active_at = Instant::now();
             self.reservation = frame.reservation;
             match self.framing.open(frame.bytes) {
-                Ok((header, body)) => dispatching.set(Some(start(detached(header), body))),
+                Ok((header, body)) => {
+                    self.greetings += u64::from(header.api_key == ApiKey::ApiVersions);
+                    dispatching.set(Some(start(detached(header), body)));
+                }
                 Err(error) => self.close(error.into()),
             }
         }
@@ -286,10 +309,7 @@ impl Connection {
         let mut reservation = std::mem::take(&mut self.reservation);
         let reply = match result {
             Ok(Reply::None) => return,
-            Ok(Reply::Now(frame)) if self.waiting.is_empty() => {
-                self.writer.push(frame);
-                return;
-            }
+            Ok(Reply::Now(frame)) if self.waiting.is_empty() => return self.send(frame),
             Ok(Reply::Now(frame)) => return self.waiting.push_ready(frame),
             Ok(Reply::Later(future)) => future,
             Ok(Reply::Parked(future)) => {
@@ -307,7 +327,7 @@ impl Connection {
             match reply {
                 Ok(frame) => {
                     self.active_at = Instant::now();
-                    self.writer.push(frame);
+                    self.send(frame);
                 }
                 Err(close) => self.close(close),
             }

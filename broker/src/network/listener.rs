@@ -22,6 +22,7 @@ use super::memory::MemoryBudget;
 use super::transport::{ListenerTls, Transport};
 use super::unread_replies::UnreadReplies;
 use super::{Close, ConnectionInfo, Dispatch};
+use crate::limits;
 
 /// How often rejected, delayed and failed connections are logged.
 const LOGGED_EVERY: Duration = Duration::from_secs(10);
@@ -164,9 +165,15 @@ fn start<D: Dispatch>(
                     None => Ok(Transport::Plain(socket)),
                     // Boxed, so that the connection does not keep the memory of its handshake.
                     Some(tls) => Box::pin(async {
+                        // A handshake gets time to end, so that `connection::run` decides how a
+                        // stopping broker closes the connection.
+                        let given_up = async {
+                            shared.shutdown.stopped().await;
+                            tokio::time::sleep(limits::CLOSING_TIMEOUT).await;
+                        };
                         tokio::select! {
                             accepted = tls.accept(socket, &info, rules.frame_timeout) => accepted,
-                            () = shared.shutdown.stopped() => Err(Close::Stopping),
+                            () = given_up => Err(Close::Stopping),
                         }
                     })
                     .await,

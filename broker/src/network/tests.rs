@@ -560,6 +560,26 @@ async fn pending_responses_are_sent_during_shutdown() {
 }
 
 #[tokio::test]
+async fn a_stopping_broker_resets_connections_that_it_has_not_served() {
+    let server = Server::start(ConnectionRules::default()).await;
+    let mut silent = server.connect().await;
+    let mut greeted = server.connect().await;
+    let mut api_versions = request(1, &[ECHO]);
+    api_versions[4..6].copy_from_slice(&18_i16.to_be_bytes());
+    greeted.write_all(&api_versions).await.unwrap();
+    read_reply(&mut greeted).await;
+    let mut served = server.connect().await;
+    served.write_all(&request(1, &[ECHO])).await.unwrap();
+    read_reply(&mut served).await;
+    assert!(server.shutdown.finish(Duration::from_secs(30)).await);
+    for client in [&mut silent, &mut greeted] {
+        let error = client.read(&mut [0]).await.unwrap_err();
+        assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset);
+    }
+    assert_eq!(served.read(&mut [0]).await.unwrap(), 0);
+}
+
+#[tokio::test]
 async fn requests_sent_before_a_disconnect_are_served() {
     let server = Server::start(ConnectionRules::default()).await;
     let mut client = server.connect().await;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use ottla_common::principal::Principal;
 use ottla_common::tls::{Acceptor, HandshakeError, TlsSession};
+use rustix::net::sockopt::set_socket_linger;
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::TcpStream;
 
@@ -38,11 +39,17 @@ impl Transport {
         }
     }
 
-    /// Sends TLS's `close_notify`. Without it, OpenSSL reports an error.
-    pub fn close(&mut self) {
-        if let Self::Tls(session) = self {
+    /// Ends the connection in order. Sends TLS's `close_notify`; without it, OpenSSL reports an
+    /// error.
+    pub fn close(self) {
+        if let Self::Tls(mut session) = self {
             session.close();
         }
+    }
+
+    /// Ends the connection with a TCP reset, which discards what has not been sent.
+    pub fn reset(self) {
+        let _ = set_socket_linger(self.socket(), Some(Duration::ZERO));
     }
 }
 
