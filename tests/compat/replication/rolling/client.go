@@ -1,6 +1,8 @@
 // A producer with default settings and a consumer in a group, with franz-go. Runs until its standard input ends.
 //
 // usage: client BOOTSTRAP TOPIC      prints "ready", then "acknowledged N read N errors N"
+//
+// With RETRY_EOF set, both also retry when a broker closes a connection before its first response.
 package main
 
 import (
@@ -69,12 +71,16 @@ func readAcknowledged() int {
 
 func main() {
 	servers, topic := strings.Split(os.Args[1], ","), os.Args[2]
-	producer, err := kgo.NewClient(kgo.SeedBrokers(servers...))
+	common := []kgo.Opt{kgo.SeedBrokers(servers...)}
+	if os.Getenv("RETRY_EOF") != "" {
+		common = append(common, kgo.AlwaysRetryEOF())
+	}
+	producer, err := kgo.NewClient(common...)
 	if err != nil {
 		panic(err)
 	}
-	consumer, err := kgo.NewClient(kgo.SeedBrokers(servers...), kgo.ConsumerGroup(topic+"-readers"),
-		kgo.ConsumeTopics(topic), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
+	consumer, err := kgo.NewClient(append(common, kgo.ConsumerGroup(topic+"-readers"),
+		kgo.ConsumeTopics(topic), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))...)
 	if err != nil {
 		panic(err)
 	}
