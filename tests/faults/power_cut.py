@@ -82,6 +82,10 @@ class Disk:
 
     def restore(self):
         run("umount", self.mount_point)
+        # A mount namespace that another test has created meanwhile has a copy of the mount, which keeps the
+        # file system and its cache alive. Removing the mount point detaches all copies.
+        os.rmdir(self.mount_point)
+        os.mkdir(self.mount_point)
         self.mount()
 
     def close(self):
