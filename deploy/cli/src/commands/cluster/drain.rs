@@ -139,14 +139,15 @@ async fn cordon(admin: &Admin, broker: BrokerId) -> anyhow::Result<ConfigChange>
 /// Starts to move the replicas that are not moving yet. Returns how many the broker has.
 async fn begin(admin: &Admin, broker: BrokerId) -> anyhow::Result<usize> {
     let replicas = BrokerReplicas::read(admin, broker).await?;
-    let mut candidates: BTreeMap<BrokerId, Option<String>> = BTreeMap::new();
+    let (mut racks, mut candidates) = (BTreeMap::new(), BTreeSet::new());
     for each in admin.describe_cluster(false).await?.brokers {
         let id = BrokerId(each.broker_id);
+        racks.extend(each.rack.map(|rack| (id, rack.to_string())));
         if id != broker && !super::status::is_cordoned(admin, id).await? {
-            candidates.insert(id, each.rack.map(|rack| rack.to_string()));
+            candidates.insert(id);
         }
     }
-    let plan = plan_moves(broker, &replicas.targets, &candidates)?;
+    let plan = plan_moves(broker, &replicas.targets, &candidates, &racks)?;
     if !plan.partitions.is_empty() {
         reassign::start(admin, &plan).await?;
     }
@@ -234,13 +235,14 @@ impl BrokerReplicas {
 
 /// Replaces `broker` in each partition, preferably by a broker in a rack that the partition's other
 /// replicas do not use, and among those by the one with the fewest replicas. `candidates` are the
-/// other brokers that are running and not cordoned, each with its rack.
+/// other brokers that are running and not cordoned; `racks` also has the cordoned ones.
 fn plan_moves(
     broker: BrokerId,
     present: &[Placed],
-    candidates: &BTreeMap<BrokerId, Option<String>>,
+    candidates: &BTreeSet<BrokerId>,
+    racks: &BTreeMap<BrokerId, String>,
 ) -> anyhow::Result<Plan> {
-    let mut loads: BTreeMap<BrokerId, usize> = candidates.keys().map(|id| (*id, 0)).collect();
+    let mut loads: BTreeMap<BrokerId, usize> = candidates.iter().map(|id| (*id, 0)).collect();
     for id in present.iter().flat_map(|placed| &placed.replicas) {
         if let Some(load) = loads.get_mut(&BrokerId(*id)) {
             *load += 1;
@@ -250,13 +252,13 @@ fn plan_moves(
     for placed in present.iter().filter(|placed| placed.replicas.contains(&broker.0)) {
         let others: Vec<BrokerId> =
             placed.replicas.iter().copied().map(BrokerId).filter(|id| *id != broker).collect();
-        let racks: BTreeSet<&Option<String>> =
-            others.iter().filter_map(|id| candidates.get(id)).filter(|r| r.is_some()).collect();
-        let free = candidates.iter().filter(|(id, _)| !others.contains(id));
-        let best = free.min_by_key(|(id, rack)| {
-            (racks.contains(rack), loads.get(id).copied().unwrap_or(0), **id)
+        let used: BTreeSet<&String> = others.iter().filter_map(|id| racks.get(id)).collect();
+        let free = candidates.iter().filter(|id| !others.contains(id));
+        let best = free.min_by_key(|id| {
+            let shares_rack = racks.get(id).is_some_and(|rack| used.contains(rack));
+            (shares_rack, loads.get(id).copied().unwrap_or(0), **id)
         });
-        let Some((instead, _)) = best else {
+        let Some(instead) = best else {
             bail!(
                 "{} has a replica on every other broker; add a broker, or reduce the replicas",
                 placed.name()
@@ -280,17 +282,26 @@ mod tests {
         Placed::new(&TopicPartition::new("t", number), &replicas)
     }
 
-    fn brokers(racks: &[(i32, &str)]) -> BTreeMap<BrokerId, Option<String>> {
-        racks.iter().map(|(id, rack)| (BrokerId(*id), Some((*rack).to_owned()))).collect()
+    fn brokers(racks: &[(i32, &str)]) -> BTreeMap<BrokerId, String> {
+        racks.iter().map(|(id, rack)| (BrokerId(*id), (*rack).to_owned())).collect()
     }
 
     #[test]
     fn replicas_go_to_another_rack_and_to_the_least_loaded_broker() {
         let present = [placed(0, &[1, 2]), placed(1, &[3, 1]), placed(2, &[3, 4])];
         let others = brokers(&[(2, "a"), (3, "b"), (4, "b"), (5, "a")]);
-        let plan = plan_moves(BrokerId(1), &present, &others).unwrap();
+        let candidates = others.keys().copied().collect();
+        let plan = plan_moves(BrokerId(1), &present, &candidates, &others).unwrap();
         let replicas: Vec<&[i32]> = plan.partitions.iter().map(|p| &p.replicas[..]).collect();
         assert_eq!(replicas, [&[4, 2][..], &[3, 5]]);
+    }
+
+    #[test]
+    fn the_rack_of_a_replica_on_a_cordoned_broker_counts_as_used() {
+        let racks = brokers(&[(2, "a"), (3, "a"), (4, "b")]);
+        let candidates = [BrokerId(3), BrokerId(4)].into();
+        let plan = plan_moves(BrokerId(1), &[placed(0, &[1, 2])], &candidates, &racks).unwrap();
+        assert_eq!(plan.partitions[0].replicas, [4, 2]);
     }
 
     fn topic(partitions: Vec<(i32, &[i32])>) -> Topic {
@@ -330,6 +341,8 @@ mod tests {
     #[test]
     fn without_another_broker_nothing_is_moved() {
         let present = [placed(0, &[1, 2])];
-        assert!(plan_moves(BrokerId(1), &present, &brokers(&[(2, "a")])).is_err());
+        assert!(
+            plan_moves(BrokerId(1), &present, &[BrokerId(2)].into(), &BTreeMap::new()).is_err()
+        );
     }
 }
