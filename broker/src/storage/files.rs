@@ -406,7 +406,13 @@ impl DataFile {
     /// Truncates the file, or extends it with zeros.
     pub fn set_length(&self, length: u64) -> io::Result<()> {
         self.file_system.before(FileOperation::SetLength, &self.path)?;
-        self.handle()?.set_len(length)
+        let file = self.handle()?;
+        // Not only to save the call: ext4 starts to write a file when it is closed after it was
+        // truncated to nothing, even if it was empty. For thousands of files that takes seconds.
+        if file.metadata()?.len() == length {
+            return Ok(());
+        }
+        file.set_len(length)
     }
 
     /// Cuts off what a failed write has left. Counts as a write that has to be synced.
