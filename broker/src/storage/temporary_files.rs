@@ -23,6 +23,7 @@ use super::producers::snapshot::SNAPSHOT_SUFFIX;
 use super::segment::{CLEANED_SUFFIX, DELETED_SUFFIX, SEGMENT_SUFFIXES, SWAP_SUFFIX, segment_file};
 
 const ASIDE_SUFFIX: &str = ".tmp";
+const TEMPORARY_SUFFIXES: [&str; 4] = [DELETED_SUFFIX, CLEANED_SUFFIX, SWAP_SUFFIX, ASIDE_SUFFIX];
 const INDEX_SUFFIXES: [&str; 3] = [".index", ".timeindex", ".txnindex"];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -42,39 +43,15 @@ fn offset_of(name: &str, suffix: &str) -> Option<i64> {
 /// Cleans up a log's folder as the table above says, also removes indexes without a segment, and
 /// lists what remains.
 pub fn resolve(file_system: &FileSystem, folder: &Path) -> Result<FolderContents, StorageError> {
-    let list_files = || -> Result<Vec<FolderEntry>, StorageError> {
-        let entries = file_system.list(folder).map_err(StorageError::io("list", folder))?;
-        Ok(entries.into_iter().filter(|entry| !entry.is_folder).collect())
-    };
-    let names_of = |files: &[FolderEntry]| -> Vec<String> {
-        files.iter().map(|file| file.name.clone()).collect()
-    };
-    let remove = |name: &str| {
-        let path = folder.join(name);
-        info!(file = %path.display(), "removing a file that a crash left");
-        file_system.remove(&path).map_err(StorageError::io("remove", &path))
-    };
-    let names = names_of(&list_files()?);
-    let swaps = complete_swaps(&names);
-    for name in &names {
-        let is_of = |kind: &str| {
-            let base = SEGMENT_SUFFIXES.iter().find_map(|s| offset_of(name, &format!("{s}{kind}")));
-            base.is_some_and(|base| swaps.contains(&base))
-        };
-        let is_unfinished = name.ends_with(CLEANED_SUFFIX) && !is_of(CLEANED_SUFFIX);
-        let is_invalid_swap = name.ends_with(&format!(".log{SWAP_SUFFIX}")) && !is_of(SWAP_SUFFIX);
-        let is_obsolete = name.ends_with(DELETED_SUFFIX) || name.ends_with(ASIDE_SUFFIX);
-        if is_obsolete || is_unfinished || is_invalid_swap {
-            remove(name)?;
-        }
+    let mut files = list_files(file_system, folder)?;
+    let is_temporary = |name: &str| TEMPORARY_SUFFIXES.iter().any(|suffix| name.ends_with(suffix));
+    if files.iter().any(|file| is_temporary(&file.name)) {
+        resolve_temporary(file_system, folder, &names_of(&files))?;
+        files = list_files(file_system, folder)?;
     }
-    for base_offset in swaps {
-        finish_swap(file_system, folder, base_offset)?;
-    }
-    finish_renames(file_system, folder, &names_of(&list_files()?))?;
-    let mut contents = FolderContents::default();
-    let files = list_files()?;
+    let remove = |name: &str| remove_file(file_system, folder, name);
     let names = names_of(&files);
+    let mut contents = FolderContents::default();
     contents.base_offsets.extend(names.iter().filter_map(|name| offset_of(name, ".log")));
     contents.snapshots.extend(names.iter().filter_map(|name| offset_of(name, SNAPSHOT_SUFFIX)));
     for base_offset in find_overlapped(file_system, folder, &files)? {
@@ -89,6 +66,45 @@ pub fn resolve(file_system: &FileSystem, folder: &Path) -> Result<FolderContents
         }
     }
     Ok(contents)
+}
+
+fn resolve_temporary(
+    file_system: &FileSystem,
+    folder: &Path,
+    names: &[String],
+) -> Result<(), StorageError> {
+    let swaps = complete_swaps(names);
+    for name in names {
+        let is_of = |kind: &str| {
+            let base = SEGMENT_SUFFIXES.iter().find_map(|s| offset_of(name, &format!("{s}{kind}")));
+            base.is_some_and(|base| swaps.contains(&base))
+        };
+        let is_unfinished = name.ends_with(CLEANED_SUFFIX) && !is_of(CLEANED_SUFFIX);
+        let is_invalid_swap = name.ends_with(&format!(".log{SWAP_SUFFIX}")) && !is_of(SWAP_SUFFIX);
+        let is_obsolete = name.ends_with(DELETED_SUFFIX) || name.ends_with(ASIDE_SUFFIX);
+        if is_obsolete || is_unfinished || is_invalid_swap {
+            remove_file(file_system, folder, name)?;
+        }
+    }
+    for base_offset in swaps {
+        finish_swap(file_system, folder, base_offset)?;
+    }
+    finish_renames(file_system, folder, &names_of(&list_files(file_system, folder)?))
+}
+
+fn list_files(file_system: &FileSystem, folder: &Path) -> Result<Vec<FolderEntry>, StorageError> {
+    let entries = file_system.list(folder).map_err(StorageError::io("list", folder))?;
+    Ok(entries.into_iter().filter(|entry| !entry.is_folder).collect())
+}
+
+fn names_of(files: &[FolderEntry]) -> Vec<String> {
+    files.iter().map(|file| file.name.clone()).collect()
+}
+
+fn remove_file(file_system: &FileSystem, folder: &Path, name: &str) -> Result<(), StorageError> {
+    let path = folder.join(name);
+    info!(file = %path.display(), "removing a file that a crash left");
+    file_system.remove(&path).map_err(StorageError::io("remove", &path))
 }
 
 /// Empty segments that begin inside the one before them. The disk was full when such a segment was
