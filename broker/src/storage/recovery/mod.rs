@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use ottla_common::kafka::record_batch::BatchHeader;
 use ottla_common::types::{TopicId, TopicPartition};
-use tracing::{info, warn};
+use tracing::{debug, info, warn};
 
 use super::batch_scan::{BatchScan, SEQUENTIAL_PIECE_BYTES};
 use super::checkpoints::{
@@ -273,13 +273,14 @@ impl Recovery<'_> {
 
     /// Reads the epochs from their file, or else from all batches.
     fn load_epochs(&self, segments: &[Arc<Segment>]) -> Result<StoredEpochs, StorageError> {
-        let what = match read_epochs(&self.file_system, self.folder)? {
+        let folder = self.folder.display();
+        match read_epochs(&self.file_system, self.folder)? {
             Content::Found(epochs) => return Ok(StoredEpochs { epochs, are_rebuilt: false }),
             Content::Missing if self.is_empty(segments)? => return Ok(StoredEpochs::default()),
-            Content::Missing => "it is missing".to_owned(),
-            Content::Damaged(what) => what,
-        };
-        info!(folder = %self.folder.display(), %what, "rebuilding the leader epoch file");
+            // Usual after a crash: the file is first written by the next checkpoint.
+            Content::Missing => debug!(%folder, "rebuilding the missing leader epoch file"),
+            Content::Damaged(what) => info!(%folder, %what, "rebuilding the leader epoch file"),
+        }
         let mut epochs = LeaderEpochs::default();
         for segment in segments {
             let length = segment.file().length().map_err(segment.error("read"))?;
