@@ -35,13 +35,13 @@ pub fn varlong_size(value: i64) -> usize {
 
 /// Decodes a 32-bit varint from the bytes that `next_byte` returns. `None` if the bytes end early
 /// or encode more than 32 bits.
-#[inline]
+#[inline(always)]
 pub fn read_varint(next_byte: impl FnMut() -> Option<u8>) -> Option<i32> {
     i32::try_from(read_bits(VARINT_SIZE_MAX, next_byte).map(unzigzag)?).ok()
 }
 
 /// Like [`read_varint`], with 64 bits.
-#[inline]
+#[inline(always)]
 pub fn read_varlong(next_byte: impl FnMut() -> Option<u8>) -> Option<i64> {
     read_bits(VARLONG_SIZE_MAX, next_byte).map(unzigzag)
 }
@@ -65,10 +65,25 @@ fn take_byte(bytes: &mut &[u8]) -> Option<u8> {
     Some(first)
 }
 
-#[inline]
+/// Most fields of a record take one or two bytes, so only these are decoded inline.
+#[inline(always)]
 fn read_bits(size_max: usize, mut next_byte: impl FnMut() -> Option<u8>) -> Option<u64> {
-    let mut bits = 0u64;
-    for index in 0..size_max {
+    let first = u64::from(next_byte()?);
+    if first < 0x80 {
+        return Some(first);
+    }
+    let second = u64::from(next_byte()?);
+    let bits = (first & 0x7f) | (second & 0x7f) << 7;
+    if second < 0x80 { Some(bits) } else { read_more_bits(bits, size_max, next_byte) }
+}
+
+/// Continues behind the second byte.
+fn read_more_bits(
+    mut bits: u64,
+    size_max: usize,
+    mut next_byte: impl FnMut() -> Option<u8>,
+) -> Option<u64> {
+    for index in 2..size_max {
         let byte = next_byte()?;
         let shift = 7 * index;
         let seven = u64::from(byte & 0x7f);
