@@ -44,7 +44,8 @@ const CRATES: [(&str, &[&str]); 6] = [
 type Order = &'static [(&'static str, &'static [&'static str])];
 
 const COMMON: Order = &[
-    ("types", &[]),
+    ("crc32c", &[]),
+    ("types", &["crc32c"]),
     ("principal", &["types"]),
     ("acl", &["principal"]),
     ("security_protocol", &["principal"]),

@@ -8,6 +8,7 @@ pub mod clock;
 pub mod cluster_tree;
 pub mod config;
 pub mod coordination;
+pub mod crc32c;
 pub mod held_memory;
 pub mod http;
 pub mod jaas;

@@ -3,6 +3,7 @@
 use std::io;
 
 use bytes::Bytes;
+use ottla_common::crc32c;
 use ottla_common::kafka::record_batch::{BATCH_HEADER_SIZE, BatchHeader, RecordBatch};
 
 use super::error::StorageError;
@@ -131,7 +132,7 @@ impl<'a> BatchScan<'a> {
             if bytes.is_empty() {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
-            crc = crc32c::crc32c_append(crc, bytes);
+            crc = crc32c::append(crc, bytes);
             position += bytes.len() as u64;
         }
         Ok(crc == batch.header.crc)

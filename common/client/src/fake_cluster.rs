@@ -7,6 +7,7 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use ottla_common::crc32c;
 use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::kafka::frame::EncodedFrame;
 use ottla_common::kafka::messages::ApiKey;
@@ -378,7 +379,7 @@ impl State {
         batch.validate().unwrap();
         // Depends on the content instead of chance: a retry of an accepted batch must not be
         // refused.
-        if crc32c::crc32c(&batch.payload()) % 100 < faults.too_large {
+        if crc32c::checksum(&batch.payload()) % 100 < faults.too_large {
             return (ErrorCode::MessageTooLarge, -1);
         }
         match (self.partitions[partition].append(&batch), error) {

@@ -6,12 +6,14 @@
 //! Zstandard a window of at most 128 MiB, as Java's highest level uses.
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
+mod lz4_frame;
 mod snappy;
 
 use std::io::{self, Read, Write};
 
 use bytes::Bytes;
 
+use lz4_frame::Lz4Reader;
 use snappy::SnappyReader;
 
 /// The base-2 logarithm of the largest accepted Zstandard window: that of level 22.
@@ -94,7 +96,7 @@ impl Compression {
             Self::None => out.write_all(input),
             Self::Gzip => compress_gzip(input, level, out),
             Self::Snappy => snappy::compress(input, out),
-            Self::Lz4 => compress_lz4(input, out),
+            Self::Lz4 => lz4_frame::compress(input, out),
             Self::Zstd => compress_zstd(input, level, out),
         };
         result.map_err(|error| CompressionError::Failed { codec: self, reason: error.to_string() })
@@ -118,14 +120,14 @@ impl Compression {
 
     /// Decompresses while it is read, at most `limit` bytes.
     pub fn reader(self, input: &[u8], limit: usize) -> Result<Decompressor<'_>, CompressionError> {
+        let corrupt =
+            |error: io::Error| CompressionError::Corrupt { codec: self, reason: error.to_string() };
         let decoder = match self {
             Self::None => Decoder::None(input),
             Self::Gzip => Decoder::Gzip(Box::new(flate2::bufread::MultiGzDecoder::new(input))),
             Self::Snappy => Decoder::Snappy(SnappyReader::new(input, limit)),
-            Self::Lz4 => Decoder::Lz4(Box::new(lz4_flex::frame::FrameDecoder::new(input))),
-            Self::Zstd => Decoder::Zstd(zstd_decoder(input).map_err(|error| {
-                CompressionError::Corrupt { codec: self, reason: error.to_string() }
-            })?),
+            Self::Lz4 => Decoder::Lz4(Lz4Reader::new(input).map_err(corrupt)?),
+            Self::Zstd => Decoder::Zstd(zstd_decoder(input).map_err(corrupt)?),
         };
         Ok(Decompressor { codec: self, decoder, limit, produced: 0, ended: false })
     }
@@ -152,7 +154,7 @@ enum Decoder<'a> {
     None(&'a [u8]),
     Gzip(Box<flate2::bufread::MultiGzDecoder<&'a [u8]>>),
     Snappy(SnappyReader<'a>),
-    Lz4(Box<lz4_flex::frame::FrameDecoder<&'a [u8]>>),
+    Lz4(Lz4Reader<'a>),
     Zstd(zstd::stream::read::Decoder<'static, &'a [u8]>),
 }
 
@@ -212,17 +214,6 @@ fn compress_gzip(input: &[u8], level: Option<i32>, out: &mut Vec<u8>) -> io::Res
     let mut encoder = flate2::write::GzEncoder::new(out, level);
     encoder.write_all(input)?;
     encoder.finish().map(drop)
-}
-
-fn compress_lz4(input: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
-    // Java's decoder supports neither linked blocks nor dictionaries, and its encoder writes blocks
-    // of 64 KiB.
-    let frame = lz4_flex::frame::FrameInfo::new()
-        .block_mode(lz4_flex::frame::BlockMode::Independent)
-        .block_size(lz4_flex::frame::BlockSize::Max64KB);
-    let mut encoder = lz4_flex::frame::FrameEncoder::with_frame_info(frame, out);
-    encoder.write_all(input)?;
-    encoder.finish().map(drop).map_err(io::Error::other)
 }
 
 fn compress_zstd(input: &[u8], level: Option<i32>, out: &mut Vec<u8>) -> io::Result<()> {

@@ -24,6 +24,7 @@
 use bytes::{Buf, Bytes};
 
 use super::compression::{Compression, CompressionError};
+use crate::crc32c;
 
 /// In bytes. The records follow.
 pub const BATCH_HEADER_SIZE: usize = 61;
@@ -352,7 +353,7 @@ impl RecordBatch {
 
 /// The CRC-32C of a batch from the attributes to the end, as its header should have it.
 pub fn checksum(batch: &[u8]) -> u32 {
-    crc32c::crc32c(batch.get(ATTRIBUTES_POSITION..).unwrap_or_default())
+    crc32c::checksum(batch.get(ATTRIBUTES_POSITION..).unwrap_or_default())
 }
 
 /// Iterates over the batches in `bytes` without copying. Ends at an incomplete batch, as the last
@@ -495,16 +496,16 @@ fn put_partition_leader_epoch(header: &mut [u8; BATCH_HEADER_SIZE], leader_epoch
 fn put_log_append_time(header: &mut [u8; BATCH_HEADER_SIZE], time_ms: i64) {
     let before = BatchHeader::decode(header);
     let attributes = before.attributes | TIMESTAMP_TYPE_MASK;
-    let checksum_before = crc32c::crc32c(&header[ATTRIBUTES_POSITION..]);
+    let checksum_before = crc32c::checksum(&header[ATTRIBUTES_POSITION..]);
     header[ATTRIBUTES_POSITION..ATTRIBUTES_POSITION + 2].copy_from_slice(&attributes.to_be_bytes());
     header[MAX_TIMESTAMP_POSITION..MAX_TIMESTAMP_POSITION + 8]
         .copy_from_slice(&time_ms.to_be_bytes());
-    let checksum_after = crc32c::crc32c(&header[ATTRIBUTES_POSITION..]);
+    let checksum_after = crc32c::checksum(&header[ATTRIBUTES_POSITION..]);
     // CRCs are linear: crc(header ‖ records) = shift(crc(header), length of records) ^
-    // crc(records), and `crc32c_combine(a, b, n)` is shift(a, n) ^ b. So the XOR of both headers'
+    // crc(records), and `crc32c::combine(a, b, n)` is shift(a, n) ^ b. So the XOR of both headers'
     // CRCs, shifted, turns the old CRC of the batch into the new one.
     let records_length = before.size_bytes().saturating_sub(BATCH_HEADER_SIZE);
-    let crc = crc32c::crc32c_combine(checksum_before ^ checksum_after, before.crc, records_length);
+    let crc = crc32c::combine(checksum_before ^ checksum_after, before.crc, records_length);
     put_crc(header, crc);
 }
 

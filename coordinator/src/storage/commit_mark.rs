@@ -9,6 +9,8 @@
 
 use std::path::{Path, PathBuf};
 
+use ottla_common::crc32c;
+
 use super::StorageError;
 use super::files::{DataFile, Files};
 use super::wal_record::Fields;
@@ -38,7 +40,7 @@ impl CommitMark {
         let mut bytes = MAGIC.to_vec();
         bytes.extend_from_slice(&self.index.to_le_bytes());
         bytes.extend_from_slice(&self.term.to_le_bytes());
-        let checksum = crc32c::crc32c(&bytes);
+        let checksum = crc32c::checksum(&bytes);
         bytes.extend_from_slice(&checksum.to_le_bytes());
         bytes
     }

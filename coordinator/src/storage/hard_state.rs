@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
+use ottla_common::crc32c;
 use ottla_common::types::{MemberId, Uuid};
 use serde::{Deserialize, Serialize};
 
@@ -59,7 +60,7 @@ impl HardState {
         bytes.extend_from_slice(&(self.standing as u64).to_le_bytes());
         bytes.extend_from_slice(&u64::from(self.cluster_id.is_some()).to_le_bytes());
         bytes.extend_from_slice(&self.cluster_id.unwrap_or_default().0);
-        let checksum = crc32c::crc32c(&bytes);
+        let checksum = crc32c::checksum(&bytes);
         bytes.extend_from_slice(&checksum.to_le_bytes());
         bytes
     }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ottla_common::coordination::codec::{decode_message, encode_message};
+use ottla_common::crc32c;
 use ottla_common::types::{MemberId, Uuid};
 use serde::{Deserialize, Serialize};
 
@@ -176,7 +177,7 @@ impl SnapshotWriter {
                 return Ok(None);
             }
             assert!(record.len() <= PAYLOAD_SIZE_MAX, "a record of {} bytes", record.len());
-            checksum = crc32c::crc32c_append(checksum, &record);
+            checksum = crc32c::append(checksum, &record);
             count += 1;
             let length = u32::try_from(record.len()).unwrap_or(END_MARK);
             output.put(&length.to_le_bytes())?;
@@ -184,7 +185,7 @@ impl SnapshotWriter {
             output.put(&record)?;
         }
         output.put(&END_MARK.to_le_bytes())?;
-        output.put(&crc32c::crc32c_append(checksum, &count.to_le_bytes()).to_le_bytes())?;
+        output.put(&crc32c::append(checksum, &count.to_le_bytes()).to_le_bytes())?;
         output.put(&count.to_le_bytes())?;
         output.finish().map(Some)
     }
@@ -247,7 +248,7 @@ fn encode_header(index: u64, term: u64) -> Vec<u8> {
     bytes.extend_from_slice(&VERSION.to_le_bytes());
     bytes.extend_from_slice(&index.to_le_bytes());
     bytes.extend_from_slice(&term.to_le_bytes());
-    let checksum = crc32c::crc32c(&bytes);
+    let checksum = crc32c::checksum(&bytes);
     bytes.extend_from_slice(&checksum.to_le_bytes());
     bytes
 }
@@ -354,7 +355,7 @@ impl SnapshotReader {
         let expected = u32::from_le_bytes(self.read_bytes()?);
         if length == END_MARK {
             let count = self.read_bytes()?;
-            let checksum = crc32c::crc32c_append(self.checksum, &count);
+            let checksum = crc32c::append(self.checksum, &count);
             if checksum != expected || u64::from_le_bytes(count) != self.count {
                 return Err(self.corrupt("its end is not that of its records"));
             }
@@ -369,7 +370,7 @@ impl SnapshotReader {
         }
         let mut record = vec![0; length];
         self.fill(&mut record)?;
-        self.checksum = crc32c::crc32c_append(self.checksum, &record);
+        self.checksum = crc32c::append(self.checksum, &record);
         if self.checksum != expected {
             return Err(self.corrupt("the checksum of a record is wrong"));
         }

@@ -6,6 +6,8 @@
 
 use std::path::{Path, PathBuf};
 
+use ottla_common::crc32c;
+
 use super::StorageError;
 use super::files::{DataFile, Files, numbered_path};
 use super::wal_reader::{LogReader, SEGMENT_EXTENSION, SegmentReader, Step, find_later_record};
@@ -359,7 +361,7 @@ impl Extent {
         let mut bytes = Self::MAGIC.to_vec();
         bytes.extend_from_slice(&self.newest_segment.to_le_bytes());
         bytes.extend_from_slice(&self.flushed.to_le_bytes());
-        let checksum = crc32c::crc32c(&bytes);
+        let checksum = crc32c::checksum(&bytes);
         bytes.extend_from_slice(&checksum.to_le_bytes());
         bytes
     }

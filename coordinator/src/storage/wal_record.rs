@@ -2,6 +2,7 @@
 //! little-endian.
 
 use bytes::Bytes;
+use ottla_common::crc32c;
 
 /// The size of a segment header in bytes.
 pub const SEGMENT_HEADER_SIZE: usize = 32;
@@ -82,7 +83,7 @@ impl SegmentHeader {
         bytes.extend_from_slice(&self.salt.to_le_bytes());
         bytes.extend_from_slice(&self.first_index.to_le_bytes());
         bytes.extend_from_slice(&[0; 4]);
-        let checksum = crc32c::crc32c(&bytes);
+        let checksum = crc32c::checksum(&bytes);
         bytes.extend_from_slice(&checksum.to_le_bytes());
         bytes
     }
@@ -100,7 +101,7 @@ impl SegmentHeader {
         }
         let salt = u32::from_le_bytes(fields.take());
         let first_index = u64::from_le_bytes(fields.take());
-        if crc32c::crc32c(content) != u32::from_le_bytes(Fields(checksum).take()) {
+        if crc32c::checksum(content) != u32::from_le_bytes(Fields(checksum).take()) {
             return Err("the checksum of the segment's header is wrong".to_owned());
         }
         Ok(Self { salt, first_index })
@@ -153,7 +154,7 @@ impl RecordHeader {
 
 fn record_checksum(salt: u32, header: &[u8], payload: &[u8]) -> u32 {
     let covered = header.get(4..RECORD_HEADER_SIZE).unwrap_or_default();
-    crc32c::crc32c_append(crc32c::crc32c_append(salt, covered), payload)
+    crc32c::append(crc32c::append(salt, covered), payload)
 }
 
 /// The size of a record including its header and padding.

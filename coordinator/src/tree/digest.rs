@@ -2,6 +2,8 @@
 //! their order, and a change only subtracts old hashes and adds new ones. Members compare digests
 //! to detect diverging states. It protects against bugs, not against attacks.
 
+use ottla_common::crc32c;
+
 /// Hashes one node or session.
 #[derive(Debug)]
 pub struct Hasher(u64);
@@ -19,7 +21,7 @@ impl Hasher {
 
     /// Adds a string and its length.
     pub fn add_text(&mut self, text: &str) {
-        let crc = u64::from(crc32c::crc32c(text.as_bytes()));
+        let crc = u64::from(crc32c::checksum(text.as_bytes()));
         self.add(crc | (text.len() as u64) << 32);
     }
 

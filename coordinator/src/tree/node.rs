@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_common::coordination::protocol::Stat;
+use ottla_common::crc32c;
 use ottla_common::types::{SessionId, Zxid};
 use serde::{Deserialize, Serialize};
 
@@ -76,7 +77,7 @@ impl Node {
     /// A new node with empty data.
     pub fn new(acl: AclList, kind: NodeKind, zxid: Zxid, time_ms: i64) -> Self {
         Self {
-            data_crc: crc32c::crc32c(&[]),
+            data_crc: crc32c::checksum(&[]),
             data: Arc::default(),
             has_data: true,
             acl,
@@ -116,7 +117,7 @@ impl Node {
     pub fn set_data(&mut self, data: Option<&[u8]>) {
         self.has_data = data.is_some();
         self.data = data.map_or_else(Arc::default, Arc::from);
-        self.data_crc = crc32c::crc32c(&self.data);
+        self.data_crc = crc32c::checksum(&self.data);
     }
 
     pub fn stat(&self) -> Stat {

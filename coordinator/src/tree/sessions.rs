@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use ottla_common::coordination::protocol::CoordinationError;
+use ottla_common::crc32c;
 use ottla_common::types::SessionId;
 
 use super::{Hasher, PersistentMap};
@@ -97,7 +98,7 @@ impl Session {
     fn digest(&self, session_id: SessionId) -> u64 {
         let mut hash = Hasher::new("session");
         hash.add(session_id.0.cast_unsigned());
-        hash.add(u64::from(crc32c::crc32c(&self.password)));
+        hash.add(u64::from(crc32c::checksum(&self.password)));
         hash.add(u64::from(self.session_timeout_ms));
         hash.add(self.connection_epoch);
         hash.add(self.created_ms.cast_unsigned());

@@ -25,6 +25,7 @@
 use std::io;
 
 use bytes::{Buf, BufMut};
+use ottla_common::crc32c;
 use ottla_common::types::{TopicId, Uuid};
 
 /// Direct I/O needs addresses, positions and lengths that are multiples of the disk's block.
@@ -132,7 +133,7 @@ impl CommitBuffer {
         fields.put_u64(lap.salt);
         fields.put_u32(u32::try_from(end - COMMIT_HEADER_BYTES).unwrap_or(u32::MAX));
         head.put_slice(&MAGIC);
-        head.put_u32(crc32c::crc32c(covered));
+        head.put_u32(crc32c::checksum(covered));
         blocks
     }
 }
@@ -157,7 +158,7 @@ impl CommitHeader {
 
     /// The entries of the commit with this header; `None` if it was not written completely.
     pub fn entries<'a>(&self, commit: &'a [u8]) -> Option<Vec<(EntryPlace<'a>, &'a [u8])>> {
-        if crc32c::crc32c(commit.get(CRC_COVERS_FROM..self.size)?) != self.crc {
+        if crc32c::checksum(commit.get(CRC_COVERS_FROM..self.size)?) != self.crc {
             return None;
         }
         let mut rest = commit.get(COMMIT_HEADER_BYTES..self.size)?;

@@ -14,6 +14,7 @@
 use std::path::{Path, PathBuf};
 
 use bytes::{Buf, BufMut};
+use ottla_common::crc32c;
 
 use super::super::error::StorageError;
 use super::super::files::FileSystem;
@@ -55,7 +56,7 @@ fn encode(producers: &Producers) -> Vec<u8> {
     }
     let mut file = Vec::with_capacity(CRC_COVERS_FROM + bytes.len());
     file.put_i16(VERSION);
-    file.put_u32(crc32c::crc32c(&bytes));
+    file.put_u32(crc32c::checksum(&bytes));
     file.extend_from_slice(&bytes);
     file
 }
@@ -68,7 +69,7 @@ fn decode(mut bytes: &[u8]) -> Result<Producers, String> {
     if version != VERSION {
         return Err(format!("its version is {version}, not {VERSION}"));
     }
-    if bytes.get_u32() != crc32c::crc32c(bytes) {
+    if bytes.get_u32() != crc32c::checksum(bytes) {
         return Err("its CRC is wrong".to_owned());
     }
     let count = usize::try_from(bytes.get_i32()).unwrap_or(usize::MAX);
@@ -193,7 +194,7 @@ mod tests {
 
         // Files written by Kafka lack our addition.
         let body = &file[CRC_COVERS_FROM..file.len() - ADDED_BYTES];
-        let kafkas = [&VERSION.to_be_bytes()[..], &crc32c::crc32c(body).to_be_bytes(), body];
+        let kafkas = [&VERSION.to_be_bytes()[..], &crc32c::checksum(body).to_be_bytes(), body];
         let restored = decode(&kafkas.concat()).unwrap();
         assert!(matches!(check(&restored, 40), Err(ProducerError::OutOfOrderSequence { .. })));
         assert!(matches!(check(&restored, 51), Err(ProducerError::OutOfOrderSequence { .. })));

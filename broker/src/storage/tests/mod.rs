@@ -26,6 +26,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ottla_common::crc32c;
 use ottla_common::kafka::record_batch::{RecordBatch, batches};
 use ottla_common::kafka::records::{BatchBuilder, BatchOptions, RecordLimits};
 use ottla_common::types::TopicPartition;
@@ -172,7 +173,7 @@ fn files(folder: &Path) -> Vec<(String, (usize, u32))> {
         .map(|entry| {
             let content = std::fs::read(entry.path()).unwrap();
             let name = entry.file_name().into_string().unwrap();
-            (name, (content.len(), crc32c::crc32c(&content)))
+            (name, (content.len(), crc32c::checksum(&content)))
         })
         .collect();
     files.sort();

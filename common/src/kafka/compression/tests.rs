@@ -78,6 +78,24 @@ fn java_snappy_and_raw_snappy_are_read() {
 }
 
 #[test]
+fn lz4_frames_have_the_header_that_java_writes() {
+    // Independent blocks of 64 KiB, no checksums.
+    let frame = compress(Compression::Lz4, b"some bytes");
+    assert_eq!(frame[..7], [0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82]);
+}
+
+#[test]
+fn an_lz4_frame_that_is_cut_off_anywhere_is_refused() {
+    let input: Vec<u8> = (0..150_000_u32).flat_map(|at| (at / 5_000).to_be_bytes()).collect();
+    let frame = compress(Compression::Lz4, &input);
+    assert_eq!(Compression::Lz4.decompress(&frame, input.len()).unwrap(), input);
+    for length in 0..frame.len() {
+        let cut = Compression::Lz4.decompress(&frame.slice(..length), input.len());
+        assert!(matches!(cut, Err(CompressionError::Corrupt { .. })), "{length} bytes");
+    }
+}
+
+#[test]
 fn a_snappy_block_cannot_claim_an_impossible_size() {
     // Claims 4 GiB minus one byte, in 5 bytes.
     let promise = Bytes::from_static(&[0xff, 0xff, 0xff, 0xff, 0x0f, 0, 0]);
