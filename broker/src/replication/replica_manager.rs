@@ -32,6 +32,7 @@ use crate::storage::error::StorageError;
 use crate::storage::log::Log;
 use crate::storage::log_config::LogConfig;
 use crate::storage::log_manager::LogManager;
+use crate::storage::log_manager::lifecycle::NewLogs;
 use crate::storage::log_manager::movements::can_be_moved;
 
 /// Computes a topic's effective configs from its overrides in an image.
@@ -396,12 +397,21 @@ impl ReplicaManager {
         let known = known.filter(|known| known.id == topic.id);
         let before = known.as_ref().and_then(|known| known.applied.as_ref());
         let configs = Configs { topic: &config, log: &log_config };
+        let held_at = |index: usize| known.as_ref()?.partitions.get(index)?.as_ref();
+        // All logs are created before any partition follows its leader. Otherwise the fetchers
+        // would ask for each in a request of its own, and again until the leader has them all.
+        let missing =
+            (0_i32..).zip(topic.partitions.iter().enumerate()).filter(|(_, (index, placed))| {
+                placed.replicas.contains(&self.broker_id) && held_at(*index).is_none()
+            });
+        let partitions = missing.map(|(number, _)| number).collect();
+        let new_logs = NewLogs { name: &topic.name, id: topic.id, config: &log_config, partitions };
+        let mut opened = self.logs.get_or_create_all(&new_logs, wall_time_ms());
         let mut all_applied = true;
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for (number, placed) in (0_i32..).zip(&topic.partitions) {
             let index = partitions.len();
-            let held =
-                known.as_ref().and_then(|known| known.partitions.get(index).cloned().flatten());
+            let held = held_at(index).cloned();
             let is_replica = placed.replicas.contains(&self.broker_id);
             // Usually only a few of thousands of partitions change.
             let is_same = before.is_some_and(|before| before.is_same(&current, index));
@@ -415,8 +425,9 @@ impl ReplicaManager {
                     self.drop_reassigned(&partition);
                     None
                 }
-                None if is_replica => self.open_partition(topic, number, configs),
-                None => None,
+                None => opened
+                    .remove(&number)
+                    .and_then(|log| self.new_partition(topic, number, log, &config)),
             };
             if let Some(partition) = &held {
                 partition.set_topic_czxid(topic.czxid);
@@ -467,15 +478,15 @@ impl ReplicaManager {
         partition.retire();
     }
 
-    fn open_partition(
+    /// `None` if the partition's log could not be opened.
+    fn new_partition(
         &self,
         topic: &TopicImage,
         number: i32,
-        configs: Configs<'_>,
+        opened: Result<Arc<Log>, StorageError>,
+        config: &TopicConfig,
     ) -> Option<Arc<Partition>> {
         let topic_partition = TopicPartition::new(topic.name.clone(), number);
-        let (log_config, now_ms) = (configs.log.clone(), wall_time_ms());
-        let opened = self.logs.get_or_create(&topic_partition, topic.id, log_config, now_ms);
         match opened {
             Ok(log) => {
                 let partition = Partition::new(PartitionParts {
@@ -485,7 +496,7 @@ impl ReplicaManager {
                     log,
                     shared: self.shared.clone(),
                     // The caller applies the settings for the real number of replicas.
-                    settings: PartitionSettings::of(configs.topic, 1),
+                    settings: PartitionSettings::of(config, 1),
                 });
                 // Resumes a move to another log directory that a restart interrupted.
                 if self.logs.future(partition.topic_partition()).is_some() {

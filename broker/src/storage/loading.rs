@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_common::types::{TopicPartition, Uuid};
-use parking_lot::Mutex;
 use tracing::{error, info, warn};
 
 use super::dir_checkpoints::DirCheckpoints;
@@ -17,7 +16,7 @@ use super::log::Log;
 use super::log_dirs::LogDir;
 use super::log_manager_config::LogManagerConfig;
 use super::open_options::OpenOptions;
-use super::recovery;
+use super::{parallel, recovery};
 
 /// The outcome of opening one log.
 struct OpenedLog {
@@ -199,24 +198,11 @@ fn open_logs(
     logs: Vec<TopicPartition>,
     options: impl Fn(&TopicPartition) -> OpenOptions + Sync,
 ) -> Vec<OpenedLog> {
-    let opened = Mutex::new(Vec::with_capacity(logs.len()));
-    let threads = config.recovery_threads_per_dir.clamp(1, logs.len().max(1));
-    let waiting = Mutex::new(logs);
-    // The lock must not be held while the log is opened.
-    let next = || waiting.lock().pop();
-    std::thread::scope(|scope| {
-        for _ in 0..threads {
-            scope.spawn(|| {
-                while let Some(topic_partition) = next() {
-                    let options = options(&topic_partition);
-                    let default_config = config.default_config.clone();
-                    let log = recovery::open(dir, topic_partition.clone(), default_config, options);
-                    opened.lock().push(OpenedLog { topic_partition, log });
-                }
-            });
-        }
-    });
-    opened.into_inner()
+    parallel::map(logs, config.recovery_threads_per_dir, |topic_partition| {
+        let (options, default_config) = (options(&topic_partition), config.default_config.clone());
+        let log = recovery::open(dir, topic_partition.clone(), default_config, options);
+        OpenedLog { topic_partition, log }
+    })
 }
 
 /// Logs whose folders somebody has removed: records of them were on disk, and they were neither

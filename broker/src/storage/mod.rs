@@ -110,6 +110,7 @@ pub mod offset_index;
 pub mod offsets;
 mod open_files;
 pub mod open_options;
+mod parallel;
 pub mod producers;
 pub mod recovery;
 pub mod segment;

@@ -6,6 +6,7 @@
 //! `fail_unless_shortage` takes a directory offline after an I/O error, unless the error is a
 //! shortage of disk space or file handles.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -17,16 +18,48 @@ use super::super::folder_names::{DELETE_SUFFIX, STRAY_SUFFIX, unique_folder};
 use super::super::log::Log;
 use super::super::log_config::LogConfig;
 use super::super::log_dirs::LogDir;
-use super::super::recovery;
+use super::super::{parallel, recovery};
 use super::{DeletedFolder, LogManager};
 
+/// Fewer logs than this are created by one thread.
+const PARALLEL_LOGS_MIN: usize = 128;
+
+/// Partitions of one topic that need a log on this broker.
+pub struct NewLogs<'a> {
+    pub name: &'a Arc<str>,
+    pub id: TopicId,
+    pub config: &'a Arc<LogConfig>,
+    pub partitions: BTreeSet<i32>,
+}
+
 impl LogManager {
-    /// Opens the log of a partition, or creates it. A log of the same name with another topic ID is
-    /// set aside as stray, never deleted.
+    /// Opens or creates the logs of partitions of one topic, on several threads if they are many.
+    /// A log of the same name with another topic ID is set aside as stray, never deleted.
     ///
-    /// # Errors
-    /// If the log is damaged, no directory is online, or the disk fails; also if the log might be
-    /// in a directory that could not be opened at the start.
+    /// The result has an entry for each partition number. It is an error if the log is damaged, no
+    /// directory is online, or the disk fails; also if the log might be in a directory that could
+    /// not be opened at the start.
+    pub fn get_or_create_all(
+        &self,
+        topic: &NewLogs<'_>,
+        now_ms: i64,
+    ) -> BTreeMap<i32, Result<Arc<Log>, StorageError>> {
+        let _changing = self.changing.lock();
+        // Threads that choose a directory at the same time choose the same, so a few logs are
+        // spread more evenly by one.
+        let threads = match topic.partitions.len() {
+            ..PARALLEL_LOGS_MIN => 1,
+            _ => self.config.recovery_threads_per_dir,
+        };
+        let open = |number| {
+            let name = TopicPartition::new(topic.name.clone(), number);
+            (number, self.open_or_create(&name, topic.id, topic.config.clone(), now_ms))
+        };
+        let numbers = topic.partitions.iter().copied().collect();
+        parallel::map(numbers, threads, open).into_iter().collect()
+    }
+
+    #[cfg(test)]
     pub fn get_or_create(
         &self,
         topic_partition: &TopicPartition,
@@ -35,6 +68,17 @@ impl LogManager {
         now_ms: i64,
     ) -> Result<Arc<Log>, StorageError> {
         let _changing = self.changing.lock();
+        self.open_or_create(topic_partition, topic_id, config, now_ms)
+    }
+
+    /// Somebody holds `changing` for this call, and makes no other for the same partition.
+    fn open_or_create(
+        &self,
+        topic_partition: &TopicPartition,
+        topic_id: TopicId,
+        config: Arc<LogConfig>,
+        now_ms: i64,
+    ) -> Result<Arc<Log>, StorageError> {
         let existing = self.logs.read().online.get(topic_partition).cloned();
         if let Some(log) = existing {
             log.dir().check_online()?;

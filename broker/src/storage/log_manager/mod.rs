@@ -4,7 +4,7 @@
 
 mod checkpointing;
 mod housekeeping;
-mod lifecycle;
+pub mod lifecycle;
 pub mod movements;
 
 use std::collections::BTreeMap;

@@ -3,6 +3,7 @@
 use ottla_common::types::{BrokerId, TopicId, Uuid};
 
 use super::*;
+use crate::storage::log_manager::lifecycle::NewLogs;
 use crate::storage::log_manager::{LogManager, LogManagerConfig};
 
 fn config(dirs: &[&Path]) -> LogManagerConfig {
@@ -59,6 +60,29 @@ fn logs_survive_clean_stops_and_crashes() {
     assert!(manager.was_clean_start());
     assert!(!dir.path().join(".kafka_cleanshutdown").exists(), "from here on it may crash");
     assert_eq!(manager.logs().len(), 20);
+}
+
+#[test]
+fn many_logs_are_created_together_and_spread_over_the_directories() {
+    let dirs = [folder(), folder()];
+    let config = LogManagerConfig {
+        recovery_threads_per_dir: 2,
+        ..config(&[dirs[0].path(), dirs[1].path()])
+    };
+    let manager = LogManager::open(config, NOW_MS).unwrap();
+    let id = TopicId::random().unwrap();
+    let existing = create(&manager, 7, id);
+    let partitions = (0..200).collect();
+    let topic = NewLogs { name: &"t".into(), id, config: &Arc::default(), partitions };
+    let opened = manager.get_or_create_all(&topic, NOW_MS);
+    assert!(opened.keys().eq(&topic.partitions));
+    assert!(Arc::ptr_eq(opened[&7].as_ref().unwrap(), &existing));
+    for (number, log) in opened {
+        let log = log.unwrap();
+        assert_eq!((log.topic_partition().partition, log.topic_id()), (number, Some(id)));
+    }
+    let in_first = manager.logs().iter().filter(|log| log.dir().path() == dirs[0].path()).count();
+    assert!((99..=101).contains(&in_first), "{in_first} of 200");
 }
 
 #[test]
