@@ -345,6 +345,7 @@ def main():
                         help="sizes of the topics for the failover")
     parser.add_argument("--only", choices=["ottla", "kafka"], help="measure only one of them")
     arguments = parser.parse_args()
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
     tasks = [(part, durability) for part in arguments.parts
              for durability in (["disk", "page-cache"] if part == "load" else ["disk"])]
     allow_files(200_000)

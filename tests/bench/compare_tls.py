@@ -38,6 +38,8 @@ AUTHORITY, KEY = os.path.join(FIXTURES, "ca.pem"), os.path.join(FIXTURES, "broke
 API_VERSIONS = struct.pack(">ihhih", 10, 18, 0, 1, -1)
 RECORD_SIZE = 1000
 WARM_UP_SECONDS = 3
+# Java needs longer to compile its ciphers and the path of a record.
+LOAD_WARM_UP_SECONDS = 15
 
 
 class Server:
@@ -140,7 +142,7 @@ def throughput(server, seconds):
         return {"produce": ["produce", topic, *size, "--acks", "1", "--duration", f"{duration}s"],
                 "consume": ["consume", topic]}
 
-    for words in load("warm-up", WARM_UP_SECONDS).values():
+    for words in load("warm-up", LOAD_WARM_UP_SECONDS).values():
         server.bench(*words)
     for name, words in load("measured", seconds).items():
         before = server.cpu_seconds()
@@ -192,6 +194,7 @@ def main():
                         help="idle connections whose memory is measured (default: %(default)s)")
     parser.add_argument("--only", choices=["ottla", "kafka"], help="measure only this server")
     arguments = parser.parse_args()
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     if files_max < arguments.connections + 1000:
         sys.exit(f"only {files_max} files may be open; raise `ulimit -Hn` or lower --connections")
