@@ -8,6 +8,9 @@
 //! | `.swap` | complete output that has not replaced its sources | replaces them |
 //! | `.tmp` | a small file that was to replace another | removed |
 //!
+//! Output is complete once its `.log` file has the suffix `.swap`. Its indexes are renamed after
+//! that, so they are kept even if they still end in `.cleaned`.
+//!
 //! An empty segment that begins inside the one before it is removed too: see [`find_overlapped`].
 
 use std::collections::BTreeSet;
@@ -61,6 +64,7 @@ pub fn resolve(file_system: &FileSystem, folder: &Path) -> Result<FolderContents
     for name in &names {
         let of_index = INDEX_SUFFIXES.iter().find_map(|suffix| offset_of(name, suffix));
         let is_orphan = of_index.is_some_and(|base| !contents.base_offsets.contains(&base));
+        // A `.swap` file that is still here belongs to no segment.
         if is_orphan || name.ends_with(SWAP_SUFFIX) {
             remove(name)?;
         }
@@ -75,6 +79,8 @@ fn resolve_temporary(
 ) -> Result<(), StorageError> {
     let swaps = complete_swaps(names);
     for name in names {
+        // Whether this is a file of complete output, with the temporary suffix `kind`.
+        // `finish_swap` needs those, so they must not be removed.
         let is_of = |kind: &str| {
             let base = SEGMENT_SUFFIXES.iter().find_map(|s| offset_of(name, &format!("{s}{kind}")));
             base.is_some_and(|base| swaps.contains(&base))

@@ -29,6 +29,7 @@ impl Service {
         while self.ensemble.read_barrier().await.is_err() {
             tokio::time::sleep(RETRY_AFTER).await;
         }
+        // The tree has the committed members; the newest ones in the log may be uncommitted.
         let known = {
             let view = self.live.view();
             let config = view.tree().node(CONFIG);
@@ -69,6 +70,7 @@ impl Service {
                 Err(CoordinationError::ReconfigInProgress | CoordinationError::Unavailable) => {
                     tokio::time::sleep(RETRY_AFTER).await;
                 }
+                // `have_member` logs a refusal.
                 Ok(_) | Err(_) => return,
             }
         }

@@ -89,7 +89,8 @@ struct Step {
 enum Task {
     /// The requests before it.
     Wait(ClientRequest),
-    /// For a read, that this member has caught up; for others, that their work is done.
+    /// A future: this member catching up for a linearizable read or a sync, the confirmation of a
+    /// ping, or a change of members. `read` then builds the reply in all these cases.
     Barrier(ClientRequest, Barrier),
     /// The outcome of a write in flight.
     Write { is_close: bool, proposal: Proposal },
@@ -329,7 +330,8 @@ impl SessionQueue {
         Task::Write { is_close, proposal }
     }
 
-    /// Answers a write. Returns `Some` if the connection ends.
+    /// Answers a write. Returns `Some` if the connection ends, with whether the client closed its
+    /// session.
     fn finish_write(&self, step: &Step, applied: Result<Applied, ProposeError>) -> Option<bool> {
         let Task::Write { is_close, .. } = step.task else { return None };
         let reply = |zxid, result, closed| {

@@ -19,7 +19,7 @@ pub struct Changes {
 }
 
 impl Changes {
-    /// Records that a node was created, set or deleted.
+    /// Records that a node was created, set or deleted. `mzxid` is `None` for a deletion.
     pub fn changed(&mut self, path: &str, zxid: i64, mzxid: Option<i64>) {
         let changes = match self.by_path.get_mut(path) {
             Some(changes) => changes,

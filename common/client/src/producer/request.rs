@@ -80,13 +80,13 @@ pub(super) fn produce_request(
 ) -> (ProduceRequest, i16) {
     let mut topics: Vec<TopicProduceData> = Vec::new();
     let mut version_max = i16::MAX;
-    // Batches of the same topic are mostly adjacent.
     for batch in batches {
         let data = PartitionProduceData {
             index: batch.partition,
             records: Some(Records::Bytes(batch.bytes.clone())),
             ..PartitionProduceData::default()
         };
+        // Searches from the end, since batches of the same topic are mostly adjacent.
         if let Some(topic) = topics.iter_mut().rev().find(|topic| *topic.name == *batch.topic) {
             topic.partition_data.push(data);
             continue;

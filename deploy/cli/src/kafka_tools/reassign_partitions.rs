@@ -1,4 +1,6 @@
-//! `kafka-reassign-partitions`.
+//! `kafka-reassign-partitions`: proposes, starts, verifies, cancels and lists moves of replicas. It
+//! accepts the flags and prints the texts of Kafka's tool, so that existing scripts work unchanged.
+//! [`reassign`] does the work.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -216,7 +218,8 @@ fn plural(names: &[TopicPartition]) -> &'static str {
     if names.len() == 1 { "" } else { "s" }
 }
 
-/// Sorts by topic and partition number, so that the output does not depend on the plan's order.
+/// Lists partitions for a message, such as `a-2,a-10,b-0`. Sorts by topic and partition number, so
+/// that the output does not depend on the plan's order.
 fn joined(mut names: Vec<TopicPartition>) -> String {
     names.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
     names.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")

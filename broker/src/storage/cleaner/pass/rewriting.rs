@@ -27,7 +27,9 @@ impl Pass<'_> {
             }
         });
         let bytes_after = written.inspect_err(|_| {
-            // After a disk failure nothing is touched any more; the next start removes the files.
+            // A leftover `.log.cleaned` not only takes space: after a crash, recovery would treat
+            // every `.swap` segment behind it as incomplete. After a disk failure nothing is
+            // touched any more; the next start removes the files.
             if self.log.dir().check_online().is_ok() {
                 self.remove_cleaned(base_offset);
             }
@@ -47,7 +49,8 @@ impl Pass<'_> {
     /// Puts the complete `.cleaned` segment in the place of its sources. Returns `false` if the log
     /// is being copied to another directory, was truncated during the pass, or has lost a source.
     fn replace(&self, sources: &[Arc<Segment>]) -> Result<bool, StorageError> {
-        // The journal must have no entries for the sources. Retiring them is slow, so it happens
+        // The directory's journal (its write-ahead log) must have no entries for the sources: they
+        // refer to positions in the old files. Retiring them is slow, so it happens
         // before the writer's lock is taken; the sources are closed and get no new entries.
         self.log.retire_journal_entries()?;
         let mut writer = self.log.writer()?;
@@ -72,7 +75,7 @@ impl Pass<'_> {
         }
     }
 
-    /// Writes what remains of some segments to a `.cleaned` one, and syncs it.
+    /// Writes what remains of some segments to a `.cleaned` one, and syncs it. Returns its size.
     fn write_cleaned(
         &mut self,
         base_offset: i64,
@@ -143,6 +146,8 @@ impl Pass<'_> {
         Ok(())
     }
 
+    /// Whether the batch has its producer's last sequence number or, if the log remembers no batch
+    /// of that producer, is a marker of its current epoch.
     fn is_last_of_producer(&self, header: &BatchHeader) -> bool {
         let last = self.last_of_producer.get(&header.producer_id);
         last.filter(|_| header.has_producer_id()).is_some_and(|last| match last.last_offset {
