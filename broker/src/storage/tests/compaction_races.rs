@@ -151,6 +151,23 @@ fn retention_waits_for_a_pass() {
     assert_eq!(log.delete_old_segments(NOW_MS + 5000).unwrap(), 1);
 }
 
+#[test]
+fn output_that_cannot_be_removed_takes_the_directory_offline() {
+    let (fixture, faults) = Fixture::with_faults(compacted());
+    let log = fixture.open();
+    put(&log, BatchOptions::default(), &[("a", Some("1")), ("a", Some("2"))]);
+    roll(&log);
+    let fail_pass = || {
+        faults.fail(FileOperation::Write, ".log.cleaned", io::ErrorKind::StorageFull);
+        assert!(clean_at(&log, NOW_MS, 1 << 16).unwrap().is_err());
+    };
+    fail_pass();
+    assert!(log.dir().check_online().is_ok());
+    faults.fail(FileOperation::Remove, ".log.cleaned", io::ErrorKind::PermissionDenied);
+    fail_pass();
+    assert!(log.dir().check_online().is_err());
+}
+
 /// A disk without room for the output of compaction of one log.
 #[derive(Debug)]
 struct NoRoomFor(&'static str);

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use ottla_common::kafka::record_batch::BatchHeader;
-use tracing::{debug, warn};
+use tracing::debug;
 
 use super::super::super::batch_scan::{BatchScan, SEQUENTIAL_PIECE_BYTES, ScanError};
 use super::super::super::error::StorageError;
@@ -27,9 +27,7 @@ impl Pass<'_> {
             }
         });
         let bytes_after = written.inspect_err(|_| {
-            // A leftover `.log.cleaned` not only takes space: after a crash, recovery would treat
-            // every `.swap` segment behind it as incomplete. After a disk failure nothing is
-            // touched any more; the next start removes the files.
+            // After a disk failure nothing is touched any more; the next start removes the files.
             if self.log.dir().check_online().is_ok() {
                 self.remove_cleaned(base_offset);
             }
@@ -65,12 +63,14 @@ impl Pass<'_> {
         })
     }
 
+    /// Takes the directory offline if that fails. With a `.log.cleaned` left over, recovery would
+    /// treat a later `.swap` segment as incomplete, and remove it although its sources are gone.
     fn remove_cleaned(&self, base_offset: i64) {
         for suffix in SEGMENT_SUFFIXES {
             let name = format!("{suffix}{CLEANED_SUFFIX}");
             let path = segment_file(self.log.folder(), base_offset, &name);
             if let Err(error) = self.log.dir().file_system().remove(&path) {
-                warn!(file = %path.display(), %error, "cannot remove a file");
+                return self.log.dir().fail(&StorageError::io("remove", &path)(error));
             }
         }
     }
