@@ -124,7 +124,7 @@ config_keys! {
         "Partitions of a topic that is created without saying how many.";
     Int "num.recovery.threads.per.data.dir" = "2", AtLeast(1), ClusterWide, Works:
         "Threads per log directory that recover logs at start. As many create the logs of a \
-         large topic.";
+         large topic. A change takes effect with the next start.";
     Int "num.replica.alter.log.dirs.threads" = null, Any, ReadOnly, THREADS:
         "Threads that move replicas between log directories.";
     Int "num.replica.fetchers" = "1", AtLeast(1), ClusterWide, Works:

@@ -44,6 +44,10 @@ impl LogManager {
         topic: &NewLogs<'_>,
         now_ms: i64,
     ) -> BTreeMap<i32, Result<Arc<Log>, StorageError>> {
+        if topic.partitions.is_empty() {
+            // A change of leaders must not wait for a move or a deletion that holds the lock.
+            return BTreeMap::new();
+        }
         let _changing = self.changing.lock();
         // Threads that choose a directory at the same time choose the same, so a few logs are
         // spread more evenly by one.
