@@ -143,7 +143,9 @@ struct Connection {
     active_at: Instant,
     /// Set when reading has stopped. Pending responses can still be sent until the given time.
     closing: Option<(Close, Instant)>,
-    /// How many ApiVersions requests were dispatched.
+    /// How many requests were dispatched.
+    requests: u64,
+    /// How many of them were ApiVersions, before any other.
     greetings: u64,
     /// How many responses were passed to `writer`.
     responses: u64,
@@ -174,6 +176,7 @@ impl Connection {
             rules,
             active_at: now,
             closing: None,
+            requests: 0,
             greetings: 0,
             responses: 0,
         }
@@ -182,6 +185,13 @@ impl Connection {
     /// Whether the client has had a response to anything but ApiVersions.
     fn has_served(&self) -> bool {
         self.responses > self.greetings
+    }
+
+    fn count_request(&mut self, api_key: ApiKey) {
+        if api_key == ApiKey::ApiVersions && self.greetings == self.requests {
+            self.greetings += 1;
+        }
+        self.requests += 1;
     }
 
     fn send(&mut self, response: EncodedFrame) {
@@ -296,7 +306,7 @@ impl Connection {
             self.reservation = frame.reservation;
             match self.framing.open(frame.bytes) {
                 Ok((header, body)) => {
-                    self.greetings += u64::from(header.api_key == ApiKey::ApiVersions);
+                    self.count_request(header.api_key);
                     dispatching.set(Some(start(detached(header), body)));
                 }
                 Err(error) => self.close(error.into()),
