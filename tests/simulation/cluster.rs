@@ -3,7 +3,8 @@
 //!
 //! The event loop in `world.rs` calls these methods. `run` numbers a member's processes. `awake`
 //! drops events for an earlier process and holds back those for a suspended one. `is_judged` is
-//! false once disks were restored from older copies, which turns the checks off.
+//! false once disks were restored from older copies, which turns the checks off. `is_faulty` is
+//! true while the run injects faults. `is_rotten` marks a member with a flipped bit on its disk.
 
 use ottla_common::types::MemberId;
 use ottla_coordinator::consensus::load::command_of;
@@ -96,7 +97,7 @@ impl World {
         Ok(())
     }
 
-    /// Schedules connections between members whose links work.
+    /// Notifies members of a new connection, for a random half of the links that work.
     pub(crate) fn reconnect(&mut self) {
         let ids: Vec<(u64, u64)> = self.members.iter().map(|one| (one.id, one.run)).collect();
         for (id, run) in &ids {
@@ -169,13 +170,14 @@ impl World {
             return Err(violation("kept_commits", what));
         }
         self.member(id).die(false);
+        // Discards the events that were held back if the process was suspended.
         self.schedule(0, Event::Resume(id));
         let in_us = self.random.u64(50_000..1_500_000);
         self.schedule(in_us, Event::Start(id));
         Ok(())
     }
 
-    /// Reports a newly elected leader to the oracle.
+    /// Checks a newly elected leader against the oracle, and sometimes isolates it as a fault.
     fn observe(&mut self, id: u64) -> Check {
         if !self.is_judged {
             return Ok(());
@@ -254,6 +256,7 @@ impl World {
             return Ok(());
         }
         trace!(self, "entry {} of term {} is committed", entry.index, entry.term);
+        // A fault: isolates the leader before its followers learn of the commit.
         if self.is_faulty && self.random.u32(..1_000) < self.plan.lost_commits {
             self.isolate(id);
         }
@@ -264,6 +267,7 @@ impl World {
             member.is_some_and(|member| member.log_model.was_durable(entry.index, entry.term))
         };
         commit_quorum::check(entry.index, &voters, &durable)?;
+        // A majority is not enough for an entry of an earlier term (raft paper, figure 8).
         if entry.term < term {
             commit_stays::check(entry.index, &self.logs(entry.index, entry.term))?;
         }
@@ -300,7 +304,8 @@ impl World {
         all.map(|membership| membership.voters().map(|voter| voter.0).collect()).collect()
     }
 
-    /// Sends a member's message to another one. Checks a leader's promises.
+    /// Sends a member's message to another one. Checks that no leader confirms sessions as alive
+    /// (`TouchAck`) after a leader of a later term was elected.
     pub(crate) fn send_checked(&mut self, id: u64, to: u64, message: PeerMessage) -> Check {
         if self.is_judged && matches!(message, PeerMessage::TouchAck { .. }) {
             let process = self.member(id).process.as_ref();

@@ -119,7 +119,7 @@ impl GroupOffsets {
                     if !others.is_empty() {
                         insert(&mut self.producers, at, others);
                     }
-                    // A later commit outside of the transaction wins.
+                    // The later record in the log wins, whichever transaction ends first.
                     let known_at = find(&self.committed, at).map(|known| known.record_offset);
                     if is_committed && known_at < Some(offset.record_offset) {
                         insert(&mut self.committed, at, offset);

@@ -36,7 +36,8 @@ pub enum Exchange {
     /// The client's first message is next.
     Opening,
     Scram(Box<ScramChallenge>),
-    /// The client has been told that its bearer token is invalid, and has to acknowledge that.
+    /// The client has been told that its bearer token is invalid. RFC 7628 has it acknowledge that
+    /// before the login fails.
     Rejected(LoginFailure),
 }
 
@@ -72,6 +73,7 @@ impl SaslListener {
         self.config.mechanisms.iter().map(|mechanism| mechanism.kind.name())
     }
 
+    /// `connections.max.reauth.ms` of the mechanism with this index.
     pub(super) fn lifetime_max_ms(&self, mechanism: usize) -> Option<u64> {
         self.config.mechanisms.get(mechanism)?.lifetime_max_ms
     }
@@ -117,6 +119,7 @@ impl SaslListener {
         Ok(Step::Done { reply: Vec::new(), login })
     }
 
+    /// Answers the first SCRAM message, which names a user or a delegation token.
     fn challenge(
         &self,
         mechanism: ScramMechanism,

@@ -32,8 +32,8 @@ const STAGGER_GROUPS: u64 = 3;
 /// How many times longer than the writing before it a pause is.
 const PAUSE_FACTOR: u32 = 3;
 
-/// The pause after each piece that is cut off an old snapshot, in which the file system can free
-/// its blocks.
+/// An old snapshot is truncated in steps before it is removed. The pause after each step lets the
+/// file system free the blocks.
 const REMOVAL_PAUSE: Duration = Duration::from_millis(5);
 
 /// The `nice` value of the writing thread.
@@ -51,7 +51,7 @@ pub struct Snapshotter {
     /// The index from which the next snapshot is scheduled: that of the newest one, or the last
     /// index applied while it was being written.
     taken: u64,
-    /// How many bytes were applied since then.
+    /// How many bytes were applied since the last snapshot was started or installed.
     bytes: u64,
     /// Whether a separate thread writes the snapshots.
     has_threads: bool,
@@ -69,7 +69,8 @@ struct Shared {
     clock: Clock,
 }
 
-/// The queues and figures to update after a snapshot.
+/// Who is notified of a snapshot: the member's status and metrics, the log thread, which removes
+/// the log that is no longer needed, and the thread that sends snapshot files to other members.
 #[derive(Debug)]
 pub struct SnapshotReaders {
     pub status: Arc<SharedStatus>,
@@ -87,7 +88,8 @@ impl Snapshotter {
     ) -> Self {
         let SnapshotReaders { status, log, files } = readers;
         let (cancelled, clock) = (AtomicBool::new(false), options.clock.clone());
-        // The member's stagger group. Each group reaches both limits earlier than the one before.
+        // The member's stagger group. Each group is a third of the record limit ahead of the one
+        // before, and its byte limit is lower by a sixth of the configured one.
         let place = options.member_id.0 % STAGGER_GROUPS;
         Self {
             shared: Arc::new(Shared { snapshots, status, log, files, cancelled, clock }),
@@ -183,12 +185,12 @@ impl Snapshotter {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
     Record,
-    /// A piece was cut off an old snapshot.
+    /// An old snapshot was truncated by one step.
     Removal,
 }
 
-/// Pauses for longer than it has worked: a snapshot is not urgent, and shares the disk and the
-/// cores with the log.
+/// Pauses for longer than it has worked, up to `PAUSE_MAX`: a snapshot is not urgent, and shares
+/// the disk and the cores with the log.
 #[derive(Debug)]
 struct Pace {
     records: u32,
@@ -251,6 +253,7 @@ impl Shared {
         let Some(size) = writer.write(meta, records, &self.cancelled)? else { return Ok(None) };
         self.status.snapshot_index.fetch_max(meta.index, Ordering::Relaxed);
         let mut snapshots = self.snapshots.lock();
+        // Only snapshots known to be intact count among those that `remove_old` keeps.
         snapshots.mark_whole(meta.index);
         let needed_from = snapshots.remove_old(&mut || pace(Step::Removal))?;
         drop(snapshots);

@@ -107,6 +107,7 @@ impl SnapshotReceiver {
     }
 }
 
+/// Verifies a snapshot by reading all its records.
 fn read_whole(path: &Path, files: &Files, index: u64) -> Result<SnapshotMeta, StorageError> {
     let mut reader = SnapshotReader::open(path, files, index)?;
     reader.by_ref().try_for_each(|record| record.map(drop))?;
@@ -165,6 +166,8 @@ impl Snapshots {
             self.files.remove(&path(older, RECEIVED_EXTENSION))?;
         }
         self.files.sync_folder(&self.folder)?;
+        // `whole` lists the snapshots known to be intact. Only those are sent to other members and
+        // count among the snapshots to keep. This one was verified to its end.
         self.whole.retain(|whole| *whole > index);
         self.mark_whole(index);
         Ok(())

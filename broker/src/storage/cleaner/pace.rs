@@ -1,7 +1,7 @@
 //! A rate limit in bytes per second. Pure: it says how long to wait. Compaction, replication
 //! throttles and moves between log directories use it.
 
-/// Each use is paid for with time after it.
+/// The caller uses bytes first and waits afterwards. Idle time earns no credit for a later burst.
 #[derive(Clone, Copy, Debug)]
 pub struct Allowance {
     bytes_per_second: u64,

@@ -61,7 +61,7 @@ pub(super) struct FakeCoordinator {
     last_result: Option<bool>,
     committed_offsets: BTreeMap<i32, i64>,
     faults: VecDeque<(ApiKey, CoordinatorFault)>,
-    /// Whether clients must look it up again.
+    /// Whether requests fail with NOT_COORDINATOR until the next FindCoordinator.
     has_moved: bool,
     requests: Vec<ApiKey>,
 }
@@ -149,7 +149,7 @@ impl FakeCluster {
         self.state.lock().coordinator.has_moved = true;
     }
 
-    /// The requests that the coordinators have received.
+    /// The APIs of the requests for the coordinator, FindCoordinator included, in order.
     pub fn coordinator_requests(&self) -> Vec<ApiKey> {
         self.state.lock().coordinator.requests.clone()
     }
@@ -256,6 +256,7 @@ impl State {
         }
         let next = Producer { epoch: stored.epoch + 1, ..stored };
         self.coordinator.producer = Some(next);
+        // Aborts the open transaction with the new epoch. The client has to retry.
         if self.coordinator.open.is_some() {
             self.write_markers(next, false);
             return Err(ErrorCode::ConcurrentTransactions);
@@ -290,7 +291,7 @@ impl State {
         Ok(())
     }
 
-    /// Version 5 and later add the group to the transaction.
+    /// From TxnOffsetCommit version 5 on, the client need not send AddOffsetsToTxn first.
     fn commit_offsets(
         &mut self,
         request: &TxnOffsetCommitRequest,
@@ -308,8 +309,8 @@ impl State {
         Ok(())
     }
 
-    /// Checks a batch of a producer as the partition leader does. Version 12 and later add the
-    /// partition to the transaction.
+    /// Checks a batch of a producer as the partition leader does. Produce version 12 and later add
+    /// the partition to the transaction.
     pub(super) fn verify_write(
         &mut self,
         partition: usize,
@@ -330,7 +331,7 @@ impl State {
         if has_joined { Ok(()) } else { Err(ErrorCode::InvalidTxnState) }
     }
 
-    /// From version 5 on, each transaction ends with a new epoch, also an aborted empty one.
+    /// From EndTxn version 5 on, each transaction ends with a new epoch, also an aborted empty one.
     fn end_transaction(
         &mut self,
         request: &EndTxnRequest,

@@ -1,6 +1,10 @@
-//! The zxids of all changes that imports made, kept on the copy in [`RECORD`]. A znode whose last
-//! change is not among them was changed by a client of the copy, and is not replaced without
-//! --overwrite.
+//! What earlier runs of `ottla coordinator import` wrote to the copy, the ensemble that they import
+//! into. It is kept there in the znode `RECORD`, so that a later run does not undo the changes of
+//! the copy's clients without --overwrite.
+//!
+//! The record has the zxids of all changes that imports made: a znode whose last change is not
+//! among them was changed by a client. It also has the subtrees that were copied: a znode that was
+//! copied and is now missing on the copy was deleted by a client.
 
 use anyhow::Context as _;
 use ottla_common::coordination::client::{Client, CoordinationClientError};
@@ -12,7 +16,7 @@ use super::nodes::Node;
 /// The znode of the record, below ZooKeeper's own, where no application looks.
 pub const RECORD: &str = "/zookeeper/import";
 
-/// How many unreadable znodes a run records. A run with more is not recorded.
+/// How many znodes that it could not copy a run records. A run with more is not recorded.
 const MISSING_MAX: usize = 1_000;
 
 /// The record, with the version of its znode.
@@ -41,7 +45,8 @@ pub struct Run {
 }
 
 impl ImportRecord {
-    /// Reads the record, or makes an empty one unless `is_dry`.
+    /// Reads the record. If there is none, returns an empty one, and creates its znode unless this
+    /// is a dry run.
     pub async fn load(copy: &Client, is_dry: bool) -> anyhow::Result<Self> {
         if let Some((data, stat)) = copy.get(RECORD).await? {
             let content =
@@ -61,7 +66,7 @@ impl ImportRecord {
         serde_json::to_vec(&self.content).unwrap_or_default()
     }
 
-    /// Whether an import made a change, or no client at all: the initial tree has zxid 0.
+    /// Whether the change with this zxid is an import's, or part of the initial tree (zxid 0).
     pub fn holds(&self, zxid: i64) -> bool {
         let before = self.content.zxids.partition_point(|(_, to)| *to < zxid);
         zxid == 0 || self.content.zxids.get(before).is_some_and(|(from, _)| *from <= zxid)
