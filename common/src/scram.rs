@@ -1,5 +1,5 @@
 //! SCRAM (RFC 5802) as Kafka uses it: SHA-256 or SHA-512, no channel binding, and no SASLprep, so
-//! names and passwords count byte for byte. Pure.
+//! names and passwords count byte for byte.
 //!
 //! This file has the keys and the stored credential, and [`client`] the client's side of the
 //! exchange. The server's side is in the broker.
@@ -62,7 +62,7 @@ impl ScramMechanism {
     }
 
     /// `Hi(password, salt, iterations)`. It is enough to log in, so it is as secret as the
-    /// password. Takes milliseconds.
+    /// password. Takes milliseconds. 0 iterations count as 1.
     pub fn salted_password(self, password: &[u8], salt: &[u8], iterations: u32) -> Vec<u8> {
         let algorithm = match self {
             Self::Sha256 => pbkdf2::PBKDF2_HMAC_SHA256,
@@ -167,6 +167,7 @@ impl ScramCredential {
     pub fn verifies(&self, mechanism: ScramMechanism, auth_message: &[u8], proof: &[u8]) -> bool {
         let signature = mechanism.hmac(&self.stored_key, auth_message);
         let stored_key = mechanism.hash(&xor(proof, &signature));
+        // `xor` stops at the shorter input, so it would ignore extra bytes after a valid proof.
         proof.len() == signature.len() && secrets_equal(&stored_key, &self.stored_key)
     }
 }

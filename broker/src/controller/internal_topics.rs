@@ -91,13 +91,15 @@ impl ClusterAdmin {
     }
 }
 
-/// The change that raises a topic's partitions to `replication_factor`, as far as there are
-/// brokers. The topic may have been created while the first broker was alone; without more replicas
-/// its records would be lost with that broker.
+/// The write to the coordinator that starts reassigning a topic's partitions to
+/// `replication_factor` replicas, as far as there are brokers. The topic may have been created
+/// while the first broker was alone; without more replicas its records would be lost with that
+/// broker.
 ///
 /// Returns `None` while replicas are being reassigned: the reassignment may be an operator's and
 /// has to complete first. Partitions without a leader are skipped, since there is no replica to
-/// copy from. To keep a broker from getting replicas, set its `cordoned.log.dirs` to `*`.
+/// copy from. Brokers that are shutting down or cordoned (`cordoned.log.dirs=*`) get no new
+/// replicas.
 pub fn missing_replicas(
     image: &MetadataImage,
     name: &str,

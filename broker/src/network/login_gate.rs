@@ -39,7 +39,8 @@ impl Framing {
         }
     }
 
-    /// Splits a frame into header and body.
+    /// Splits a frame into header and body. Before a login, decoding has a small memory budget:
+    /// tagged fields take far more memory than bytes on the wire.
     #[inline]
     pub fn open(self, frame: Bytes) -> Result<(RequestHeader, Reader), WireError> {
         let mut body = match self {
@@ -61,7 +62,8 @@ impl Framing {
     }
 }
 
-/// Only connections of SASL listeners look at it.
+/// The login state of one connection, shared by the connection's task and the login handler. Only
+/// connections of SASL listeners use it.
 #[derive(Debug, Default)]
 pub struct LoginGate {
     framing: Mutex<Framing>,
@@ -82,11 +84,15 @@ impl LoginGate {
     }
 
     /// Closes the connection once its pending responses are sent. The first reason is logged.
+    ///
+    /// Called when a login fails or takes too long, or its credential is withdrawn. The last two
+    /// are detected outside the connection's task, which may be idle and has to be woken.
     pub fn end(&self, reason: String) {
         let _ = self.ended.set(reason);
         self.waker.wake();
     }
 
+    /// Polled by the connection's task. Ready once `end` has been called.
     pub fn poll_ended(&self, context: &Context<'_>) -> Poll<Close> {
         self.waker.register(context.waker());
         self.ended.get().map_or(Poll::Pending, |reason| Poll::Ready(Close::Refused(reason.clone())))

@@ -1,4 +1,5 @@
-//! The commands in the log, and the results of applying them.
+//! The commands in the raft log, which every member applies to its copy of the ZooKeeper tree and
+//! sessions, and the results of applying them.
 
 use std::sync::Arc;
 
@@ -71,12 +72,15 @@ impl Command {
         payload.put_u64_le(origin.member_id.0);
         payload.put_u64_le(origin.number);
         let encoded = append_message(self, &mut payload);
+        // Cannot fail: a `Vec` accepts every write, and no size limit applies here. Ignoring an
+        // error would put a truncated command into the log.
         encoded.unwrap_or_else(|error| unreachable!("encode a command: {error}"));
         payload
     }
 
     /// Estimates the encoded size in bytes, rather too high than too low.
     fn about_size(&self) -> usize {
+        // An allowance for field names and small fields, per command and per operation.
         const HEAD: usize = 112;
         let identities = self.identities.iter();
         let proved: usize = identities.map(|one| one.scheme.len() + one.id.len() + 4).sum();
@@ -139,8 +143,9 @@ pub enum Action {
     /// derived from a log entry with the new membership.
     SetConfig(String),
     /// An action with more data in a node than [`NODE_DATA_SIZE_MAX`], which the proposing member's
-    /// configuration allows. Builds that do not know this variant stop, since they would refuse the
-    /// action.
+    /// configuration allows. The limit is in the log so that all members apply the same one. It is
+    /// a variant so that older builds fail to decode it and stop, instead of refusing an action
+    /// that the other members apply.
     WithLargeNodes {
         /// Maximum data size of a node, in bytes.
         data_size_max: u32,

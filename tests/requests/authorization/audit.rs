@@ -1,5 +1,6 @@
-//! The audit log. `Guarded` is a cluster with an authorizer and the topic `t`; its `grant` replaces
-//! all ACLs of the client's user without a request, so it is not audited.
+//! Tests what the audit log records. `Guarded` is a cluster with an authorizer and the topic `t`;
+//! its `call` takes the API version first, and its `grant` replaces all ACLs without a request, so
+//! it is not audited.
 
 use std::time::Instant;
 
@@ -16,17 +17,20 @@ async fn changes_and_denials_are_audited_and_listings_and_values_are_not() {
     let path = folder.path().join("audit.log");
     let mut guarded = Guarded::start(1, &[("audit.log.file", path.to_str().unwrap())]).await;
     guarded.grant(&["Alter Cluster"]).await;
+    // The user has no rights on `t`. The listing omits it, which is no denial; the fetch is denied.
     guarded.call(12, &all_topics()).await;
     guarded.call(12, &fetch(&[("t", 0, 0)])).await;
     guarded.call(3, &creation(&["All Topic n"])).await;
     create(&mut guarded.client, "n", 1).await;
     let mut alter = AlterConfigsRequest::default();
     let resource = add(&mut alter.resources);
+    // Resource type 2 is a topic.
     (resource.resource_type, resource.resource_name) = (2, "n".into());
     let config = add(&mut resource.configs);
     (config.name, config.value) = ("cleanup.policy".into(), Some("compact".into()));
     assert_eq!(errors(&guarded.call(2, &alter).await), [0; 0]);
 
+    // A background thread writes the log. Waits for the complete line of the last request.
     let deadline = Instant::now() + TIMEOUT;
     let text = loop {
         let text = std::fs::read_to_string(&path).unwrap();

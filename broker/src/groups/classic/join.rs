@@ -22,8 +22,8 @@ const NEW_MEMBER_TIMEOUT_MS: u64 = 5 * 60 * 1000;
 /// record.
 const MEMBER_ID_PREFIX_MAX: usize = 1024;
 
-/// A JoinGroup request with its sender. It is parked until the group answers its ticket, which may
-/// take a whole rebalance.
+/// A JoinGroup request with its sender. It is parked (left unanswered), possibly for a whole
+/// rebalance; `ticket` identifies it when the group answers.
 #[derive(Clone, Debug)]
 pub struct JoinRequest {
     pub request: JoinGroupRequest,
@@ -75,7 +75,8 @@ impl ClassicGroup {
 
     /// Whether `group.max.size` leaves room for a client; `id` is empty if it has no member id yet.
     fn has_room_for(&self, id: &str, size_max: usize) -> bool {
-        // Limits the ids that are given out, since their clients may never return.
+        // `pending_joins` holds the ids that were given out and not used yet. Their clients may
+        // never return, so they are limited while the group is empty or preparing a rebalance.
         let can_give_id = self.pending_joins.len() < size_max;
         match self.state {
             State::Empty => can_give_id || self.pending_joins.contains(id),
@@ -106,8 +107,8 @@ impl ClassicGroup {
         if self.state == State::Empty {
             return !request.protocol_type.is_empty() && !request.protocols.is_empty();
         }
-        // If all members have left during the initial delay, both numbers are 0, and any protocol
-        // will do.
+        // If all members have left during `group.initial.rebalance.delay.ms`, every count equals
+        // the number of members, 0, and any protocol will do.
         let is_common =
             |name: &str| self.protocol_counts.get(name).copied().unwrap_or(0) == self.members.len();
         self.protocol_type.as_deref() == Some(request.protocol_type.as_str())
@@ -178,6 +179,7 @@ impl ClassicGroup {
         if let Some(delay) = &mut self.initial_delay {
             delay.has_new_member = true;
         }
+        // The first member sets the protocol type that all later ones must have.
         if self.members.is_empty() {
             self.protocol_type = Some(join.request.protocol_type.as_str().to_owned());
         }

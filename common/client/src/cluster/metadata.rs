@@ -85,7 +85,7 @@ pub struct ClusterMetadata {
     pub brokers: BTreeMap<BrokerId, BrokerNode>,
     topics: BTreeMap<Arc<str>, Arc<TopicMetadata>>,
     topic_names: BTreeMap<TopicId, Arc<str>>,
-    /// The errors of topics in the last response.
+    /// Each topic's error in the last response that contained the topic.
     errors: BTreeMap<String, ErrorCode>,
 }
 
@@ -100,7 +100,7 @@ impl ClusterMetadata {
         self.topics.get(self.topic_names.get(&id)?)
     }
 
-    /// The error of a topic in the last response.
+    /// The error of a topic in the last response that contained it.
     pub fn topic_error(&self, name: &str) -> Option<ErrorCode> {
         self.errors.get(name).copied()
     }
@@ -140,6 +140,7 @@ impl ClusterMetadata {
                     next.put(self, name, topic);
                 }
                 code => {
+                    // After any other error, the cached metadata of the topic stays in use.
                     if code == ErrorCode::UnknownTopicOrPartition {
                         next.topics.remove(name);
                     }
@@ -153,7 +154,8 @@ impl ClusterMetadata {
     }
 
     /// Stores a topic of a response. Leader epochs are compared only under the same topic id: a
-    /// topic that was created again starts over.
+    /// topic that was created again starts over. The epochs come from `before`, the previous
+    /// snapshot, because the topics of `self` may have been cleared.
     fn put(&mut self, before: &Self, name: &str, answer: &MetadataResponseTopic) {
         let known = before.topics.get(name).filter(|known| known.id == answer.topic_id);
         let mut partitions: Vec<_> = answer

@@ -1,6 +1,6 @@
-//! Sends messages to one connected member. A flush writes to the socket on the caller's thread, as
-//! far as the socket accepts it, and leaves the rest to the connection's task: waking that takes
-//! longer than most writes. With TLS the task writes everything.
+//! Sends messages to one connected raft peer. A flush writes to the socket on the caller's thread,
+//! because waking a task takes longer than most writes. What the socket does not accept is left to
+//! the connection's task (`Link::run`). With TLS the task writes everything.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -23,7 +23,8 @@ use crate::limits::{
 /// About how many bytes are encoded and written at a time.
 const BATCH_SIZE: usize = 256 * 1024;
 
-/// If more bytes than this are queued, the task does the work, because encoding takes time.
+/// The most queued bytes that a flush encodes and writes itself. A longer queue is left to the
+/// task, because encoding it would delay the caller.
 const WRITTEN_AT_ONCE_MAX: usize = 64 * 1024;
 
 /// The sending side of a connection.
@@ -45,7 +46,8 @@ struct Waiting<M> {
     size: usize,
     /// Encoded messages that are not written yet.
     bytes: BytesMut,
-    /// Whether the task is writing, so that no other thread may.
+    /// Whether it is the task's turn to write. The task writes outside the lock, so a flush must
+    /// not write meanwhile: their bytes would interleave.
     is_tasks: bool,
 }
 

@@ -134,7 +134,8 @@ pub struct BenchProduceArguments {
 impl BenchProduceArguments {
     const DEFAULT_DURATION: Duration = Duration::from_secs(10);
 
-    /// When the benchmark ends, if need be after the default duration.
+    /// When the benchmark ends. Without `--records` and `--duration` it would never end, so the
+    /// default duration applies.
     fn extent_or_default(&self) -> ExtentArguments {
         let ExtentArguments { records, duration } = self.extent;
         let default = records.is_none().then_some(Self::DEFAULT_DURATION);

@@ -31,7 +31,7 @@ struct WindowSums {
     latency_max_ms: f64,
 }
 
-/// The acknowledged records of an interval.
+/// The acknowledged records of an interval, for a progress line of `kafka-producer-perf-test`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Window {
     pub records: u64,
@@ -54,7 +54,7 @@ impl Counters {
         window.latency_max_ms = window.latency_max_ms.max(latency_ms);
     }
 
-    /// Returns the records since the previous call.
+    /// Returns the count and latency of the records since the previous call, and resets them.
     pub fn take_window(&self) -> Window {
         let WindowSums { records, latency_ms, latency_max_ms } =
             std::mem::take(&mut *self.window.lock());
@@ -62,7 +62,7 @@ impl Counters {
     }
 }
 
-/// Shows the current rate on standard error, if that is a terminal.
+/// Shows the current rate on standard error, if that is a terminal, until it is dropped.
 pub struct ProgressDisplay {
     task: tokio::task::JoinHandle<()>,
     bar: ProgressBar,
