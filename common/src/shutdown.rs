@@ -26,7 +26,7 @@ impl Shutdown {
         F: Future + Send + 'static,
         F::Output: Send + 'static,
     {
-        // Boxed, so that all tasks with the same output share Tokio's code: see `crate::tasks`.
+        // Boxed, so that Tokio's task code is compiled per output type, not per future type.
         self.tasks.spawn::<BoxFuture<'static, F::Output>>(Box::pin(task))
     }
 
@@ -44,7 +44,8 @@ impl Shutdown {
         self.token.cancelled().await;
     }
 
-    /// A separate signal for a part that may stop earlier. The parent's signal stops it too.
+    /// A separate signal for a part that may stop earlier. The parent's signal stops it too, but
+    /// the parent's `finish` does not wait for the child's tasks.
     pub fn child(&self) -> Self {
         Self { token: self.token.child_token(), tasks: TaskTracker::new() }
     }

@@ -1,4 +1,5 @@
 //! Parses the part of a JAAS file that ZooKeeper's server uses: the users in its `Server` section.
+//! `zookeeper.jaas.file` names the file; ZooKeeper clients log in as these users with SASL.
 //!
 //! ```text
 //! Server {
@@ -13,7 +14,7 @@ use ottla_common::config::Secret;
 use ottla_common::jaas::{self, Token};
 
 /// The users in the section `Server` and their passwords. `None` if the file has no such section.
-/// The error says what is wrong, without any password.
+/// An error quotes only the word found in the place of a section name or a login module.
 pub fn server_users(text: &str) -> Result<Option<BTreeMap<String, Secret>>, String> {
     let mut tokens = tokens(text)?.into_iter();
     while let Some(name) = tokens.next() {

@@ -38,7 +38,8 @@ impl SessionTracker {
         Self { state, disconnect_grace_ms: u64::from(disconnect_grace_ms) }
     }
 
-    /// How long a native session has to reconnect after its connection broke, in milliseconds.
+    /// How long a client of the native protocol has to resume its session after its connection
+    /// broke. Sessions of the ZooKeeper protocol keep their full timeout instead.
     pub fn disconnect_grace_ms(&self) -> u64 {
         self.disconnect_grace_ms
     }
@@ -104,8 +105,8 @@ impl SessionTracker {
         Some(refused)
     }
 
-    /// Handles connections that their clients have left. If it is its session's newest, the session
-    /// expires after the grace period.
+    /// Shortens the deadlines of sessions to the grace period, because their clients have
+    /// disconnected. Ignores a connection if its session has since resumed on a newer one.
     pub fn disconnected(&self, connections: &[SessionConnection], now_ms: u64) {
         let mut state = self.state.lock();
         for connection in connections {
@@ -153,6 +154,7 @@ impl SessionTracker {
 
 impl State {
     fn begin_all(&mut self, machine: &StateMachine, now_ms: u64) {
+        // Already empty, unless `lead` is called twice without a `step_down` in between.
         self.deadlines.clear();
         for (session_id, session) in machine.sessions().iter() {
             let connection_epoch = session.connection_epoch;

@@ -1,5 +1,5 @@
-//! Checks nodes that are read and written by version: is there an order of all operations that
-//! explains every response?
+//! Checks that the reads and writes of each znode in a recorded history are linearizable. A znode
+//! is modelled as a register with a version, which each write increments and may compare first.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -82,6 +82,8 @@ pub fn problems(history: &[Entry]) -> Vec<String> {
 }
 
 fn problem_of(key: &str, entries: &[&Entry]) -> Option<String> {
+    // Collects the known versions. The search would reject the two conflicts below as well, but
+    // with a less precise message.
     let mut register = Register { made: BTreeSet::new(), values: BTreeMap::new() };
     for entry in entries {
         let (value, version) = match (&entry.op, entry.outcome) {

@@ -1,5 +1,6 @@
 //! Moves a member from the partitions that it owns to its target: it first revokes what it must not
-//! keep, then gets what no other member holds.
+//! keep, then gets what no other member holds. This is the reconciliation of KIP-848, which the
+//! group coordinator runs on a member's heartbeat.
 
 use std::collections::BTreeMap;
 
@@ -67,6 +68,7 @@ fn step(
         let has: Option<&BTreeMap<i32, i32>> = member.assigned.get(topic);
         for partition in wanted.iter().filter(|p| !has.is_some_and(|has| has.contains_key(p))) {
             if is_free(*topic, *partition) {
+                // Offset commits for this partition with an older epoch are refused.
                 assigned.entry(*topic).or_default().insert(*partition, goal.epoch);
             } else {
                 state = MemberState::UnreleasedPartitions;

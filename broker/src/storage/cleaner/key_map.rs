@@ -1,8 +1,10 @@
-//! The newest offset of each key, in a fixed amount of memory.
+//! The newest offset of each key, in a fixed amount of memory, like Kafka's `SkimpyOffsetMap`. A
+//! compaction pass fills it from the dirty part of a log, then drops superseded records.
 //!
 //! The keys themselves are not stored: a slot of 24 bytes has a hash of 16 bytes, seeded at random
-//! for each map, and the offset. The probability that two of n keys have the same hash is about n²
-//! / 2^129. The map uses open addressing. When it is full, the pass ends with the keys that it has.
+//! for each map, and the offset. The probability that two of n keys have the same hash is about
+//! n² / 2^129. The map uses open addressing. When it is full, the pass compacts only up to
+//! `latest_offset` and leaves the rest to a later pass.
 
 use std::hash::{BuildHasher, RandomState};
 
@@ -20,14 +22,14 @@ pub struct KeyMap {
     count: usize,
     count_max: usize,
     hashers: [RandomState; 2],
-    /// All records up to this offset are in the map; -1 if there are none.
     latest_offset: i64,
 }
 
 impl KeyMap {
-    /// Uses at most `memory_bytes`, no more than `keys_max` keys need, and fills it up to
-    /// `load_percent`.
+    /// Allocates slots for `keys_max` keys, or as many as fit into `memory_bytes`, but at least 16.
+    /// The map counts as full when `load_percent` of its slots are used.
     pub fn new(memory_bytes: usize, load_percent: usize, keys_max: usize) -> Self {
+        // Below 100, because `place` needs a free slot to end its search.
         let load_percent = load_percent.clamp(1, 95);
         // A few more than necessary, since a map that is nearly full is slow.
         let needed = keys_max.saturating_mul(100) / load_percent.min(LOAD_PERCENT_IF_ROOM);
@@ -52,12 +54,14 @@ impl KeyMap {
         self.count == 0
     }
 
-    /// All records up to this offset are in the map.
+    /// The keys of all dirty records up to this offset are in the map; initially -1. Compaction
+    /// keeps every record above it.
     pub fn latest_offset(&self) -> i64 {
         self.latest_offset
     }
 
-    /// All records up to `offset` are in the map now.
+    /// Lets compaction proceed up to `offset`. `put` does not advance the latest offset: the caller
+    /// does, once all keys of a batch are in the map.
     pub fn set_latest_offset(&mut self, offset: i64) {
         self.latest_offset = self.latest_offset.max(offset);
     }

@@ -1,5 +1,8 @@
 //! Checkpoints all logs, each minute and when the broker stops, so that the next start has little
 //! to recover.
+//!
+//! Each log directory has a journal: a write-ahead file that makes the new batches of many logs
+//! durable with one sync, while their segment files are synced later.
 
 use std::sync::Arc;
 
@@ -33,7 +36,8 @@ impl LogManager {
         // A write error pauses the journal. Each checkpoint gives it another try.
         dir.journal().resume();
         let logs = self.logs_in(dir);
-        // `many` are the logs with a leader epoch file to write, which may share one sync.
+        // `many` are the logs with a leader epoch file to write, which may share one sync. `few`
+        // are all the others, whatever their number; each syncs its own files.
         let (many, few): (Vec<_>, Vec<_>) =
             logs.into_iter().partition(|log| log.epochs().is_dirty());
         let syncing = dir.syncing(many.len());
@@ -68,6 +72,7 @@ impl LogManager {
         })
     }
 
+    /// Includes future logs: the copies of logs that are moving to this directory.
     fn logs_in(&self, dir: &LogDir) -> Vec<Arc<Log>> {
         let all = self.logs().into_iter().chain(self.futures());
         all.filter(|log| log.dir().path() == dir.path()).collect()
@@ -100,6 +105,8 @@ impl LogManager {
                     Ok(recovery_point) => closed.push((log, recovery_point)),
                     Err(error) => {
                         warn!(log = %log.topic_partition(), %error, "cannot close the log cleanly");
+                        // Makes `write_clean_shutdown` below skip the marker, so that the next
+                        // start recovers this log.
                         dir.note_unclean();
                     }
                 }
@@ -112,12 +119,13 @@ impl LogManager {
                     }
                 })
             };
+            // Lets the next start detect segments that are missing or shorter.
             let segments: Inventory = closed
                 .iter()
                 .map(|(log, _)| (log.topic_partition().clone(), segments(log)))
                 .collect();
             let file_system = &self.config.file_system;
-            // The mark of a clean stop comes last: the next start trusts all that precedes it.
+            // The clean shutdown marker comes last: the next start trusts all that precedes it.
             let marked = write()
                 .and_then(|()| inventory::write(file_system, dir.path(), broker_epoch, &segments))
                 .and_then(|()| dir.write_clean_shutdown(broker_epoch));

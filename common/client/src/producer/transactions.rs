@@ -7,7 +7,8 @@
 //!     └────────► Coordinators: InitProducerId, EndTxn, offsets ◄──── AddPartitionsToTxn ───┘
 //! ```
 //!
-//! The protocol follows the finalized `transaction.version`; see `TransactionProtocol`.
+//! The cluster's finalized `transaction.version` selects the protocol. Below 2 (V1), the client
+//! adds partitions and groups to a transaction explicitly. From 2 on (V2), the first write does.
 
 mod coordinators;
 mod errors;
@@ -36,7 +37,7 @@ pub struct Transactions {
     coordinators: Coordinators,
     /// Locked after a partition's queue, never before it.
     state: Mutex<TransactionState>,
-    /// Held during a call, so that calls of clones follow one another.
+    /// Serializes init, begin, `send_offsets`, commit and abort across clones of the producer.
     calls: tokio::sync::Mutex<()>,
     /// Held while partitions are added, and when the transaction ends: a partition that is added
     /// after EndTxn would begin another transaction, which nobody ends.
@@ -60,8 +61,7 @@ impl Transactions {
         self.state.lock()
     }
 
-    /// Adds partitions to a transaction of the older protocol, unless it ends meanwhile. Does not
-    /// retry.
+    /// Adds partitions to a V1 transaction, unless it ends meanwhile. Does not retry.
     pub async fn add_partitions(
         &self,
         transaction: &CurrentTransaction,
@@ -75,7 +75,8 @@ impl Transactions {
         self.coordinators.add_partitions(transaction.identity, partitions).await
     }
 
-    /// Gets a producer id or a new epoch, if the next transaction needs one.
+    /// Gets a producer id or a new epoch, if the next transaction needs one. `call` names the
+    /// caller's operation in error messages.
     async fn initialize(&self, call: &'static str) -> Result<(), TransactionError> {
         let needs_epoch = self.state().needs_epoch(call, self.coordinators.protocol())?;
         if !needs_epoch {
@@ -84,6 +85,8 @@ impl Transactions {
         let current = self.state().identity();
         match self.coordinators.init_producer_id(current).await {
             Ok(identity) => {
+                // Read again: the request may have looked up the coordinator, and with it
+                // `transaction.version`.
                 let protocol = self.coordinators.protocol();
                 self.state().initialized(identity, protocol);
                 Ok(())
@@ -93,7 +96,8 @@ impl Transactions {
         }
     }
 
-    /// The error of a permanently or temporarily refused request about offsets.
+    /// Converts the error of AddOffsetsToTxn or TxnOffsetCommit. Unless it is retriable, the
+    /// transaction can no longer commit.
     fn refused(&self, error: ClientError, refused_by: RefusedBy) -> TransactionError {
         match error.is_retriable() {
             true => TransactionError::Unfinished(error),
@@ -105,7 +109,7 @@ impl Transactions {
 impl Producer {
     /// Fences older producers with the same transactional id, and waits until the transaction that
     /// one of them has left open is aborted. The first [`Producer::begin_transaction`] does this
-    /// too, but programs that continue from committed offsets must read those afterwards.
+    /// too. A program that resumes from committed offsets must call this before it reads them.
     pub async fn init_transactions(&self) -> Result<(), TransactionError> {
         let call = "initialize transactions";
         let transactions = self.transactions(call)?;

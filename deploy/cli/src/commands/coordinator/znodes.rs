@@ -126,7 +126,7 @@ fn no_node(path: &str) -> anyhow::Error {
     CoordinationError::NoNode { path: path.to_owned() }.into()
 }
 
-/// The data of a flag: standard input for `-`, else the flag's text.
+/// The bytes of a `data` argument: standard input for `-`, else the argument itself.
 fn read_data(argument: &str) -> anyhow::Result<Vec<u8>> {
     if argument != "-" {
         return Ok(argument.as_bytes().to_vec());
