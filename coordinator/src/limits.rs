@@ -1,4 +1,8 @@
 //! Every limit of the coordinator that is not configurable.
+//!
+//! A *node* is a znode, and a *member* is a server of the ensemble. A *command* is a request as an
+//! entry of the raft log, and a *proposal* is a command that waits for its outcome. A *barrier* is
+//! raft's read index request, which precedes a linearizable read.
 
 use std::ops::RangeInclusive;
 
@@ -41,7 +45,9 @@ const _: () = {
     assert!(NODE_DATA_SIZE_MAX <= NODE_DATA_SIZE_CEILING);
     assert!(node <= FRAME_SIZE_MAX && FRAME_SIZE_MAX < PEER_FRAME_SIZE_MAX);
     assert!(PEER_FRAME_SIZE_MAX <= PEER_BYTES_QUEUED_MAX);
+    // A received message waits until its whole size is free, so a larger one would wait forever.
     assert!(PEER_FRAME_SIZE_MAX <= PEER_BYTES_RECEIVED_MAX);
+    // Otherwise the largest writes would always be refused as busy, even with an empty queue.
     assert!(FRAME_SIZE_MAX <= PROPOSAL_BYTES_MAX);
 };
 

@@ -211,6 +211,7 @@ async fn connection_limits_can_be_changed_at_runtime() {
     let wide = vec![ConfigChange::set("max.connections.per.ip.overrides", "127.0.0.1:500")];
     assert_eq!(alter(&admin, one.clone(), wide).await, ErrorCode::None);
     let second = connect_raw(&brokers, 1).await.expect("the address has its own limit");
+    // The new list replaces the old one, so the limit of 1 applies to 127.0.0.1 again.
     let named = vec![ConfigChange::set("max.connections.per.ip.overrides", "192.0.2.1:5")];
     assert_eq!(alter(&admin, one.clone(), named).await, ErrorCode::None);
     assert!(connect_raw(&brokers, 1).await.is_none());

@@ -1,12 +1,13 @@
 //! Group commit: one `fdatasync` for everybody who waits for a log.
 //!
-//! A log first goes to its directory's [`JournalCommitter`]. For those that cannot use the journal,
+//! A log first goes to its directory's [`JournalCommitter`], which makes the new batches of many
+//! logs durable with one write and one sync of a shared journal. For logs that cannot use it,
 //! each directory has a queue and a few threads that sync their files. Requests that arrive
 //! during a flush only set a flag, and the log is flushed once more for all of them together. So
 //! the groups grow with the load, and no request waits for a timer.
 //!
 //! When very many logs wait, as after the election of thousands of leaders, one thread takes all of
-//! them and syncs the whole volume, if that is likely to be faster.
+//! them and syncs the whole volume (`syncfs`), if that is likely to be faster.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -31,7 +32,7 @@ const FLUSH_MS: u64 = 1;
 const EXPECTATION_FACTOR: u64 = 20;
 
 /// Decides whether to sync the volume or log by log. A volume sync also writes the data of other
-/// programs, and may take long. Pure.
+/// programs, and may take long. Does no I/O and reads no clock.
 #[derive(Debug, Default)]
 struct VolumeSyncs {
     /// When the sync in progress began.
@@ -255,7 +256,8 @@ impl Flusher {
         }
     }
 
-    /// Completes all requested flushes, then ends the threads.
+    /// Completes the flushes that are queued or in progress, then ends the threads. A log that was
+    /// requested again during its flush may not be flushed again; the manager flushes it on close.
     pub fn stop(&self) {
         // The committers first, since they pass logs on.
         self.committers().iter().for_each(|committer| committer.stop());

@@ -33,7 +33,8 @@ pub struct Point {
     pub kind: MetricKind,
     /// The value, or its growth.
     pub value: f64,
-    /// Whether `value` is the growth since the last push.
+    /// Whether `value` is the growth since the last push (a PushTelemetry request). Only for
+    /// counters: a sum that can also shrink becomes a gauge with the value as sent.
     pub is_delta: bool,
 }
 
@@ -122,7 +123,7 @@ impl<'a> Iterator for Message<'a> {
     }
 }
 
-/// Decodes up to `series_max` series.
+/// Returns the first `series_max` points that have a value. The rest is only checked.
 ///
 /// # Errors
 /// If the bytes are not a valid message.

@@ -15,7 +15,7 @@ use super::pace::Allowance;
 use super::pass::{self, CleanError, Cleaned};
 use super::selection::{Cleanable, CompactionRules, cleanable, comes_before, is_due};
 
-/// Shorter waits are accumulated.
+/// The shortest sleep for the rate limit. Shorter waits add up until they reach it.
 const WAIT_MICROS_MIN: u64 = 20_000;
 
 /// Returns all logs, including those in offline directories.
@@ -33,6 +33,7 @@ struct Shared {
     stopped: Condvar,
     /// Held while a log is chosen, so that two threads do not choose the same.
     choosing: Mutex<()>,
+    /// The I/O rate limit that all threads share; `None` if there is no limit.
     allowance: Option<Mutex<Allowance>>,
     clock: Clock,
     /// Says whether the wall clock can be relied on for deleting by age.
@@ -97,7 +98,7 @@ impl std::fmt::Debug for Cleaner {
 impl Shared {
     fn run(&self) {
         loop {
-            // With a clock that is ahead, tombstones would go that replicas and readers still need.
+            // A clock that is ahead would expire tombstones that replicas and readers still need.
             while self.trusted.is_trusted() && self.clean_one(wall_time_ms()) {}
             if !self.wait(Duration::from_millis(self.config.backoff_ms)) {
                 return;
@@ -114,6 +115,8 @@ impl Shared {
         !*stopping
     }
 
+    /// Counts bytes read or written, and sleeps to keep to the rate limit. Returns `false` if the
+    /// thread has to stop.
     fn spend(&self, bytes: u64) -> bool {
         let Some(allowance) = &self.allowance else { return !*self.stopping.lock() };
         let wait_micros = allowance.lock().spend(bytes, self.clock.monotonic_micros());
@@ -143,6 +146,7 @@ impl Shared {
         let ended_ms = self.clock.monotonic_ms();
         let took_ms = ended_ms.saturating_sub(began_ms);
         let is_failed = !matches!(result, Ok(_) | Err(CleanError::Stopped));
+        // A log that failed is skipped for this long, so that other logs get their turn.
         let pause_ms = took_ms.max(self.config.backoff_ms);
         log.cleaning().end(is_failed.then(|| ended_ms.saturating_add(pause_ms)));
         report(&log, result, took_ms);

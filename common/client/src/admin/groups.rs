@@ -147,7 +147,7 @@ impl Admin {
         self.with_coordinator(group, async |connection, _| {
             let version = connection.version_of::<OffsetFetchRequest>(TOPIC_NAMES_UNTIL)?;
             let mut request = OffsetFetchRequest::default();
-            // Versions from 8 on hold several groups.
+            // Versions from 8 on hold several groups. `topics: None` asks for all topics.
             if version >= 8 {
                 let all = OffsetFetchRequestGroup {
                     group_id: group.into(),
@@ -158,7 +158,7 @@ impl Admin {
             } else {
                 (request.group_id, request.topics) = (group.into(), None);
             }
-            // Sends at most this version. The first `await` sends, the second gets the response.
+            // `dispatch` caps the version. The first `await` sends, the second gets the response.
             let response = connection.dispatch(TOPIC_NAMES_UNTIL, &request).await?.await?;
             let subject = format!("offsets of group {group}");
             check(&subject, response.error_code, None)?;

@@ -1,8 +1,11 @@
 //! Shortens the log: truncates entries that a new leader does not have, or replaces the whole log
 //! when a snapshot is received.
 //!
-//! **Truncating** never leaves a gap, even if the process dies in the middle. First the file
-//! `extent` is reduced. Then segments are removed, newest first, each durably before the next.
+//! The file `extent` names the newest segment and an index up to which the log was flushed. A log
+//! that lacks either is refused at the next start, so the file must never claim more than is there.
+//!
+//! **Truncating** never leaves a gap, even if the process dies in the middle. First `extent` is
+//! lowered to the new end. Then segments are removed, newest first, each durably before the next.
 //! Last, the segment that contains the first entry to remove is truncated. At any moment the log on
 //! disk is the old one up to some record at or after the cut. The space after the cut is zeroed
 //! before anything is written there, since leftover records would make a torn tail look like damage
@@ -24,9 +27,11 @@ impl Wal {
         if self.failed {
             return Err(StorageError::FailedBefore);
         }
+        // Beyond the end, `cut` would record in `extent` that missing records were flushed.
         if index >= self.next_index {
             return Ok(());
         }
+        // Stays set after an error: the state of the disk is then unknown, so no change may follow.
         self.failed = true;
         self.cut(index)?;
         self.failed = false;
@@ -69,8 +74,9 @@ impl Wal {
     }
 
     /// Creates an empty log in `folder` that begins after a snapshot. Replaces the previous log, or
-    /// the remains of an earlier attempt that was interrupted. Until this is done, something else
-    /// on the disk must record that it has to be done.
+    /// the remains of an earlier attempt that was interrupted. Not atomic: the caller must be able
+    /// to repeat it after a crash. `Snapshots::finish_install` does so while the received
+    /// snapshot's file has not been renamed yet.
     pub fn begin_behind(
         folder: &Path,
         files: &Files,

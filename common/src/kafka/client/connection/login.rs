@@ -33,7 +33,8 @@ pub(super) struct Session {
     renew_at: Mutex<Option<Instant>>,
 }
 
-/// Closes a connection whose login was given up halfway: the broker would serve nothing on it.
+/// Closes the connection if a re-authentication fails or is cancelled halfway: the broker would
+/// serve nothing on it. Set to `None` on success.
 struct Unfinished<'a>(Option<&'a Shared>);
 
 impl Drop for Unfinished<'_> {
@@ -141,7 +142,8 @@ impl Inner {
     async fn call<R: ApiRequest>(&self, request: &R) -> Result<R::Response, ClientError> {
         let version = self.versions.best::<R>(i16::MAX);
         let version = version.ok_or_else(|| self.unsupported::<R>(&self.versions))?;
-        // A place of its own: the requests that wait for this login may hold all others.
+        // Bypasses the limit of requests in flight: the requests that wait for this login may hold
+        // all of the connection's permits.
         let place = Arc::new(Semaphore::new(1)).try_acquire_owned();
         self.enqueue(version, request, place.map_err(|_| self.disconnected(R::KEY))?)?.await
     }

@@ -1,4 +1,5 @@
-//! `ottla bench consume`.
+//! `ottla bench consume`: reads a topic from its beginning and measures throughput and fetch
+//! latency. Sends Fetch requests straight to the leaders, without a group, one task per connection.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,6 +40,7 @@ pub async fn run(
 ) -> anyhow::Result<Summary> {
     let topic = cluster.topic(&arguments.topic).await?;
     let connections = positive("--connections", arguments.connections)?;
+    // `false`: connections share no partitions, so each record is read once.
     let leaders = leader_connections::open(cluster, &topic, connections, false).await?;
     let counters = Arc::new(Counters::default());
     let mut readers = Vec::new();
@@ -121,7 +123,8 @@ struct Reader {
     arguments: BenchConsumeArguments,
     counters: Arc<Counters>,
     idle_timeout: Duration,
-    /// The next offset of each partition that is not at its end.
+    /// The next offset of each partition. A partition is removed at its high watermark, unless
+    /// --follow or --records asks to wait for more.
     offsets: BTreeMap<i32, i64>,
 }
 
@@ -130,7 +133,8 @@ impl Reader {
         let mut latency = Histogram::default();
         let mut last_record = Instant::now();
         while !budget.is_over() && !self.offsets.is_empty() {
-            // The last records may not be committed yet.
+            // --records waits beyond the high watermark, since the last records may not be
+            // committed yet. Give up if they do not arrive.
             if !self.arguments.follow && last_record.elapsed() > self.idle_timeout {
                 break;
             }

@@ -47,6 +47,7 @@ pub async fn run(output: Output, admin: &Admin, arguments: &ElectArguments) -> a
     Ok(())
 }
 
+/// Resolves the arguments to partitions. A topic without a number stands for all its partitions.
 async fn chosen(admin: &Admin, texts: &[String]) -> anyhow::Result<Vec<TopicPartition>> {
     let mut partitions = Vec::new();
     for text in texts {
