@@ -1,5 +1,6 @@
 //! Parses JAAS text, in which Kafka and ZooKeeper keep user names and passwords: the value of
-//! `sasl.jaas.config`, or a file with sections. Module names are only compared; nothing is loaded.
+//! `sasl.jaas.config`, or a file with sections. For such a file this module only supplies the
+//! tokens; the coordinator parses the sections. Module names are only compared; nothing is loaded.
 //!
 //! ```text
 //! org.apache.kafka.common.security.plain.PlainLoginModule required user_alice="her password";

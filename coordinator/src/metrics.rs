@@ -1,4 +1,5 @@
-//! The metrics of a member. `frontends/http.rs` exports them by name; admin requests read them too.
+//! The metrics of one member of the coordinator ensemble. `frontends/http/exposition.rs` exports
+//! them; admin requests read them too.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -7,8 +8,9 @@ use ottla_common::metrics::Histogram;
 
 #[derive(Debug, Default)]
 pub struct Metrics {
-    /// Log flushes to disk.
+    /// How long each flush of the log took.
     pub flushes: Histogram,
+    /// How long each successful snapshot took to write.
     pub snapshots: Histogram,
     /// How often this member learned of a new leader.
     pub leader_changes: Counter,
@@ -121,7 +123,7 @@ impl RequestKind {
 }
 
 impl Metrics {
-    /// Latency of requests of one kind, from read to response.
+    /// Latency of requests of one kind, from entering the session's queue to leaving it.
     pub fn requests(&self, kind: RequestKind) -> &Histogram {
         match self.requests.get(kind as usize) {
             Some(histogram) => histogram,

@@ -1,4 +1,5 @@
-//! Generates `docs/cli.md` from the output of `--help`.
+//! Generates `docs/cli.md` from the output of `--help`. `cargo dev docs` writes the page, and a
+//! cluster test checks that it is current.
 
 use std::path::Path;
 use std::process::Command;
@@ -15,7 +16,7 @@ The output of `--help` for every command. `cargo dev docs` generates this page.
 exit code is 0 for success, 1 for a failure and 2 for invalid arguments.
 ";
 
-/// The heading of the options of all commands. The page lists them once, for the first command.
+/// The heading of the options of all commands. The page lists them once, for `ottla` itself.
 const GLOBAL_OPTIONS: &str = "\nGlobal options:";
 
 /// The page for this `ottla` program.

@@ -1,7 +1,8 @@
 //! Replays a partition's log into a state machine when a shard starts. Blocks on the disk, so it
 //! runs on a blocking thread.
 //!
-//! A shard is that machine on the partition's leader; `runtime` starts one for each new leadership.
+//! A shard holds the state machine of one partition of an internal topic while this broker leads
+//! the partition. `runtime` starts one for each new leadership.
 
 use std::io;
 
@@ -28,13 +29,16 @@ pub enum LoadError {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Loaded {
+    /// How many records were replayed, not counting transaction markers.
     pub records: u64,
-    /// The offset after the last one.
+    /// The log end offset when the load began.
     pub end_offset: i64,
 }
 
 /// Replays the log up to its end in reads of `read_size` bytes. Stops as soon as `is_wanted`
 /// returns false between two reads.
+///
+/// Records above the high watermark are replayed too: the shard's replies wait for their commit.
 pub fn load<M: StateMachine>(
     machine: &mut M,
     log: &Log,

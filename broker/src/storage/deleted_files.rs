@@ -26,6 +26,8 @@ impl DeletedFiles {
         self.files.lock().extend(paths.into_iter().map(|path| DeletedFile { due_ms, path }));
     }
 
+    /// Removes the files that are due; `delay_ms` is `file.delete.delay.ms`. Does not retry a
+    /// failed removal: recovery removes leftover `*.deleted` files.
     pub fn remove_due(&self, file_system: &FileSystem, now_ms: i64, delay_ms: i64) {
         let mut due = Vec::new();
         // If the clock went back, nothing waits for longer than the usual delay.

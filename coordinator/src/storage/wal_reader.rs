@@ -1,4 +1,7 @@
 //! Reads the log: a single segment record by record, or all segments in sequence.
+//!
+//! A *batch* is the records of one flush. Each record stores the first index of its batch, which
+//! lets recovery distinguish a torn tail from damage in the middle of the log.
 
 use std::collections::VecDeque;
 use std::io::{BufReader, Read, Seek, SeekFrom};
@@ -88,7 +91,7 @@ impl SegmentReader {
         self.next_index
     }
 
-    /// Reads the next record. After any other result there is nothing more to read.
+    /// Reads the next record. Do not call it again after a result other than `Step::Record`.
     pub fn step(&mut self) -> Result<Step, StorageError> {
         let remaining = usize::try_from(self.length - self.position).unwrap_or(usize::MAX);
         let mut header = [0; RECORD_HEADER_SIZE];
@@ -160,7 +163,7 @@ impl SegmentReader {
 /// A record from the same flush as `missing` proves nothing: the pages of an unfinished flush reach
 /// the disk in any order.
 pub fn find_later_record(rest: &[u8], salt: u32, missing: u64) -> Option<(usize, u64)> {
-    // No more records fit into `rest`. This spares most garbage the checksum.
+    // `rest` is too short to hold a higher index. This rejects most garbage without a checksum.
     let index_max = missing + (rest.len() / RECORD_HEADER_SIZE) as u64;
     for place in (0..rest.len()).step_by(RECORD_ALIGNMENT) {
         let (header, behind) = rest.get(place..)?.split_first_chunk::<RECORD_HEADER_SIZE>()?;

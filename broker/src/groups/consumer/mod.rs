@@ -209,9 +209,9 @@ pub struct ConsumerGroup {
     regexes: Regexes,
     /// The member that holds each partition.
     holders: HashMap<(TopicId, i32), KafkaString>,
-    /// Topics may have changed since `metadata_hash` was computed. Not recorded.
+    /// Topics may have changed since `metadata_hash` was computed. Not stored in the log.
     has_stale_topics: bool,
-    /// Members of the classic protocol that were asked to join again. Not recorded.
+    /// Members of the classic protocol that were asked to join again. Not stored in the log.
     rejoin_requested: BTreeSet<KafkaString>,
 }
 
@@ -296,7 +296,8 @@ impl ConsumerGroup {
     }
 
     /// Notes that a heartbeat has checked the group's topics. Unless its decision has a new epoch,
-    /// nothing relevant has changed, and the next heartbeat need not check again.
+    /// nothing relevant has changed, and the next heartbeat need not check again. With a new
+    /// epoch, only the replay of its record clears the flag, so a failed append repeats the check.
     pub fn topics_checked<R>(&mut self, decision: &ConsumerDecision<R>) {
         let is_epoch =
             |record: &ConsumerGroupRecord| matches!(record, ConsumerGroupRecord::Group(_, Some(_)));
@@ -316,8 +317,8 @@ impl ConsumerGroup {
         self.rejoin_requested.remove(member_id);
     }
 
-    /// Starts the members' timers after a load. Sets full session timeouts, since the last
-    /// heartbeats are unknown.
+    /// Starts the members' timers after a new leader has replayed the log. Sets full session
+    /// timeouts, since the last heartbeats are unknown.
     pub fn loaded(&mut self, context: &ConsumerContext<'_>) -> ConsumerDecision {
         self.has_stale_topics = true;
         self.rejoin_requested.clear();
@@ -327,6 +328,7 @@ impl ConsumerGroup {
             let classic = member.classic.as_ref().map(|classic| classic.session_timeout_ms);
             let timeout_ms = classic.unwrap_or(context.settings.session_timeout_ms);
             timers.push(TimerChange::Set(session, context.deadline(timeout_ms)));
+            // A classic member that has to revoke gets a `Join` timer with its next heartbeat.
             if classic.is_none() && member.state == MemberState::UnrevokedPartitions {
                 let rebalance = ConsumerTimer::Rebalance(member.id.clone());
                 let deadline_ms = context.deadline(member.rebalance_timeout_ms);

@@ -90,6 +90,7 @@ async fn lags(admin: &Admin, limit: usize, timeout: Duration) -> Vec<GroupLag> {
     lags
 }
 
+/// `start` precedes the first line: the escape codes that clear the screen, or nothing.
 fn print(output: Output, start: &str, sample: &Sample, limit: usize) -> anyhow::Result<()> {
     let Rates { total, brokers, silent_brokers, topics, clients } = &sample.rates;
     let [_, produced, records, consumed] = cells(total);

@@ -1,6 +1,6 @@
-//! The sender's part in a transaction: sends its batches with the producer epoch that it has, and
-//! drops them if it cannot be committed. In the older protocol (before KIP-890) each partition must
-//! first *join* the transaction with AddPartitionsToTxn.
+//! The sender's part in a transaction: sends batches with the transaction's producer id and epoch,
+//! and drops them if the transaction cannot be committed. In the older protocol (before KIP-890)
+//! each partition must first *join* the transaction with AddPartitionsToTxn.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::cluster::{Backoff, Cluster};
 pub(super) struct Joining {
     /// The transaction of `wanted`.
     transaction: Option<CurrentTransaction>,
-    /// The indexes of partitions.
+    /// Indexes into `Sender::partitions`.
     wanted: BTreeSet<usize>,
     /// Whether a request is in flight. It may be about a part of `wanted`.
     is_running: bool,
@@ -57,8 +57,8 @@ pub(super) struct Joined {
 }
 
 impl Sender {
-    /// Prepares the sending of a partition's batches, of which there must be one. Returns the
-    /// partition's readiness if they cannot be sent now.
+    /// Checks whether the transaction lets a partition send. The partition must have a batch.
+    /// Returns `None` if it may send or the producer is not transactional, else its readiness.
     pub(super) fn follow_transaction(&mut self, index: usize, now: Instant) -> Option<Readiness> {
         let transactions = self.accumulator.transactions.as_ref()?;
         let partition = self.partitions.get_mut(index)?;
@@ -87,7 +87,7 @@ impl Sender {
                     self.accumulator.discard(&cell, reserved, error.clone());
                 }
                 partition.queue.forget_settled();
-                // Checks the empty queue at once, which takes it off the list.
+                // Asks for another check at once, so that the sender stops polling the empty queue.
                 Some(Readiness::NotBefore(now))
             }
         }
@@ -128,6 +128,7 @@ impl Sender {
         let Some(transactions) = &self.accumulator.transactions else {
             return;
         };
+        // Ignores a late answer for an earlier transaction.
         if self.joining.transaction != Some(transaction) {
             return;
         }

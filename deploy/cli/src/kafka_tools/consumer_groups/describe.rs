@@ -1,4 +1,6 @@
-//! `kafka-consumer-groups --describe`.
+//! `kafka-consumer-groups --describe`: prints each group's offsets and lag, its members
+//! (`--members`) or its state (`--state`). Headings, column widths and notes follow Kafka's tool,
+//! so that scripts that parse its output work unchanged.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -70,6 +72,7 @@ fn names(head: &[&str]) -> Vec<String> {
 /// A partition that is assigned to a member or has a committed offset.
 struct Row<'a> {
     name: &'a TopicPartition,
+    /// The member that the partition is assigned to.
     reader: Option<&'a GroupMember>,
 }
 
@@ -161,6 +164,7 @@ fn assignment_text(assignment: &[TopicPartition]) -> String {
 }
 
 fn members(group: &GroupDescription, verbose: bool) -> anyhow::Result<()> {
+    // Like Kafka's tool, prints the heading even if there are no members.
     announce(group, group.members.len())?;
     let with_instance = group.members.iter().any(|member| member.instance_id.is_some());
     let has = |upgraded| group.members.iter().any(|member| member.is_upgraded == Some(upgraded));
@@ -204,6 +208,7 @@ fn members(group: &GroupDescription, verbose: bool) -> anyhow::Result<()> {
         table.push(cells);
     }
     print("")?;
+    // Kafka's tool prints a space after the `#PARTITIONS` column, even if it is the last.
     let ending = if verbose { "" } else { " " };
     columns(&table, &least).iter().try_for_each(|line| print(format_args!("{line}{ending}")))
 }
