@@ -3,10 +3,12 @@
 //! Behaviour:
 //! - Commits or aborts a transaction. Replies once the outcome is stored on the in-sync replicas;
 //!   its markers are written afterwards.
-//! - A repeated request for the same outcome succeeds; one for the other outcome does not.
+//! - Until the markers are written, a retry gets CONCURRENT_TRANSACTIONS. After that, a retry with
+//!   the same outcome succeeds, and one with the other outcome fails.
 //!
 //! Version notes: 2 PRODUCER_FENCED; 3 flexible; 4 TRANSACTION_ABORTABLE; 5 each transaction has a
-//! producer epoch of its own, and the response the producer for the next one (KIP-890).
+//! producer epoch of its own, and the response carries the producer ID and epoch for the next
+//! transaction (KIP-890).
 //!
 //! Missing: nothing.
 
@@ -37,6 +39,8 @@ pub fn handle(context: Context, request: EndTxnRequest) -> Result<Reply, Close> 
         is_committed: request.committed,
         bumps_epoch: version >= BUMPS_EPOCH_FROM,
     };
+    // `shard` is the coordinator state for this ID's partition of `__transaction_state`; `turn`
+    // collects the records to append to that partition.
     let ended = context.write_transaction(&id, WhileEnding::Refuse, move |shard, turn| {
         let change = TransactionalProducer {
             transactional_id: &request.transactional_id,

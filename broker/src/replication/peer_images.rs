@@ -1,5 +1,7 @@
 //! Waits until the metadata images of the other brokers include a change, so that a client sees the
-//! change on every broker as soon as its request is answered.
+//! change on every broker as soon as its request is answered. The broker that handles a request to
+//! change metadata waits here before it responds. This is best effort: a slow or unreachable broker
+//! does not fail the request.
 //!
 //! An image is a broker's copy of the cluster's metadata, as of one zxid of the coordinator.
 //!

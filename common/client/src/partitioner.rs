@@ -42,7 +42,7 @@ pub struct StickyPartition {
 impl StickyPartition {
     /// Returns the partition for a record of `size` bytes: one of `available`, which are the
     /// partitions with a leader. After about `switch_bytes` bytes, or when the partition is no
-    /// longer available, it picks another by `random`. `None` if `available` is empty.
+    /// longer available, it picks another at random. Returns `None` if `available` is empty.
     pub fn next(
         &mut self,
         available: &[i32],

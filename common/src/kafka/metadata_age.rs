@@ -13,7 +13,9 @@ use super::wire::UnknownTaggedField;
 
 const AGE_TAG: u32 = 10_000;
 
-/// Adds the age, or removes it if the metadata is up to date.
+/// Sets the age: the time since the broker last renewed its session with the coordinators, or
+/// `None` if the metadata is up to date. Replaces all unknown tagged fields of the response, so add
+/// other fields afterwards.
 pub fn set(response: &mut DescribeClusterResponse, age: Option<Duration>) {
     let field = |age: Duration| {
         let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);

@@ -18,7 +18,8 @@ pub fn open() -> AclList {
     Acl::open().into()
 }
 
-/// Whether the ACL grants any of `permissions` to any of the identities.
+/// Whether the ACL grants any of `permissions` to any of the identities. An empty ACL allows
+/// everyone everything, so `resolve` must never return one.
 pub fn allows(acl: &[Acl], permissions: u32, identities: &[Identity]) -> bool {
     acl.is_empty()
         || identities.iter().any(|identity| identity.scheme == SUPER)
@@ -61,6 +62,7 @@ pub fn resolve(asked: &[Acl], identities: &[Identity]) -> Result<Vec<Acl>, Coord
     for entry in asked {
         if entry.scheme == "auth" {
             let mut proved = identities.iter().filter(|identity| names_user(identity)).peekable();
+            // Otherwise the entry would expand to nothing, which could leave the ACL empty.
             if proved.peek().is_none() {
                 return Err(CoordinationError::InvalidAcl);
             }

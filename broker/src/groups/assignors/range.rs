@@ -1,8 +1,9 @@
 //! The `range` assignor: divides the partitions of each topic into one range for each subscriber.
 //!
 //! Static members come first, in the order of their instance ids, then the others in the order of
-//! their member ids. The first ones get one more partition if the division leaves a remainder. The
-//! last assignment has no influence.
+//! their member ids. An instance id survives a restart, so a static member keeps its position. The
+//! first members get one more partition if the division leaves a remainder. The assignor is not
+//! sticky: it ignores the previous assignment.
 
 use std::collections::BTreeMap;
 

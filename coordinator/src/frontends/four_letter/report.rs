@@ -14,7 +14,7 @@ use crate::requests::CONFIG;
 use crate::watches::LiveState;
 
 /// The version that is reported as ZooKeeper's: the release whose protocol this server speaks,
-/// followed by the server's own version.
+/// followed by the server's own version. The build date is a fixed placeholder.
 pub(super) const VERSION: &str =
     concat!("3.9.5-ottla-", env!("CARGO_PKG_VERSION"), ", built on 2026-01-01 00:00 UTC");
 
@@ -94,6 +94,7 @@ impl Report<'_> {
 
     /// The response to `conf` or `dirs`. `size` is the total size of the member's files, in bytes.
     pub fn of_folder(&self, word: &str, size: u64) -> String {
+        // ZooKeeper reports its snapshot and log directories separately; here they are the same.
         if word == "dirs" {
             return format!("datadir_size: {size}\nlogdir_size: {size}\n");
         }
@@ -131,6 +132,8 @@ impl Report<'_> {
         format!("peerType={}\nmembership: \n{members}\n", u8::from(is_observer))
     }
 
+    /// The member's role in ZooKeeper's terms. A `rejoining` member is a learner only until it has
+    /// caught up, so it counts as a follower.
     pub(super) fn mode(&self) -> &'static str {
         let members = self.words.service.members().members;
         let own = members.get(&self.status.member_id);
@@ -174,7 +177,7 @@ impl Report<'_> {
         text
     }
 
-    /// One line for each connection.
+    /// One line for each connection. `is_long` adds the session and latencies, as `cons` shows.
     fn connections(&self, is_long: bool) -> String {
         let list = self.words.connections.list();
         list.iter().take(FOUR_LETTER_ENTRIES_MAX).map(|one| connection(one, is_long)).collect()
@@ -185,6 +188,7 @@ impl Report<'_> {
         let (sessions, tree) = (machine.sessions(), machine.tree());
         let mut text = format!("SessionTracker dump:\nGlobal Sessions({}):\n", sessions.len());
         let mut owners = String::new();
+        // Sessions and their ephemeral nodes share one limit; the headings show the full counts.
         let (mut owner_count, mut listed) = (0, 0);
         for (id, session) in sessions.iter() {
             let mut paths = tree.ephemerals_of(id).peekable();

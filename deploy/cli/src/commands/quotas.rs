@@ -60,7 +60,8 @@ pub struct EntityArguments {
 }
 
 impl EntityArguments {
-    /// The entity of the flags, which may be incomplete or empty.
+    /// The entity components (user, client ID, IP address) that the flags name; a name of `None`
+    /// selects the default. May be empty, which as a filter for `list` matches all entities.
     fn named(&self) -> anyhow::Result<ClientQuotaEntity> {
         let parts = [
             (QuotaPart::User, &self.user, self.user_default),
@@ -77,6 +78,7 @@ impl EntityArguments {
         Ok(entity)
     }
 
+    /// Like `named`, but requires at least one component.
     fn entity(&self) -> anyhow::Result<ClientQuotaEntity> {
         let entity = self.named()?;
         if entity.is_empty() {
@@ -129,7 +131,8 @@ fn rate(quota: &str, value: &str) -> anyhow::Result<f64> {
     value.parse().map_err(|_| misuse(format!("{quota}={value}: expected a number")))
 }
 
-/// The quotas of the entities that match; if `strict`, without further parts.
+/// The quotas of the entities that have all components of `named`. `strict` excludes entities with
+/// additional components: a user then does not match that user combined with a client ID.
 async fn describe(
     admin: &Admin,
     named: &ClientQuotaEntity,

@@ -1,4 +1,10 @@
-//! How requests of clients reach the servers, and answers come back.
+//! The server side of the transaction simulation: passes each client request to the transaction
+//! coordinator or a partition leader, and schedules the response. Also checks that a producer is
+//! fenced once another client has taken over its transactional id.
+//!
+//! `at` is the index of a partition's log, and `STATE` that of `__transaction_state`. `init`
+//! numbers the InitProducerId requests in the order of their execution. Messages sent with
+//! `send(_, false)` may be lost, but never arrive late.
 
 use ottla_broker::transactions::EndOfTransaction;
 
@@ -6,6 +12,7 @@ use super::leader::Written;
 use super::*;
 
 impl TransactionWorld {
+    /// Handles a client's request that has reached its server.
     pub(super) fn arrive(&mut self, call: Call) {
         let client = &self.clients[call.client];
         let (id, bumps_epoch) = (client.transactional_id, client.bumps_epoch);
@@ -26,6 +33,7 @@ impl TransactionWorld {
                 (self.servers.end(id, *producer, end).map(Some), None)
             }
         };
+        // InitProducerId is exempt: it is how a client takes over a transactional id.
         if result.is_ok() && init.is_none() {
             self.check_fencing(&call);
         }
@@ -34,7 +42,8 @@ impl TransactionWorld {
         self.coordinator_changed();
     }
 
-    /// The leader of a partition gets a record.
+    /// The leader of a partition receives a record. Unless the transaction is already open in its
+    /// log, it first asks the coordinator to verify that the transaction is ongoing (KIP-890).
     fn begin_write(&mut self, call: Call, at: usize, write: Write) {
         let leader = &mut self.servers.partitions[at];
         let leader_epoch = leader.leader_epoch();
@@ -50,7 +59,7 @@ impl TransactionWorld {
         }
     }
 
-    /// The coordinator gets the question of a partition's leader.
+    /// The coordinator handles a leader's verification request.
     pub(super) fn verify(&mut self, unverified: UnverifiedWrite) {
         let id = self.clients[unverified.call.client].transactional_id;
         let result = self.servers.verify(id, unverified.at, &unverified.write);
@@ -58,7 +67,8 @@ impl TransactionWorld {
         self.coordinator_changed();
     }
 
-    /// The leader gets the coordinator's answer.
+    /// The leader handles the verification result. The guard makes the append fail if the
+    /// transaction has ended in the meantime.
     pub(super) fn verified(&mut self, verified: &UnverifiedWrite, result: Result<(), ErrorCode>) {
         let UnverifiedWrite { call, at, write, leader_epoch, guard } = verified;
         if self.servers.partitions[*at].leader_epoch() != *leader_epoch {
@@ -79,6 +89,7 @@ impl TransactionWorld {
     fn finish_write(&mut self, call: &Call, at: usize, write: &Write, verification: Verification) {
         match self.servers.partitions[at].write(write, verification) {
             Ok(written) => {
+                // A duplicate appends nothing, so it may succeed even for a fenced producer.
                 if written == Written::Now {
                     self.check_fencing(call);
                 }
@@ -88,7 +99,8 @@ impl TransactionWorld {
         }
     }
 
-    /// A transactional id has a new owner once the answer to its InitProducerId leaves.
+    /// Records a client as the owner of its transactional id when the response to its successful
+    /// InitProducerId is sent.
     pub(super) fn note_owner(&mut self, answer: &Answer) {
         let (Some(init), Ok(_)) = (answer.init, answer.result) else { return };
         let id = self.clients[answer.client].transactional_id;
@@ -98,7 +110,8 @@ impl TransactionWorld {
         }
     }
 
-    /// Nothing that a client sends after another one has got its transactional id succeeds.
+    /// Called for a request that succeeded. Records a violation if the client sent it after another
+    /// client had taken over its transactional id.
     fn check_fencing(&mut self, call: &Call) {
         let id = self.clients[call.client].transactional_id;
         let Some(owner) = self.owners.get(id) else { return };

@@ -1,5 +1,6 @@
-//! Reads the traffic counters of all brokers, and turns two readings into rates. A broker's
-//! counters are its report: an extension of Ottla, in a tagged field of DescribeCluster.
+//! Reads the traffic counters of all brokers, and turns two readings into rates for `ottla top`.
+//! Each broker sends its counters as a `TrafficReport`, in a tagged field that Ottla adds to
+//! DescribeCluster.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -30,10 +31,11 @@ pub struct Rate {
 pub struct Rates {
     pub total: Rate,
     pub brokers: Vec<Rate>,
+    /// Brokers without a report in the later reading.
     pub silent_brokers: Vec<i32>,
     /// The busiest first.
     pub topics: Vec<Rate>,
-    /// The busiest first.
+    /// By client ID, the busiest first.
     pub clients: Vec<Rate>,
 }
 
@@ -60,7 +62,7 @@ impl TrafficReading {
     }
 
     /// A broker counts only if it answered both times. Keeps the `limit` busiest topics and
-    /// clients.
+    /// clients. A counter that has decreased, as after a restart, counts from 0.
     pub fn rates_since(&self, earlier: &Self, limit: usize) -> Rates {
         let seconds = self.read_at.duration_since(earlier.read_at).as_secs_f64();
         let mut added = TrafficReport::default();
@@ -89,6 +91,7 @@ impl TrafficReading {
 
 impl Rate {
     fn new(name: String, added: Traffic, seconds: f64) -> Self {
+        // Rounds up, so that light traffic does not show as 0.
         let per_second = |count: u64| (count as f64 / seconds).ceil() as u64;
         Self {
             name,
