@@ -1,7 +1,7 @@
 //! Brokers that log in to their coordinator: the ACLs of new znodes, and the upgrade of data that
 //! an earlier build left open.
 //!
-//! In protected mode, a listener without a login serves only its own machine, unless
+//! Also covers protected mode: a listener without a login serves only its own machine, unless
 //! `insecure.listeners` names it. `MARKER_FILE` turns that on for a new data folder; folders of
 //! earlier builds do not get it.
 
@@ -61,7 +61,7 @@ async fn admin(broker: &RunningBroker) -> Admin {
     Admin::new(Cluster::connect(&[address], ClusterOptions::default()).await.unwrap())
 }
 
-/// The nodes that everyone may change.
+/// The paths of the znodes that everyone may change, outside of `/zookeeper`.
 async fn open_nodes(client: &Client) -> Vec<String> {
     let (mut open, mut paths) = (Vec::new(), vec!["/".to_owned()]);
     while let Some(path) = paths.pop() {
@@ -78,6 +78,7 @@ async fn open_nodes(client: &Client) -> Vec<String> {
     open
 }
 
+/// Asserts that `stranger`, a client without a login, can neither read secrets nor change metadata.
 async fn assert_locked_out(stranger: &Client) {
     let refusals = [
         stranger.get(InterBrokerSecret::PATH).await.map(drop),
@@ -97,6 +98,7 @@ async fn assert_locked_out(stranger: &Client) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_with_an_identity_protects_the_open_nodes_of_an_earlier_build() {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/released");
+    // Data folders written by the builds of these commits; see `tests/released/record.sh`.
     for archive in ["a59aa80.tar.zst", "fba8422.tar.zst"] {
         let dir = tempfile::tempdir().unwrap();
         let file = std::fs::File::open(Path::new(folder).join(archive)).unwrap();
@@ -107,7 +109,8 @@ async fn a_broker_with_an_identity_protects_the_open_nodes_of_an_earlier_build()
         let owner = client(&server, Some("broker:secret")).await;
         let leaked = stranger.get(InterBrokerSecret::PATH).await.unwrap().unwrap().0;
 
-        // The first of two rolling restarts locks no broker out.
+        // An upgrade takes two rolling restarts. The first adds the login but sets no ACLs, so that
+        // brokers without a login keep their access.
         let options = format!("{LOGIN}\ncoordinator.set.acl=false");
         broker(&data, &server, &options).await.unwrap().stop().await;
         assert!(stranger.get(InterBrokerSecret::PATH).await.is_ok());
@@ -162,6 +165,7 @@ async fn a_broker_logs_in_over_tls_and_creates_no_open_node() {
 async fn a_stock_listener_serves_its_machine_and_is_reported_only_if_it_is_open() {
     let (dir, shutdown) = (tempfile::tempdir().unwrap(), Shutdown::new());
     let server = coordinator(dir.path(), "", &shutdown).await;
+    // As in a default configuration: all addresses, no login.
     let stock = "listeners=PLAINTEXT://:0\nadvertised.listeners=PLAINTEXT://127.0.0.1:0";
     for (option, open) in [("", &[][..]), ("insecure.listeners=plaintext", &["PLAINTEXT"])] {
         let running = broker(dir.path(), &server, &format!("{stock}\n{option}")).await.unwrap();

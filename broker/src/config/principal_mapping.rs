@@ -10,6 +10,7 @@ pub struct PrincipalMapping {
     rules: Vec<Rule>,
 }
 
+/// Compares the source text, since `Regex` has no equality.
 impl PartialEq for PrincipalMapping {
     fn eq(&self, other: &Self) -> bool {
         self.text == other.text
@@ -124,8 +125,8 @@ fn expand(replacement: &str, groups: &Captures<'_>) -> String {
     name
 }
 
-/// The value of the group that is named at the start of `text`, and the text after its name. Of
-/// several digits, as many count as still name a group.
+/// The value of the group that is named at the start of `text`, and the text after its name. A
+/// number takes the most digits that name a group: with one group, `$12` is `$1` followed by `2`.
 fn group<'a>(text: &'a str, groups: &Captures<'a>) -> Option<(&'a str, &'a str)> {
     if let Some((name, rest)) = text.strip_prefix('{').and_then(|text| text.split_once('}')) {
         return Some((groups.name(name).map_or("", |found| found.as_str()), rest));

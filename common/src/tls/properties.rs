@@ -36,7 +36,7 @@ pub const OTHER_KEYS: [&str; 9] = [
     "ssl.key.pem",
 ];
 
-/// The `ssl.*` settings of a client or a listener. The function returns the value of a key.
+/// The `ssl.*` settings of a client or a listener, as a function that looks up a key.
 #[derive(Clone, Copy)]
 pub struct SslProperties<'a>(pub &'a dyn Fn(&str) -> Option<String>);
 
@@ -52,7 +52,7 @@ impl SslProperties<'_> {
         items.map(str::to_owned).collect()
     }
 
-    /// The values of two keys that make sense only together.
+    /// Reads a private key (`first`) and its certificate chain (`second`): both or neither.
     fn pair(self, first: &'static str, second: &'static str) -> Result<Option<Pair>, TlsError> {
         let missing = |key, other| TlsError::setting(key, format!("must be set, since {other} is"));
         match (self.get(first), self.get(second)) {
@@ -133,8 +133,8 @@ struct Pair {
     chain: String,
 }
 
-/// The source of a store. One file may be named in both spellings, so that a client configuration
-/// serves Java and librdkafka alike.
+/// Returns the only source of a store; different sources are an error, reported under `key`. One
+/// file may be named in both spellings, so that a configuration serves Java and librdkafka alike.
 fn only(key: &'static str, mut sources: Vec<StoreSource>) -> Result<Option<StoreSource>, TlsError> {
     sources.dedup();
     match sources.as_slice() {

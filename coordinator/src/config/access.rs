@@ -1,4 +1,4 @@
-//! The options that decide whom a member serves.
+//! The options that decide which clients a coordinator member accepts.
 //!
 //! | name | default | meaning |
 //! |---|---|---|
@@ -41,9 +41,11 @@ pub struct AccessOptions {
 pub struct Logins {
     /// `auth.required`; empty if no login is required.
     pub schemes: BTreeSet<String>,
+    /// `auth.digests`, without the superuser's `super.digest`.
     pub digests: BTreeSet<String>,
 }
 
+/// Leaves out `digests`, which are password hashes.
 impl fmt::Debug for Logins {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Logins").field("schemes", &self.schemes).finish_non_exhaustive()

@@ -1,4 +1,11 @@
-//! Translates the addresses for clients and for monitoring.
+//! Translates the client ports, TLS stores and Prometheus address in a ZooKeeper `zoo.cfg` into the
+//! coordinator's options, so that an existing file can start a coordinator.
+//!
+//! `self.given` holds ZooKeeper's settings. `set` and `take` name ZooKeeper's key first and our
+//! option second; `take` does nothing if the key is not set. `malformed` and `missing` record an
+//! error and continue, so that all errors are reported together.
+//!
+//! A port without an address listens on localhost only, where ZooKeeper listens on all addresses.
 
 use ottla_common::text::read_text;
 
@@ -60,6 +67,8 @@ impl Translation {
         }
     }
 
+    /// Translates the TLS settings of `secureClientPort`. Checks for missing stores here, so that
+    /// the errors name ZooKeeper's keys.
     fn tls(&mut self) {
         if self.given.get("ssl.keyStore.location").is_none() {
             self.malformed(
@@ -69,6 +78,7 @@ impl Translation {
             // Set, so that the same error is not reported again under our name for it.
             self.set("secureClientPort", "tls.key.store", String::new());
         }
+        // Client certificates, required by default, are verified against the trust store.
         let asks_clients = !self.given.text("ssl.clientAuth", "need").eq_ignore_ascii_case("none");
         if asks_clients && self.given.get("ssl.trustStore.location").is_none() {
             let reason = "secureClientPort needs ssl.trustStore.location, or ssl.clientAuth=none";

@@ -1,5 +1,5 @@
-//! Subscriptions of members: regular expressions, the topics that they match, and a hash that shows
-//! when subscribed topics change.
+//! Subscriptions of consumer group members (KIP-848): regular expressions, the topics that they
+//! match, and a hash that shows when subscribed topics change.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -31,8 +31,8 @@ pub fn compile(pattern: &str) -> Result<Regex, String> {
     if pattern.len() > SUBSCRIPTION_REGEX_LENGTH_MAX {
         return Err(format!("longer than {SUBSCRIPTION_REGEX_LENGTH_MAX} bytes"));
     }
-    // Compiles the pattern alone first: otherwise `a)|(b` would be valid within the group.
     let pattern = quotes_escaped(pattern);
+    // Compiles the pattern alone first: otherwise `a)|(b` would be valid within the group.
     regex_of(&pattern)?;
     regex_of(&format!("^(?:{pattern})$"))
 }
@@ -61,6 +61,7 @@ fn quotes_escaped(pattern: &str) -> String {
                 let end = quoted.chars().count() + if rest.contains("\\E") { 2 } else { 0 };
                 chars.by_ref().take(end).for_each(drop);
             }
+            // Consumes both characters of an escape, so that `\\Q` does not start a quote.
             ('\\', Some(next)) => {
                 let _ = write!(result, "\\{next}");
                 chars.next();
@@ -97,8 +98,8 @@ pub fn existing<'a>(
 /// A hash that changes when one of these topics is created, deleted, created again or gets
 /// partitions. 0 if none exists.
 ///
-/// Kafka records a different hash in the same field, so a group that Kafka has written gets one
-/// extra assignment.
+/// A changed hash bumps the group epoch. Kafka records a different hash in the same field, so a
+/// group whose records Kafka has written rebalances once more than necessary.
 pub fn metadata_hash<'a>(
     names: impl IntoIterator<Item = &'a KafkaString>,
     image: &MetadataImage,

@@ -1,5 +1,7 @@
-//! The producer snapshots in a log's folder: which there are, and which of them are not on disk
-//! yet.
+//! Tracks the producer snapshots (`<offset>.snapshot`) in a log's folder. Recovery and truncation
+//! rebuild the producer state from a snapshot and the batches after it, instead of the whole log.
+//!
+//! Writing a snapshot does not fsync it. `LogSync` does that later, for the offsets in `unsynced`.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -26,7 +28,7 @@ pub struct SnapshotFiles {
     file_system: FileSystem,
     folder: PathBuf,
     offsets: BTreeSet<i64>,
-    /// Written, and not known to be on disk.
+    /// The offsets of snapshots that were written and may still need an fsync.
     unsynced: BTreeSet<i64>,
 }
 
@@ -63,8 +65,8 @@ impl SnapshotFiles {
         Ok(ProducerSnapshot::default())
     }
 
-    /// The producers after `segments`, which end at `offset`: the newest snapshot, and the batches
-    /// that follow it.
+    /// Rebuilds the producer state: loads the newest snapshot at or before `offset`, then replays
+    /// the batches from there to the end of `segments`, even if that is after `offset`.
     pub fn replay(
         &mut self,
         segments: &[Arc<Segment>],
@@ -86,6 +88,8 @@ impl SnapshotFiles {
         Ok(())
     }
 
+    /// Deletes the snapshots whose offsets match. After a truncation, a snapshot beyond the log's
+    /// end must go: it describes batches that no longer exist, and a later replay could load it.
     pub fn remove_if(&mut self, is_unwanted: impl Fn(i64) -> bool) -> Result<(), StorageError> {
         let unwanted: Vec<i64> =
             self.offsets.iter().copied().filter(|&offset| is_unwanted(offset)).collect();

@@ -1,4 +1,4 @@
-//! Configs of topics, brokers, groups and other resources.
+//! Admin requests that read and change the configs of topics, brokers, groups and other resources.
 
 use std::collections::BTreeMap;
 
@@ -79,6 +79,7 @@ impl ConfigResource {
         Self { kind: ConfigResourceType::from_wire(kind), name: name.to_owned() }
     }
     /// The broker that must receive the request, since each broker only knows its own config.
+    /// `None` if any broker can answer, as for the defaults of all brokers.
     fn only_at(&self) -> Option<BrokerId> {
         let of_broker =
             matches!(self.kind, ConfigResourceType::Broker | ConfigResourceType::BrokerLogger);
@@ -138,7 +139,7 @@ impl ConfigSource {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigEntry {
     pub name: String,
-    /// Null if it is sensitive or not set.
+    /// `None` if it is sensitive or not set.
     pub value: Option<String>,
     pub source: ConfigSource,
     /// Whether it cannot change at run time.
@@ -146,7 +147,7 @@ pub struct ConfigEntry {
     pub is_sensitive: bool,
     /// The values from all origins (origin, key, value), in order of precedence.
     pub synonyms: Vec<(ConfigSource, String, Option<String>)>,
-    /// The description, if requested.
+    /// The description of the key. `describe_configs` does not ask the broker for it.
     pub documentation: Option<String>,
 }
 
@@ -168,7 +169,7 @@ impl ConfigEntry {
     }
 }
 
-/// KIP-339.
+/// What IncrementalAlterConfigs does to a key (KIP-339).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConfigOperation {
     Set,

@@ -195,7 +195,8 @@ async fn run_action(arguments: &ConsumerGroups, admin: &Admin) -> anyhow::Result
     }
 }
 
-/// Refuses combinations of flags that clap accepts and Kafka's tool does not.
+/// Refuses combinations of flags that clap accepts and Kafka's tool does not. Also warns if
+/// `--reset-offsets` has neither `--execute` nor `--dry-run`.
 fn check(arguments: &ConsumerGroups) -> anyhow::Result<()> {
     let ConsumerGroups { list, describe, delete, reset_offsets, delete_offsets, .. } = arguments;
     let actions = [*list, *describe, *delete, *reset_offsets, *delete_offsets];

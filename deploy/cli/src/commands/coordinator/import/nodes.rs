@@ -1,4 +1,6 @@
-//! Reads znodes from the source and from the copy, with ZooKeeper's protocol.
+//! Reads and compares znodes for `ottla coordinator import`, which copies the tree of a running
+//! ZooKeeper or coordinator (the source) to a coordinator (the copy). Both are read with
+//! ZooKeeper's protocol, so that the import can find the znodes that differ.
 
 use anyhow::Context as _;
 use ottla_common::coordination::protocol::{Acl, CreateMode};
@@ -14,7 +16,7 @@ pub const OWN: &str = "/zookeeper";
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Node {
     pub path: String,
-    /// Clients can tell no data from empty data.
+    /// `None` is null data, which clients can distinguish from empty data.
     pub data: Option<Vec<u8>>,
     pub acl: Vec<Acl>,
     pub stat: Stat,
@@ -103,8 +105,9 @@ fn acl_of(entry: messages::Acl) -> Acl {
 }
 
 impl Node {
-    /// The mode of the znode; `None` if it is ephemeral. ZooKeeper shows containers and znodes with
-    /// a TTL as persistent ones.
+    /// The mode of the znode; `None` if it is ephemeral. Servers encode containers and TTLs in
+    /// `ephemeral_owner`, but ZooKeeper and the coordinator send clients 0 instead, so such znodes
+    /// read from them count as persistent.
     pub fn mode(&self) -> Option<CreateMode> {
         match self.stat.ephemeral_owner {
             0 => Some(CreateMode::Persistent),
@@ -129,7 +132,7 @@ impl Node {
         self.data == other.data && self.has_acl_of(other)
     }
 
-    /// Compares the ACLs, ignoring order and duplicates.
+    /// Compares the ACLs, ignoring order and duplicates: neither changes who has access.
     pub fn has_acl_of(&self, other: &Self) -> bool {
         let sorted = |node: &Self| {
             let mut acl = node.acl.clone();
@@ -140,7 +143,7 @@ impl Node {
         sorted(self) == sorted(other)
     }
 
-    /// Compares versions and times.
+    /// Compares the data and ACL versions and the times, which the import preserves.
     pub fn has_stat_of(&self, source: &Self) -> bool {
         let compared = |stat: &Stat| (stat.version, stat.aversion, stat.ctime, stat.mtime);
         compared(&self.stat) == compared(&source.stat)
