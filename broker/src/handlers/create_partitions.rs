@@ -26,7 +26,8 @@ use super::dedup::keep_first;
 use crate::controller::admin::AdminError;
 use crate::metadata::image::is_internal_name;
 
-/// The first version that returns an error when the quota is exceeded.
+/// The first version that returns an error when the quota for creating and deleting partitions
+/// (KIP-599) is exceeded. Clients of older versions are only throttled.
 const STRICT_FROM: i16 = 3;
 
 pub async fn handle(
@@ -63,7 +64,8 @@ async fn grow(
         let message = "The partitions of an internal topic cannot be changed.".to_owned();
         return Err((ErrorCode::InvalidTopicException, Some(message)));
     }
-    // Use the newest image: the previous request may have created the topic.
+    // `context.image` is the metadata as of this request's arrival. Use the newest instead: the
+    // previous request may have created the topic since.
     let image = context.parts.image.load();
     let Some(topic) = image.topic(&asked.name) else {
         return Err((ErrorCode::UnknownTopicOrPartition, None));

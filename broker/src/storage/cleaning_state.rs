@@ -25,18 +25,20 @@ impl CleaningState {
         !(state.in_progress || state.is_moving || is_excluded)
     }
 
+    /// Checks nothing. The cleaner holds its `choosing` lock from `is_available` to this call, so
+    /// that two of its threads cannot pick the same log.
     pub fn begin(&self) {
         self.state.lock().in_progress = true;
     }
 
-    /// After a failure, other logs get their turn until `paused_until_ms`.
+    /// Ends a pass. After a failure, other logs get their turn until `paused_until_ms`.
     pub fn end(&self, paused_until_ms: Option<u64>) {
         let mut state = self.state.lock();
         state.in_progress = false;
         state.paused_until_ms = paused_until_ms.unwrap_or(state.paused_until_ms);
     }
 
-    /// Retention has to wait meanwhile.
+    /// Whether a pass is running. Retention deletes no segments during a pass.
     pub fn is_in_progress(&self) -> bool {
         self.state.lock().in_progress
     }
@@ -51,7 +53,7 @@ impl CleaningState {
         self.state.lock().is_moving = is_moving;
     }
 
-    /// Excludes the log until the broker restarts.
+    /// Excludes the log from compaction until the broker restarts.
     pub fn set_uncleanable(&self, reason: String) {
         self.state.lock().uncleanable = Some(reason);
     }

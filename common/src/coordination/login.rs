@@ -2,9 +2,9 @@
 //!
 //! | key | meaning |
 //! |---|---|
-//! | `coordinator.user`, `coordinator.password` | a `digest` identity |
+//! | `coordinator.user`, `coordinator.password` | a login with ZooKeeper's `digest` scheme |
 //! | `coordinator.ssl.enable` | whether to use TLS |
-//! | `coordinator.ssl.*` | Kafka's `ssl.*` keys; a key store gives an `x509` identity |
+//! | `coordinator.ssl.*` | Kafka's `ssl.*` keys; a key store's certificate is an `x509` login |
 
 use std::io;
 
@@ -32,6 +32,7 @@ impl CoordinatorLogin {
         let filled = |key| get(key).filter(|value| !value.is_empty());
         let digest = match (filled(USER), filled(PASSWORD)) {
             (None, None) => None,
+            // The coordinator takes the text before the first colon as the user name.
             (Some(user), Some(_)) if user.contains(':') => {
                 return Err(format!("{USER} must not contain a colon"));
             }

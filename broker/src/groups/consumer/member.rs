@@ -62,7 +62,7 @@ pub struct ConsumerMember {
     pub topic_names: BTreeSet<KafkaString>,
     /// A regular expression for more topics; empty if there is none.
     pub topic_regex: KafkaString,
-    /// The matches of `topic_regex` that it may not describe, as of its last heartbeat. Not
+    /// The matches of `topic_regex` that ACLs do not let it describe, as of its last heartbeat. Not
     /// recorded: each heartbeat finds them again before it hands out an assignment.
     pub hidden_topics: BTreeSet<KafkaString>,
     /// How long it may take to revoke partitions.
@@ -133,6 +133,7 @@ impl ConsumerMember {
         }
     }
 
+    /// Applies its metadata record. `detached` copies a string out of the record's buffer.
     pub fn set_metadata(&mut self, value: &ConsumerGroupMemberMetadataValue) {
         let detached = |text: &Option<KafkaString>| text.as_ref().map(KafkaString::detached);
         self.instance_id = detached(&value.instance_id);

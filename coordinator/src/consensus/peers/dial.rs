@@ -21,7 +21,8 @@ use crate::limits::{PEER_HANDSHAKE_DEADLINE_MS, PEER_SILENCE_MAX_MS};
 const PAUSE_MIN_MS: u64 = 20;
 const PAUSE_MAX_MS: u64 = 1_000;
 
-/// Keeps a connection to a member open until it is removed or this member stops.
+/// Keeps a connection to the member `to` open until this member stops. If `to` is removed or its
+/// address changes, dropping its `Peer` aborts this task.
 pub async fn dial<M, R>(shared: Weak<Shared<M, R>>, to: MemberId, address: String)
 where
     M: WireMessage,
@@ -138,6 +139,7 @@ impl<M: WireMessage, R: Receiver<M>> Shared<M, R> {
             tracing::debug!(member_id = %to, address, %error, "cannot reach a member");
             return;
         }
+        // Every attempt may fail in the same way, so throttle the warning per address and error.
         let refusal = format!("{address}: {error}");
         if let Some(refusals) = self.refusals.count(refusal) {
             tracing::warn!(member_id = %to, address, %error, refusals, "a member is refused");

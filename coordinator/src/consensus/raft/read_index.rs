@@ -20,6 +20,7 @@ impl PendingReads {
 
 impl Raft {
     /// Requests a read index. The result arrives in [`Ready::reads`](super::Ready::reads).
+    /// It has no index if too many reads are waiting, or if this member stops leading first.
     pub fn request_read(&mut self, id: u64, now_ms: u64) -> Result<(), NotLeader> {
         self.advance_clock(now_ms);
         let at_once = self.is_sure_to_lead();
@@ -47,6 +48,8 @@ impl Raft {
         self.leading.as_ref().is_some_and(|leading| self.log.commit() >= leading.first_index)
     }
 
+    /// Answers the waiting reads whose round of heartbeats a majority has acknowledged, or all of
+    /// them if the leader holds its lease. Answers none before an entry of its term is committed.
     pub(super) fn answer_reads(&mut self) {
         if self.leading.as_ref().is_none_or(|leading| leading.reads.0.is_empty()) {
             return;

@@ -154,8 +154,8 @@ impl TransactionState {
     /// Decides about the batches of a partition. `joined` is the number of the last transaction
     /// that the partition was added to.
     ///
-    /// Must be called after such a batch was seen: no transaction ends before its batches have, so
-    /// this is theirs.
+    /// Call it only while the partition has a batch. A transaction does not end before its batches
+    /// are delivered or dropped, so the batch then belongs to the current transaction.
     pub fn admit(&mut self, joined: u64) -> Admission {
         match (&self.phase, &self.failure, self.current) {
             (Phase::Stopped(error), ..) => Admission::Drop(error.clone()),
@@ -192,7 +192,8 @@ impl TransactionState {
         }
     }
 
-    /// Records that a record was not delivered. Must be called before its caller learns that.
+    /// Fails the transaction because a record was not delivered. Call it before the application
+    /// sees the error: otherwise it could commit the transaction without that record.
     pub fn lost(&mut self, error: &ClientError) {
         if self.accepts_batches() {
             self.fail(error.clone(), RefusedBy::Partition);

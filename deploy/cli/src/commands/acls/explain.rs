@@ -56,6 +56,7 @@ pub async fn run(context: &Context, arguments: &ExplainArguments) -> anyhow::Res
                 "name the client's address with --host, because of: {acl}"
             )));
         }
+        // No ACL that applies to this user names a host, so any address gives the same answer.
         (None, None) => IpAddr::from([127, 0, 0, 1]),
     };
     let (policy, acls) = (policy(&admin).await?, acls.into_iter().collect::<AclSet>());

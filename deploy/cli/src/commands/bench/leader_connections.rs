@@ -1,4 +1,5 @@
-//! Connections to the leaders of a topic, each with some of the topic's partitions.
+//! A benchmark's connections to the leaders of a topic, each with some of the topic's partitions,
+//! and the budget of records and time that ends the run.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,9 +24,9 @@ pub fn options(cluster: &Cluster) -> ClientOptions {
     ClientOptions { security, ..ClientOptions::named("ottla-bench") }
 }
 
-/// Opens `connections` to each leader and distributes its partitions over them. With fewer
-/// partitions than connections, they share partitions if `shared` (producers); otherwise fewer are
-/// opened (consumers).
+/// Opens up to `connections` connections to each leader and distributes its partitions over them.
+/// If a leader has fewer partitions than that, several connections use the same partition if
+/// `shared` (producers); otherwise it gets one connection per partition (consumers).
 pub async fn open(
     cluster: &Cluster,
     topic: &TopicMetadata,
