@@ -9,6 +9,8 @@
 //! Errors never quote the text, since any word in it may be a password.
 
 use std::collections::BTreeMap;
+use std::iter::Peekable;
+use std::str::Chars;
 
 use crate::config::Secret;
 
@@ -79,7 +81,9 @@ impl LoginModule {
 
 /// Quotes a value for a JAAS text.
 pub fn quoted(value: &str) -> String {
-    format!("\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\""))
+    let escaped = value.replace('\\', "\\\\").replace('"', "\\\"");
+    // For Java, the end of a line also ends a quoted text.
+    format!("\"{}\"", escaped.replace('\n', "\\n").replace('\r', "\\r"))
 }
 
 /// A piece of a JAAS text.
@@ -110,17 +114,7 @@ pub fn tokens(text: &str) -> Result<Vec<Token>, String> {
                     last = c;
                 }
             }
-            '"' => {
-                let mut quoted = String::new();
-                loop {
-                    match chars.next().ok_or("a quoted text has no end")? {
-                        '"' => break,
-                        '\\' => quoted.extend(chars.next()),
-                        c => quoted.push(c),
-                    }
-                }
-                tokens.push(Token::Text(quoted));
-            }
+            '"' | '\'' => tokens.push(Token::Text(read_quoted(&mut chars, c)?)),
             c => {
                 let mut word = c.to_string();
                 let ends = |c: &char| c.is_whitespace() || "{};=\"".contains(*c);
@@ -132,6 +126,43 @@ pub fn tokens(text: &str) -> Result<Vec<Token>, String> {
         }
     }
     Ok(tokens)
+}
+
+/// Reads up to and including the closing `quote`.
+fn read_quoted(chars: &mut Peekable<Chars<'_>>, quote: char) -> Result<String, String> {
+    let mut text = String::new();
+    loop {
+        match chars.next().ok_or("a quoted text has no end")? {
+            '\\' => text.extend(read_escaped(chars)),
+            c if c == quote => return Ok(text),
+            c => text.push(c),
+        }
+    }
+}
+
+/// Reads what follows a backslash, as Java's `StreamTokenizer` does, which parses JAAS text for
+/// Kafka and ZooKeeper.
+fn read_escaped(chars: &mut Peekable<Chars<'_>>) -> Option<char> {
+    let first = chars.next()?;
+    let Some(mut code) = first.to_digit(8) else {
+        return Some(match first {
+            'a' => '\x07',
+            'b' => '\x08',
+            'f' => '\x0c',
+            'n' => '\n',
+            'r' => '\r',
+            't' => '\t',
+            'v' => '\x0b',
+            other => other,
+        });
+    };
+    // An octal number of at most 0o377.
+    let more_digits = if first <= '3' { 2 } else { 1 };
+    for _ in 0..more_digits {
+        let Some(digit) = chars.next_if(|c| c.is_digit(8)) else { break };
+        code = code * 8 + digit.to_digit(8)?;
+    }
+    char::from_u32(code)
 }
 
 #[cfg(test)]
@@ -148,6 +179,20 @@ mod tests {
         let users = module.users();
         let users: Vec<_> = users.iter().map(|(name, pw)| (name.as_str(), pw.expose())).collect();
         assert_eq!(users, [("bob", password), ("c", ";")]);
+    }
+
+    #[test]
+    fn quotes_and_escapes_are_javas() {
+        let value = |text: &str| {
+            let module = LoginModule::parse(&format!("a.B required p={text};")).unwrap();
+            module.option("p").unwrap().expose().to_owned()
+        };
+        assert_eq!(value(r#"'a "b" = c;'"#), r#"a "b" = c;"#);
+        assert_eq!(value(r"'it\'s'"), "it's");
+        assert_eq!(value(r#""it's""#), "it's");
+        assert_eq!(value(r#""\t\n\q\\""#), "\t\nq\\");
+        assert_eq!(value(r#""\1011\477\18""#), "A1'7\u{1}8");
+        assert_eq!(quoted("a\nb"), r#""a\nb""#);
     }
 
     #[test]
