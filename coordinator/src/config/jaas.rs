@@ -14,50 +14,42 @@ use ottla_common::config::Secret;
 use ottla_common::jaas::{self, Token};
 
 /// The users in the section `Server` and their passwords. `None` if the file has no such section.
-/// An error quotes only the word found in the place of a section name or a login module.
+/// Any word of the file may be a password, so an error quotes none but a login module's name.
 pub fn server_users(text: &str) -> Result<Option<BTreeMap<String, Secret>>, String> {
-    let mut tokens = tokens(text)?.into_iter();
+    let mut tokens = jaas::tokens(text)?.into_iter().peekable();
+    let mut number = 0;
     while let Some(name) = tokens.next() {
-        if tokens.next().as_deref() != Some("{") {
-            return Err(format!("expected {{ behind the section {name:?}"));
+        number += 1;
+        if tokens.next() != Some(Token::Sign('{')) {
+            return Err(format!("expected {{ behind the name of section {number}"));
         }
-        let section: Vec<String> = tokens.by_ref().take_while(|token| token != "}").collect();
-        // Skip the semicolon after the section.
-        let rest = tokens.as_slice();
-        if rest.first().is_some_and(|token| token == ";") {
-            tokens.next();
-        }
-        if name == "Server" {
+        let section: Vec<Token> =
+            tokens.by_ref().take_while(|it| *it != Token::Sign('}')).collect();
+        tokens.next_if_eq(&Token::Sign(';'));
+        if matches!(name, Token::Text(name) if name == "Server") {
             return users(&section).map(Some);
         }
     }
     Ok(None)
 }
 
-fn users(section: &[String]) -> Result<BTreeMap<String, Secret>, String> {
-    let module = section.first().ok_or("the section Server names no login module")?;
+fn users(section: &[Token]) -> Result<BTreeMap<String, Secret>, String> {
+    let module = match section.first() {
+        Some(Token::Text(module)) if module.ends_with("Module") => module,
+        _ => return Err("the section Server names no login module".to_owned()),
+    };
     if !module.ends_with("DigestLoginModule") {
         return Err(format!("the login module {module} is not offered, only DigestLoginModule"));
     }
     let mut users = BTreeMap::new();
     for triple in section.windows(3) {
-        if let [name, equals, password] = triple
-            && equals == "="
+        if let [Token::Text(name), Token::Sign('='), Token::Text(password)] = triple
             && let Some(user) = name.strip_prefix("user_")
         {
             users.insert(user.to_owned(), Secret::new(password.clone()));
         }
     }
     Ok(users)
-}
-
-/// Splits the text into words, quoted strings and the characters `{ } ; =`.
-fn tokens(text: &str) -> Result<Vec<String>, String> {
-    let as_text = |token| match token {
-        Token::Sign(sign) => sign.to_string(),
-        Token::Text(text) => text,
-    };
-    Ok(jaas::tokens(text)?.into_iter().map(as_text).collect())
 }
 
 #[cfg(test)]
@@ -74,6 +66,15 @@ mod tests {
         assert_eq!(users, [("bob", "a \"b\" ;{}"), ("super", "super_secret")]);
         assert!(server_users("").unwrap().is_none());
         assert!(server_users("Client { a.B required; };").unwrap().is_none());
+    }
+
+    #[test]
+    fn a_password_is_neither_syntax_nor_part_of_an_error() {
+        let text = r#"Server { DigestLoginModule required user_a="}" user_b="="; };"#;
+        assert_eq!(server_users(text).unwrap().unwrap().len(), 2);
+        for broken in ["Client { M required password=ab}hush; };", "Server { hush; };"] {
+            assert!(!server_users(broken).unwrap_err().contains("hush"), "{broken}");
+        }
     }
 
     #[test]
