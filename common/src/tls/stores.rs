@@ -49,15 +49,18 @@ pub fn certified_key(store: &Store) -> Result<Arc<CertifiedKey>, TlsError> {
     Ok(Arc::new(CertifiedKey::new(chain, key)))
 }
 
-/// The certificates in a store that belong to no key.
+/// The certificates in a store that belong to no key and, as in Java, each key's own certificate:
+/// with a self-signed one, the same file is often key store and trust store.
 pub fn trusted(store: &Store) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let read = read(store).map_err(|reason| TlsError::store(store, reason))?;
-    if read.certificates.is_empty() {
+    let mut certificates = read.certificates;
+    certificates.extend(read.keys.into_iter().filter_map(|(_, chain)| chain.into_iter().next()));
+    if certificates.is_empty() {
         let reason = "no certificate to trust is in it (in PKCS #12, only those count that keytool \
                       has marked as trusted; a PEM file needs no mark)";
         return Err(TlsError::store(store, reason));
     }
-    Ok(read.certificates)
+    Ok(certificates)
 }
 
 /// The file that `SSL_CERT_FILE` names, or else the operating system's.

@@ -80,6 +80,16 @@ fn replace(path: &Path, name: &str) {
 }
 
 #[tokio::test]
+async fn a_key_store_that_serves_as_trust_store_trusts_its_own_certificate() {
+    for name in ["server.jks", "server.p12"] {
+        let server = options(name, name, ClientAuth::Need);
+        let subject = shake(&server, Some("server.pem")).await.unwrap();
+        assert_eq!(subject.as_deref(), Some("CN=localhost"));
+        assert!(shake(&server, Some("client.pem")).await.is_err(), "{name}");
+    }
+}
+
+#[tokio::test]
 async fn replaced_certificates_are_picked_up_and_bad_ones_are_not() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("key.pem");
@@ -290,7 +300,7 @@ async fn certificates_of_version_1_are_believed_as_java_believes_them() {
 #[tokio::test]
 async fn a_certificate_that_stands_in_the_trust_store_is_believed() {
     let mut options = options("server.pem", "stranger.pem", ClientAuth::Need);
-    assert!(Acceptor::new(&options).is_err(), "a key is no trust");
+    assert!(shake(&options, Some("stranger.pem")).await.is_ok());
     let own = stores::read(&store("stranger.pem", "")).unwrap().keys.remove(0).1.remove(0);
     let verifier = Verifier::new(vec![own.clone()], true, &Arc::new(ring::default_provider()));
     let verifier = verifier.unwrap();
