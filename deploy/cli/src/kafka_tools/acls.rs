@@ -62,6 +62,9 @@ pub struct Acls {
     /// Do not ask for confirmation.
     #[arg(long)]
     force: bool,
+    /// Many guides write `--cluster kafka-cluster`; Kafka's tool ignores the word.
+    #[arg(hide = true, requires = "cluster", value_parser = [CLUSTER_NAME])]
+    cluster_name: Option<String>,
 }
 
 pub fn typed_principal(text: &str) -> Result<Principal, InvalidPrincipal> {
@@ -120,9 +123,24 @@ impl Acls {
         AclFilter { resource_type, name, pattern_type, ..AclFilter::default() }
     }
 
+    /// Why Kafka's tool changes no ACL of such a resource, although a flag names it.
+    fn reason_to_skip(&self, resource_type: ResourceType) -> Option<&'static str> {
+        let is_literal = self.resource_pattern_type == PatternFilter::Only(PatternType::Literal);
+        if resource_type == ResourceType::Cluster && !is_literal {
+            return Some("--cluster needs the pattern type literal");
+        }
+        let has_role = self.operations.producer || self.operations.consumer;
+        let is_unused = has_role && self.operations.of_roles(resource_type).is_empty();
+        is_unused.then_some("the role needs no right on it")
+    }
+
     fn changes(&self) -> anyhow::Result<Vec<Change>> {
         let mut changes = Vec::new();
         for resource in self.resources.named() {
+            if let Some(reason) = self.reason_to_skip(resource.0) {
+                eprintln!("Warning: the resource of type {} is left out: {reason}", resource.0);
+                continue;
+            }
             // `or_all` turns an empty list into one `None`: naming no operation means `All`.
             let operations = or_all(self.operations.on(resource.0)?).into_iter();
             let operations: Vec<_> =
@@ -312,4 +330,26 @@ fn entry_lines<'a>(entries: impl IntoIterator<Item = &'a AclEntry>) -> String {
         )
     });
     lines.collect::<Vec<_>>().join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The types of the resources whose ACLs these flags add.
+    fn changed(flags: &str) -> Vec<ResourceType> {
+        let line =
+            format!("kafka-acls --bootstrap-server h:1 --add --allow-principal User:a {flags}");
+        let changes = Acls::try_parse_from(line.split(' ')).unwrap().changes().unwrap();
+        changes.iter().filter_map(|change| change.resource.resource_type).collect()
+    }
+
+    #[test]
+    fn resources_count_as_in_kafkas_tool() {
+        use ResourceType::{Cluster, Topic};
+        assert_eq!(changed("--topic t --cluster"), [Topic, Cluster]);
+        assert_eq!(changed("--topic t --cluster --resource-pattern-type prefixed"), [Topic]);
+        assert_eq!(changed("--cluster kafka-cluster --operation Create"), [Cluster]);
+        assert_eq!(changed("--producer --topic t --group g --cluster"), [Topic]);
+    }
 }

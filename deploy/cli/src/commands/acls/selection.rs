@@ -65,11 +65,8 @@ impl OperationArguments {
         self.operation.is_empty() && !self.producer && !self.consumer
     }
 
-    /// The operations on a resource of this type; empty if no flag names any.
-    ///
-    /// # Errors
-    /// If an ACL for the resource would have no effect.
-    pub fn on(&self, resource_type: ResourceType) -> anyhow::Result<Vec<AclOperation>> {
+    /// What --producer and --consumer need on a resource of this type.
+    pub fn of_roles(&self, resource_type: ResourceType) -> Vec<AclOperation> {
         use AclOperation::{Create, Describe, Read, Write};
         let (of_producer, of_consumer): (&[_], &[_]) = match resource_type {
             ResourceType::Topic => (&[Write, Describe, Create], &[Read, Describe]),
@@ -77,9 +74,17 @@ impl OperationArguments {
             ResourceType::Group => (&[], &[Read]),
             _ => (&[], &[]),
         };
+        let of_producer = of_producer.iter().filter(|_| self.producer);
+        of_producer.chain(of_consumer.iter().filter(|_| self.consumer)).copied().collect()
+    }
+
+    /// The operations on a resource of this type; empty if no flag names any.
+    ///
+    /// # Errors
+    /// If an ACL for the resource would have no effect.
+    pub fn on(&self, resource_type: ResourceType) -> anyhow::Result<Vec<AclOperation>> {
         let mut operations = self.operation.clone();
-        operations.extend(of_producer.iter().filter(|_| self.producer));
-        operations.extend(of_consumer.iter().filter(|_| self.consumer));
+        operations.extend(self.of_roles(resource_type));
         operations.sort();
         operations.dedup();
         if operations.is_empty() && !self.is_empty() {
