@@ -87,7 +87,8 @@ impl ClassicGroup {
                     || self.joining_count < size_max && (can_give_id || !id.is_empty())
             }
             State::CompletingRebalance | State::Stable => {
-                self.members.contains_key(id) || self.members.len() < size_max
+                self.members.contains_key(id)
+                    || self.members.len() < size_max && (can_give_id || !id.is_empty())
             }
         }
     }
