@@ -85,8 +85,8 @@ impl ImportRecord {
 
     /// Records a complete run.
     pub fn add_run(&mut self, run: Run) {
-        self.content.runs.retain(|known| !is_within(&known.path, &run.path));
         if run.missing.len() <= MISSING_MAX {
+            self.content.runs.retain(|known| !is_within(&known.path, &run.path));
             self.content.runs.push(run);
         }
     }
@@ -169,5 +169,8 @@ mod tests {
         record.add_run(Run { path: "/".to_owned(), source_zxid: 12, missing: Vec::new() });
         assert!(covers(&record, "/a/secret/b", 12) && covers(&record, "/c", 1));
         assert_eq!(record.content.runs.len(), 1);
+        let missing = vec!["/c".to_owned(); MISSING_MAX + 1];
+        record.add_run(Run { path: "/".to_owned(), source_zxid: 14, missing });
+        assert!(covers(&record, "/a", 12) && !covers(&record, "/a", 13));
     }
 }
