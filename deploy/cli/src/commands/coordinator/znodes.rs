@@ -245,16 +245,21 @@ async fn watch(
 ) -> anyhow::Result<()> {
     let mut remaining = max_changes.unwrap_or(u64::MAX);
     let mut subscription = Subscription::open(client, path);
+    let mut has_begun = false;
     while remaining > 0 {
         match subscription.next().await {
             None => bail!("lost the connection to the coordinator"),
             Some(SubscriptionEvent::Snapshot { zxid, nodes }) => {
+                if std::mem::replace(&mut has_begun, true) {
+                    eprintln!("Warning: reconnected; changes up to zxid {} may be missing", zxid.0);
+                }
                 for node in nodes.iter().filter(|_| snapshot) {
                     print_change(output, zxid.0, "is", &node.path, &node.data)?;
                 }
             }
             Some(SubscriptionEvent::Changes { zxid, changes }) => {
-                for change in &changes {
+                for change in changes.iter().take(usize::try_from(remaining).unwrap_or(usize::MAX))
+                {
                     let kind = match change.kind {
                         ChangeKind::Created => "created",
                         ChangeKind::DataSet => "set",
