@@ -69,11 +69,12 @@ pub async fn run(
     for reader in readers {
         running.spawn(reader.run(Arc::clone(&budget)));
     }
-    let mut latency = Histogram::default();
+    let (mut latency, mut elapsed) = (Histogram::default(), Duration::ZERO);
     while let Some(ended) = running.join_next().await {
-        latency.merge(&ended.context("a reader ended")??);
+        let reading = ended.context("a reader ended")??;
+        latency.merge(&reading.latency);
+        elapsed = elapsed.max(reading.ended_at.duration_since(started));
     }
-    let elapsed = started.elapsed();
     drop(progress);
     let summary = Summary::new("consume", elapsed, &counters, settings);
     if summary.records == 0 {
@@ -128,15 +129,22 @@ struct Reader {
     offsets: BTreeMap<i32, i64>,
 }
 
+/// What one reader has measured.
+struct Reading {
+    latency: Histogram,
+    /// Without a final wait for records that did not come.
+    ended_at: Instant,
+}
+
 impl Reader {
-    async fn run(mut self, budget: Arc<Budget>) -> anyhow::Result<Histogram> {
+    async fn run(mut self, budget: Arc<Budget>) -> anyhow::Result<Reading> {
         let mut latency = Histogram::default();
         let mut last_record = Instant::now();
         while !budget.is_over() && !self.offsets.is_empty() {
             // --records waits beyond the high watermark, since the last records may not be
             // committed yet. Give up if they do not arrive.
             if !self.arguments.follow && last_record.elapsed() > self.idle_timeout {
-                break;
+                return Ok(Reading { latency, ended_at: last_record });
             }
             let sent = Instant::now();
             let response = self.leader.connection.send(&self.request()?).await?;
@@ -148,7 +156,7 @@ impl Reader {
                 last_record = Instant::now();
             }
         }
-        Ok(latency)
+        Ok(Reading { latency, ended_at: Instant::now() })
     }
 
     fn request(&self) -> anyhow::Result<FetchRequest> {

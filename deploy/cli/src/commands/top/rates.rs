@@ -48,8 +48,10 @@ impl TrafficReading {
             let response = tokio::time::timeout(BROKER_TIMEOUT, sending).await;
             (id, response.ok().and_then(Result::ok).and_then(|response| traffic::get(&response)))
         };
+        // Before the wait: healthy brokers answer at once, however long another one hangs.
+        let read_at = Instant::now();
         let brokers = futures_util::future::join_all(ids.map(report_of)).await;
-        Ok(Self { read_at: Instant::now(), brokers: brokers.into_iter().collect() })
+        Ok(Self { read_at, brokers: brokers.into_iter().collect() })
     }
 
     pub fn require_report(&self) -> anyhow::Result<()> {
