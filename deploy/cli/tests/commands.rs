@@ -173,3 +173,16 @@ fn formatting_storage_changes_nothing_and_says_so() {
     assert!(!data.exists());
     assert!(run(&["info", "-c", file]).contains("The broker creates"));
 }
+
+#[test]
+fn a_subscription_pattern_is_validated_as_the_broker_does() {
+    let dir = tempfile::tempdir().unwrap();
+    assert_eq!(ottla(&["kafka-links", dir.path().to_str().unwrap()]).0, 0);
+    let verdict = |pattern: &str| {
+        let mut tool = Command::new(dir.path().join("kafka-consumer-groups.sh"));
+        String::from_utf8(tool.args(["--validate-regex", pattern]).output().unwrap().stdout)
+            .unwrap()
+    };
+    assert!(verdict(r"\Qa.b\E").contains("is valid"));
+    assert!(verdict(&"a".repeat(5_000)).contains("is invalid: longer than"));
+}

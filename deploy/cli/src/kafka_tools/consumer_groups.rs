@@ -150,7 +150,7 @@ fn print_error(message: impl Display) -> anyhow::Result<()> {
 pub async fn run(arguments: &ConsumerGroups) -> anyhow::Result<()> {
     check(arguments)?;
     if let Some(regex) = &arguments.validate_regex {
-        return match regex::Regex::new(regex) {
+        return match ottla_broker::groups::consumer::subscription::compile(regex) {
             Ok(_) => print(format_args!("The regular expression `{regex}` is valid.")),
             Err(error) => {
                 print(format_args!("The regular expression `{regex}` is invalid: {error}."))
