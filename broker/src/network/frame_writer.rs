@@ -22,9 +22,16 @@ use super::reply::Close;
 use super::transport::Transport;
 use crate::limits;
 
+const PAGE_SIZE: usize = 4096;
+
+/// Where in a page of memory a chunk begins. rustls copies each record to a few bytes behind the
+/// start of a page. AMD processors copy ten times slower if the source is up to 32 bytes before
+/// that place in its own page, which halves the throughput of a consumer.
+const CHUNK_PAGE_OFFSET: usize = PAGE_SIZE / 2 + 16;
+
 thread_local! {
     /// The plaintext of a chunk. It is needed only until it is encrypted, so connections share it.
-    static CHUNK: RefCell<Vec<u8>> = RefCell::new(vec![0; limits::TLS_CHUNK_SIZE]);
+    static CHUNK: RefCell<Vec<u8>> = RefCell::new(vec![0; limits::TLS_CHUNK_SIZE + PAGE_SIZE]);
 }
 
 #[derive(Debug)]
@@ -149,7 +156,9 @@ impl FrameWriter {
             if !self.has_encrypted {
                 return Poll::Ready(Ok(()));
             }
-            CHUNK.with_borrow_mut(|chunk| {
+            CHUNK.with_borrow_mut(|memory| {
+                let start = CHUNK_PAGE_OFFSET.wrapping_sub(memory.as_ptr().addr()) % PAGE_SIZE;
+                let (chunk, _) = memory.split_at_mut(start).1.split_at_mut(limits::TLS_CHUNK_SIZE);
                 let plaintext = self.take_chunk(chunk)?;
                 session.encrypt(plaintext).map_err(Close::Socket)
             })?;
