@@ -113,7 +113,7 @@ pub struct Ready {
 pub struct ReadDone {
     pub id: u64,
     /// Once this index is applied, the state is as new as the request. `None` means that this
-    /// member is no longer the leader: ask again.
+    /// member is no longer the leader, or has too many reads waiting: ask again.
     pub index: Option<u64>,
 }
 
