@@ -153,7 +153,8 @@ def throughput(server, seconds):
 
 def handshakes(server, seconds):
     clients = os.cpu_count()
-    with multiprocessing.Pool(clients) as pool:
+    # The pool ends its processes with SIGTERM, which they must not handle as this one does.
+    with multiprocessing.Pool(clients, signal.signal, (signal.SIGTERM, signal.SIG_DFL)) as pool:
         pool.starmap(count_connections, [(server.port, WARM_UP_SECONDS)] * clients)
         before = server.cpu_seconds()
         count = sum(pool.starmap(count_connections, [(server.port, seconds)] * clients))
