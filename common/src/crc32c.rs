@@ -22,7 +22,7 @@ pub fn append(before: u32, bytes: &[u8]) -> u32 {
 /// The checksum of two pieces together, from their checksums and the length of the second.
 ///
 /// It is `first * x^(8 * length) + second`, modulo the generator. `crc_fast` has this too, but
-/// builds matrices for it, which takes longer than checksumming a batch again.
+/// builds matrices on each call, and topics with `LogAppendTime` need it for every batch.
 pub fn combine(first: u32, second: u32, second_length: usize) -> u32 {
     let (mut shifted, mut power, mut length) = (first, X_TO_THE_8, second_length);
     while length > 0 {

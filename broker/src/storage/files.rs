@@ -407,8 +407,8 @@ impl DataFile {
     pub fn set_length(&self, length: u64) -> io::Result<()> {
         self.file_system.before(FileOperation::SetLength, &self.path)?;
         let file = self.handle()?;
-        // Not only to save the call: ext4 starts to write a file when it is closed after it was
-        // truncated to nothing, even if it was empty. For thousands of files that takes seconds.
+        // After a truncation to length 0, even of an empty file, ext4 starts writeback when the
+        // file is closed (`auto_da_alloc`). For thousands of files that takes seconds.
         if file.metadata()?.len() == length {
             return Ok(());
         }

@@ -76,7 +76,7 @@ impl ClassicGroup {
     /// Whether `group.max.size` leaves room for a client; `id` is empty if it has no member id yet.
     fn has_room_for(&self, id: &str, size_max: usize) -> bool {
         // `pending_joins` holds the ids that were given out and not used yet. Their clients may
-        // never return, so they are limited while the group is empty or preparing a rebalance.
+        // never return, so their number is limited too.
         let can_give_id = self.pending_joins.len() < size_max;
         match self.state {
             State::Empty => can_give_id || self.pending_joins.contains(id),

@@ -49,8 +49,8 @@ impl LogManager {
             return BTreeMap::new();
         }
         let _changing = self.changing.lock();
-        // Threads that choose a directory at the same time choose the same, so a few logs are
-        // spread more evenly by one.
+        // Concurrent threads may pick the same directory. A single thread keeps a small topic
+        // evenly spread.
         let threads = match topic.partitions.len() {
             ..PARALLEL_LOGS_MIN => 1,
             _ => self.config.recovery_threads_per_dir,
