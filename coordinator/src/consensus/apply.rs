@@ -1,7 +1,8 @@
 //! The thread that applies committed entries in log order, answers their proposers, and triggers
 //! snapshots.
 //!
-//! The driver (the thread that runs raft) queues its jobs.
+//! The driver, which runs raft, queues its jobs. A few small entries may be applied on the thread
+//! that ran the driver instead (`event_loop.rs`).
 
 use std::io;
 use std::path::PathBuf;
@@ -11,12 +12,13 @@ use std::thread::JoinHandle;
 use ottla_common::clock::Clock;
 use ottla_common::types::{MemberId, Zxid};
 
-use super::jobs::{ApplyJob, ApplyQueue, Event, size_of};
+use super::jobs::{ApplyJob, ApplyQueue, Event, INLINE_SIZE_MAX, size_of};
 use super::load::{command_of, index_of, zxid_of};
 use super::mailbox::Mailbox;
 use super::node::Input;
 use super::proposal_queue::{ProposalQueue, Waiting};
 use super::raft::{Entry, EntryKind, Membership, SnapshotMeta};
+use super::shared_worker::{SharedWorker, Worker};
 use super::snapshotter::Snapshotter;
 use super::{Applied, ProposeError};
 use crate::limits::APPLY_BACKLOG_MAX;
@@ -150,10 +152,18 @@ impl ApplyThread {
         (Self { queue, thread: None }, runner)
     }
 
-    pub fn start(&mut self, runner: ApplyRunner) -> io::Result<()> {
+    /// Starts the thread. Returns its worker, for applying inline.
+    pub fn start(&mut self, runner: ApplyRunner) -> io::Result<Arc<SharedWorker<ApplyRunner>>> {
+        let jobs = self.queue.mailbox().clone();
+        let shared = Arc::new(SharedWorker::new(runner, jobs.clone()));
+        let worker = Arc::clone(&shared);
         let thread = std::thread::Builder::new().name("coordinator-apply".to_owned());
-        self.thread = Some(thread.spawn(move || runner.run())?);
-        Ok(())
+        self.thread = Some(thread.spawn(move || {
+            while worker.run().is_continue() {
+                jobs.wait();
+            }
+        })?);
+        Ok(shared)
     }
 
     pub fn queue(&self) -> &ApplyQueue {
@@ -183,11 +193,20 @@ pub struct ApplyRunner {
     files: Files,
 }
 
-impl ApplyRunner {
-    fn run(mut self) {
-        while self.round(self.queue.take()) {}
+impl Worker for ApplyRunner {
+    type Job = ApplyJob;
+
+    fn is_short(&self, jobs: &[ApplyJob]) -> bool {
+        self.queue.backlog() <= INLINE_SIZE_MAX
+            && jobs.iter().all(|job| matches!(job, ApplyJob::Entries(_)))
     }
 
+    fn work(&mut self, jobs: Vec<ApplyJob>) -> bool {
+        self.round(jobs)
+    }
+}
+
+impl ApplyRunner {
     /// Runs the jobs. Returns false if the thread must stop.
     pub fn round(&mut self, jobs: Vec<ApplyJob>) -> bool {
         for job in jobs {

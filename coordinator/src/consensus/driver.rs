@@ -6,7 +6,7 @@
 //! driver writes the log itself, which saves each proposal a thread switch.
 //!
 //! The driver works in *rounds*: it takes all events from its mailbox, handles them, carries out
-//! the effects and flushes the network. `start.rs` runs it on a thread of its own.
+//! the effects and flushes the network. `event_loop.rs` decides on which thread.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -23,6 +23,7 @@ use super::messages::PeerMessage;
 use super::node::{Input, NodeEffect, Now, Persist, RaftNode};
 use super::proposal_queue::ProposalQueue;
 use super::raft::{EntryId, Membership, MessageKind};
+use super::shared_worker::Worker;
 use super::snapshot_files::SnapshotThread;
 use crate::limits::APPLY_BACKLOG_MAX;
 use crate::storage::commit_mark::CommitMark;
@@ -64,29 +65,26 @@ pub struct Driver {
     pub awaited_logged_at: Instant,
 }
 
+impl Worker for Driver {
+    type Job = Event;
+
+    fn is_short(&self, events: &[Event]) -> bool {
+        // A single-member ensemble waits for its disk during a round.
+        !self.is_alone && !events.iter().any(|e| matches!(e, Event::Failed(_) | Event::Stop))
+    }
+
+    fn work(&mut self, events: Vec<Event>) -> bool {
+        let is_tick = events.iter().any(|event| matches!(event, Event::Tick));
+        !self.round(events, is_tick)
+    }
+}
+
 impl Driver {
     /// Gives the network the ensemble's ID. Must be called before the first round.
     pub fn begin(&self) {
         if let Some(network) = &self.network {
             network.set_cluster_id(self.node.status().hard_state.cluster_id);
         }
-    }
-
-    /// Runs until the driver is stopped or the disk fails.
-    pub fn run(mut self) {
-        let mut next_tick = Instant::now();
-        loop {
-            let until_tick = next_tick.saturating_duration_since(Instant::now());
-            let events = self.mailbox.take_within(until_tick);
-            let is_tick = Instant::now() >= next_tick;
-            if is_tick {
-                next_tick = Instant::now() + self.tick;
-            }
-            if self.round(events, is_tick) {
-                break;
-            }
-        }
-        self.finish();
     }
 
     /// Handles events and a possible tick, and carries out the effects. Returns whether the driver
@@ -119,8 +117,8 @@ impl Driver {
                 }
                 drop(permit);
             }
-            // Only wakes the driver: `proceed` collects the requests.
-            Event::RequestsQueued => {}
+            // `proceed` collects the requests and passes on the tick.
+            Event::RequestsQueued | Event::Tick => {}
             Event::Failed(reason) => {
                 self.fail(reason);
                 return true;
@@ -218,10 +216,10 @@ impl Driver {
                 }
             }
             Some(NodeEffect::Apply(entries)) => {
-                self.applier.queue().send(ApplyJob::Entries(entries));
+                self.applier.queue().send_deferred(ApplyJob::Entries(entries));
             }
             Some(NodeEffect::Lead { term }) => {
-                self.applier.queue().send(ApplyJob::Lead { term });
+                self.applier.queue().send_deferred(ApplyJob::Lead { term });
             }
             Some(NodeEffect::SnapshotWanted { to, index_min }) => {
                 self.snapshots.send(SnapshotJob::Wanted { to, index_min });
@@ -265,7 +263,7 @@ impl Driver {
     }
 
     /// Stops the other threads, and fails all waiting and all later requests.
-    fn finish(mut self) {
+    pub fn finish(mut self) {
         self.network = None;
         // In the order in which a received snapshot passes through the threads, so that none gets
         // such a job after it has stopped.

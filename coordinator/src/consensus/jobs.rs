@@ -1,8 +1,8 @@
 //! What the threads of a member say to each other: events for the driver, and jobs for the threads
 //! that write the log, apply entries, and read and receive snapshots.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 
 use ottla_common::types::MemberId;
 use tokio::sync::OwnedSemaphorePermit;
@@ -22,9 +22,51 @@ pub enum Event {
     Peer(MemberId, PeerMessage, Option<OwnedSemaphorePermit>),
     /// Requests of this member's clients wait in the proposal queue. Every round collects them.
     RequestsQueued,
+    /// Time has passed: timeouts and heartbeats may be due.
+    Tick,
     /// The log or the state machine has failed, and the member must stop.
     Failed(Arc<str>),
     Stop,
+}
+
+/// Up to this many bytes of a message or of entries count as short work, which may run inline.
+pub const INLINE_SIZE_MAX: usize = 16 * 1024;
+
+/// How much of an event's work its sender is ready to do itself.
+#[derive(Clone, Copy, Debug)]
+pub enum Inline {
+    /// The driver's round, which waits for nothing.
+    Driver,
+    /// Also applying what the round has committed, which waits for the lock of the state.
+    DriverAndApply,
+}
+
+/// Handles the driver's queued events on the caller's thread, or has them handled on another.
+pub trait RunInline: Send + Sync {
+    fn run_inline(&self, inline: Inline);
+}
+
+/// The driver's mailbox, for senders that may run the driver themselves. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub struct EventQueue {
+    pub mailbox: Mailbox<Event>,
+    /// Not set in the simulator. Weak, since the driver owns some of the senders.
+    runner: Arc<OnceLock<Weak<dyn RunInline>>>,
+}
+
+impl EventQueue {
+    pub fn set_runner(&self, runner: Weak<dyn RunInline>) {
+        let _ = self.runner.set(runner);
+    }
+
+    /// Queues an event, and handles it here if that is quick.
+    pub fn send_inline(&self, event: Event, inline: Inline) {
+        self.mailbox.send_deferred(event);
+        match self.runner.get().and_then(Weak::upgrade) {
+            Some(runner) => runner.run_inline(inline),
+            None => self.mailbox.wake(),
+        }
+    }
 }
 
 /// A job for the log thread. Jobs run in order.
@@ -85,20 +127,26 @@ pub struct ApplyQueue {
 
 impl ApplyQueue {
     pub fn send(&self, job: ApplyJob) {
+        self.send_deferred(job);
+        self.wake();
+    }
+
+    /// Queues a job without waking the thread.
+    pub fn send_deferred(&self, job: ApplyJob) {
         if let ApplyJob::Entries(entries) = &job {
             self.backlog.fetch_add(size_of(entries), Ordering::AcqRel);
         }
-        self.jobs.send(job);
+        self.jobs.send_deferred(job);
     }
 
-    /// Waits for at least one job and takes all.
-    pub fn take(&self) -> Vec<ApplyJob> {
-        self.jobs.take()
+    /// Wakes the thread if a job is queued.
+    pub fn wake(&self) {
+        self.jobs.wake();
     }
 
-    /// Takes the queued jobs without waiting.
-    pub fn take_now(&self) -> Vec<ApplyJob> {
-        self.jobs.take_now()
+    /// For taking jobs. Entries that are sent this way would not count in the backlog.
+    pub fn mailbox(&self) -> &Mailbox<ApplyJob> {
+        &self.jobs
     }
 
     /// Subtracts applied entries of this size from the backlog. Returns the backlog before that.

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 use super::SharedStatus;
-use super::jobs::{ApplyJob, ApplyQueue, Event, LogJob};
+use super::jobs::{ApplyJob, ApplyQueue, Event, EventQueue, Inline, LogJob};
 use super::load::remove_files;
 use super::mailbox::Mailbox;
 use super::node::{Input, Persist};
@@ -24,6 +24,10 @@ use crate::tree::StateMachine;
 
 /// The pause after each removed segment, in which the file system can free its blocks.
 const REMOVAL_PAUSE: Duration = Duration::from_millis(200);
+
+/// After a flush of at most this many entries, the log thread may also apply what is committed.
+/// With more, further writes are likely to be waiting for it.
+const APPLIED_ENTRIES_MAX: usize = 16;
 
 #[derive(Debug)]
 pub struct LogWriter {
@@ -146,7 +150,7 @@ pub struct LogThread {
 /// The threads to notify of finished jobs, and the snapshots to install.
 #[derive(Debug)]
 pub struct LogReaders {
-    pub driver: Mailbox<Event>,
+    pub driver: EventQueue,
     pub applier: ApplyQueue,
     pub snapshots: Arc<Mutex<Snapshots>>,
 }
@@ -244,9 +248,12 @@ impl LogRunner {
     fn persist(&self, persists: Vec<Persist>) -> Result<(), StorageError> {
         let Some(number) = persists.last().map(|persist| persist.number) else { return Ok(()) };
         let count = persists.len();
+        let entries: usize = persists.iter().map(|persist| persist.entries.len()).sum();
         self.writer.lock().persist(persists)?;
-        self.under_way.fetch_sub(count, Ordering::AcqRel);
-        self.readers.driver.send(Event::Input(Input::Persisted(number)));
+        let is_last = self.under_way.fetch_sub(count, Ordering::AcqRel) == count;
+        let has_time = is_last && entries <= APPLIED_ENTRIES_MAX;
+        let inline = if has_time { Inline::DriverAndApply } else { Inline::Driver };
+        self.readers.driver.send_inline(Event::Input(Input::Persisted(number)), inline);
         Ok(())
     }
 
@@ -257,6 +264,6 @@ impl LogRunner {
     }
 
     fn fail(&self, error: &StorageError) {
-        self.readers.driver.send(Event::Failed(Arc::from(error.to_string())));
+        self.readers.driver.mailbox.send(Event::Failed(Arc::from(error.to_string())));
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 // `tests/mailbox.rs` compiles this file with the locks of loom.
 use super::locks::{Condvar, Mutex, MutexGuard};
 
-/// A queue with one reader. Clones share it.
+/// A queue for which one thread, its reader, waits. Clones share it.
 pub struct Mailbox<T>(Arc<Shared<T>>);
 
 struct Shared<T> {
@@ -49,9 +49,20 @@ impl<T> Mailbox<T> {
 
     /// Queues an item and wakes the reader.
     pub fn send(&self, item: T) {
+        self.send_deferred(item);
+        self.wake();
+    }
+
+    /// Queues an item without waking the reader. It is handled in the same batch as the next item
+    /// that is sent, after [`Mailbox::wake`], or when the reader would wait next.
+    pub fn send_deferred(&self, item: T) {
+        self.state().items.push(item);
+    }
+
+    /// Wakes the reader if an item is queued.
+    pub fn wake(&self) {
         let mut state = self.state();
-        state.items.push(item);
-        let wakes = std::mem::take(&mut state.is_reader_asleep);
+        let wakes = !state.items.is_empty() && std::mem::take(&mut state.is_reader_asleep);
         // The reader needs the lock as soon as it wakes.
         drop(state);
         if wakes {
@@ -59,26 +70,18 @@ impl<T> Mailbox<T> {
         }
     }
 
-    /// Queues an item that is not worth waking the reader for. It is handled in the same batch as
-    /// the next item that is sent, or when the reader would wait next.
-    pub fn send_deferred(&self, item: T) {
-        self.state().items.push(item);
-    }
-
-    /// Waits for at least one item and takes all.
-    pub fn take(&self) -> Vec<T> {
+    /// Waits for at least one item.
+    pub fn wait(&self) {
         let mut state = self.state();
         while state.items.is_empty() {
             state.is_reader_asleep = true;
             state = self.0.arrived.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
         state.is_reader_asleep = false;
-        std::mem::take(&mut state.items)
     }
 
-    /// Like [`Mailbox::take`], but waits for at most `timeout`, and can return without an item
-    /// before that.
-    pub fn take_within(&self, timeout: Duration) -> Vec<T> {
+    /// Like [`Mailbox::wait`], but for at most `timeout`. Can return without an item before that.
+    pub fn wait_at_most(&self, timeout: Duration) {
         let mut state = self.state();
         if state.items.is_empty() {
             state.is_reader_asleep = true;
@@ -86,12 +89,24 @@ impl<T> Mailbox<T> {
             (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
         }
         state.is_reader_asleep = false;
-        std::mem::take(&mut state.items)
+    }
+
+    /// Waits for at least one item and takes all.
+    pub fn take(&self) -> Vec<T> {
+        self.wait();
+        self.take_now()
     }
 
     /// Takes all queued items without waiting.
     pub fn take_now(&self) -> Vec<T> {
         std::mem::take(&mut self.state().items)
+    }
+
+    /// Takes all queued items if there are some and `wanted` agrees, which must not use the
+    /// mailbox.
+    pub fn take_if(&self, wanted: impl FnOnce(&[T]) -> bool) -> Option<Vec<T>> {
+        let items = &mut self.state().items;
+        (!items.is_empty() && wanted(items)).then(|| std::mem::take(items))
     }
 
     fn state(&self) -> MutexGuard<'_, State<T>> {

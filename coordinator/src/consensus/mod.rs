@@ -7,13 +7,15 @@
 //! index and timestamp; the log thread (`log_thread.rs`) makes a batch durable with one flush while
 //! the followers do the same (`peers/`). Otherwise the commands are forwarded to the leader. A
 //! separate thread (`apply.rs`) applies committed entries in log order, and the member that
-//! proposed a command answers its caller. A command's zxid is its index in the log.
+//! proposed a command answers its caller. A command's zxid is its index in the log. For single small
+//! commands, `event_loop.rs` saves most of these thread switches.
 
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
 pub mod apply;
 mod config_node;
 mod driver;
+mod event_loop;
 mod jobs;
 pub mod load;
 mod log_thread;
@@ -25,6 +27,7 @@ pub mod node;
 pub mod peers;
 pub mod proposal_queue;
 pub mod raft;
+mod shared_worker;
 mod snapshot_files;
 mod snapshotter;
 mod start;
@@ -34,7 +37,7 @@ pub mod stepped;
 mod tests;
 pub mod write_chain;
 
-/// The locks of the [`mailbox`], whose test replaces them by those of loom.
+/// The locks of [`mailbox`] and [`shared_worker`], whose tests replace them by those of loom.
 mod locks {
     pub use std::sync::{Condvar, Mutex, MutexGuard};
 }

@@ -16,8 +16,7 @@ use tokio::sync::{Notify, Semaphore};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::driver::Network;
-use super::jobs::Event;
-use super::mailbox::Mailbox;
+use super::jobs::{Event, EventQueue, INLINE_SIZE_MAX, Inline};
 use super::messages::PeerMessage;
 use super::node::Input;
 use super::peers::{self, PeerOptions, PeerSecurity, Peers};
@@ -42,7 +41,7 @@ pub struct NetworkOptions {
 /// Passes received messages to the driver.
 #[derive(Debug)]
 pub struct PeerReceiver {
-    mailbox: Mailbox<Event>,
+    driver: EventQueue,
     cluster_id: Mutex<Option<Uuid>>,
     /// One permit per byte of the received messages that the driver has not handled yet.
     memory: Arc<Semaphore>,
@@ -58,7 +57,7 @@ pub struct PeerNetwork {
     configured: Membership,
     /// The membership in the log when this member started.
     at_start: Option<Membership>,
-    /// `set_members` spawns tasks, but runs on the driver's thread, outside the runtime.
+    /// `set_members` spawns tasks, but may run on a thread outside the runtime.
     runtime: Handle,
     urgency: Cell<Urgency>,
     /// Wakes `flush_soon`.
@@ -90,11 +89,11 @@ impl PeerNetwork {
         configured: Membership,
         cluster_id: Option<Uuid>,
         options: NetworkOptions,
-        mailbox: Mailbox<Event>,
+        driver: EventQueue,
         shutdown: &Shutdown,
     ) -> Self {
         let receiver = Arc::new(PeerReceiver {
-            mailbox,
+            driver,
             cluster_id: Mutex::new(cluster_id),
             memory: Arc::new(Semaphore::new(PEER_BYTES_RECEIVED_MAX)),
         });
@@ -173,20 +172,24 @@ impl peers::Receiver<PeerMessage> for PeerReceiver {
     }
 
     async fn received(&self, from: MemberId, message: PeerMessage) {
-        let size = u32::try_from(peers::WireMessage::size(&message)).unwrap_or(u32::MAX);
-        let memory = Arc::clone(&self.memory);
+        let size = peers::WireMessage::size(&message);
+        let permits = u32::try_from(size).unwrap_or(u32::MAX);
         // The semaphore is never closed. While no memory is free, the connection is not read.
-        if let Ok(permit) = memory.acquire_many_owned(size).await {
-            self.mailbox.send(Event::Peer(from, message, Some(permit)));
+        let Ok(permit) = Arc::clone(&self.memory).acquire_many_owned(permits).await else { return };
+        let event = Event::Peer(from, message, Some(permit));
+        if size <= INLINE_SIZE_MAX {
+            self.driver.send_inline(event, Inline::DriverAndApply);
+        } else {
+            self.driver.mailbox.send(event);
         }
     }
 
     fn connected(&self, to: MemberId) {
-        self.mailbox.send(Event::Input(Input::PeerUp(to)));
+        self.driver.mailbox.send(Event::Input(Input::PeerUp(to)));
     }
 
     fn disconnected(&self, to: MemberId) {
-        self.mailbox.send(Event::Input(Input::PeerDown(to)));
+        self.driver.mailbox.send(Event::Input(Input::PeerDown(to)));
     }
 }
 

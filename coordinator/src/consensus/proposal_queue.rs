@@ -14,8 +14,7 @@ use ottla_common::types::{MemberId, SessionId};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 
-use super::jobs::Event;
-use super::mailbox::Mailbox;
+use super::jobs::{Event, EventQueue, Inline};
 use super::messages::{Order, OrderRefused};
 use super::node::{Failure, Input, NodeEffect, Proposed};
 use super::write_chain::WriteChain;
@@ -40,7 +39,7 @@ pub struct ProposalQueue {
     proposals: Mutex<Proposals>,
     requests: Mutex<PendingRequests>,
     activity: Mutex<SessionActivity>,
-    driver: Mailbox<Event>,
+    driver: EventQueue,
     /// Notified of requests that [`ProposalQueue::wake_for_batches`] tells the driver about.
     batch: Notify,
 }
@@ -102,7 +101,7 @@ impl Waiting {
 
 impl ProposalQueue {
     /// Numbers proposals from `first_number`. Wakes `driver` when it has something to collect.
-    pub fn new(member_id: MemberId, first_number: u64, driver: Mailbox<Event>) -> Self {
+    pub fn new(member_id: MemberId, first_number: u64, driver: EventQueue) -> Self {
         let proposals = Proposals {
             first: first_number,
             waiting: VecDeque::new(),
@@ -123,7 +122,8 @@ impl ProposalQueue {
     /// Wakes the driver at once or soon, depending on how many requests have no outcome yet.
     fn wake(&self, outstanding: usize) {
         if outstanding <= WOKEN_AT_ONCE_MAX {
-            self.driver.send(Event::RequestsQueued);
+            // The caller may hold the lock of the state, so it must not apply anything.
+            self.driver.send_inline(Event::RequestsQueued, Inline::Driver);
         } else {
             self.batch.notify_one();
         }
@@ -134,7 +134,7 @@ impl ProposalQueue {
         loop {
             self.batch.notified().await;
             tokio::task::yield_now().await;
-            self.driver.send(Event::RequestsQueued);
+            self.driver.send_inline(Event::RequestsQueued, Inline::DriverAndApply);
         }
     }
 
@@ -388,7 +388,7 @@ mod tests {
             let (path, data) = ("/node".to_owned(), vec![0; length]);
             Command::by_ensemble(Action::Write(Op::SetData { path, data, version: None }))
         };
-        let queue = ProposalQueue::new(MemberId(1), 1, Mailbox::new());
+        let queue = ProposalQueue::new(MemberId(1), 1, EventQueue::default());
         let (one, other) = (WriteChain::new(), WriteChain::new());
         let refused = loop {
             if let Err(error) = queue.propose(write(PROPOSAL_BYTES_MAX / 8), None, &one) {

@@ -11,7 +11,8 @@ use tokio::sync::oneshot;
 
 use super::apply::{Applier, ApplyRunner, ApplyThread};
 use super::driver::{Driver, Network};
-use super::jobs::{ApplyQueue, Event, LogJob, SnapshotJob};
+use super::event_loop::EventLoop;
+use super::jobs::{ApplyQueue, Event, EventQueue, LogJob, SnapshotJob};
 use super::load::{self, Loaded, is_alone};
 use super::log_thread::{LogReaders, LogRunner, LogThread, LogWriter};
 use super::mailbox::Mailbox;
@@ -57,25 +58,25 @@ impl Ensemble {
         let is_alone = loaded.restored.entries.is_empty()
             && is_alone(&membership, options.member_id)
             && membership.is_voter(options.member_id);
-        let mailbox = Mailbox::new();
+        let events = EventQueue::default();
         // A separate signal: a leader that stops still needs its connections to hand over.
         let peers = Shutdown::new();
         let cluster_id = loaded.restored.hard_state.cluster_id;
         let network = network.map(|network| -> Box<dyn Network> {
             let (member_id, configured) = (options.member_id, options.membership.clone());
-            let mailbox = mailbox.clone();
+            let events = events.clone();
             let network =
-                PeerNetwork::start(member_id, configured, cluster_id, network, mailbox, &peers);
+                PeerNetwork::start(member_id, configured, cluster_id, network, events, &peers);
             Box::new(network)
         });
         let randomness = Randomness::new()?;
-        let built = build(&options, randomness, true, loaded, mailbox.clone(), network);
-        let (driver, ensemble) = built.start().map_err(StartError::Thread)?;
+        let built = build(&options, randomness, true, loaded, events.clone(), network);
+        let (event_loop, ensemble) = built.start().map_err(StartError::Thread)?;
         let (ended, mut end) = oneshot::channel();
-        driver.begin();
+        events.set_runner(Arc::<EventLoop>::downgrade(&event_loop));
         let thread = std::thread::Builder::new().name("coordinator-raft".to_owned());
         let running = thread.spawn(move || {
-            driver.run();
+            event_loop.run();
             let _ = ended.send(());
         });
         running.map_err(StartError::Thread)?;
@@ -85,7 +86,7 @@ impl Ensemble {
         }
         let live = Arc::clone(&ensemble.live);
         let proposal_queue = Arc::clone(&ensemble.proposal_queue);
-        let stopping = stop_with(shutdown.clone(), ensemble.clone(), mailbox, peers, end);
+        let stopping = stop_with(shutdown.clone(), ensemble.clone(), events.mailbox, peers, end);
         shutdown.spawn(async move {
             tokio::select! {
                 () = proposal_queue.wake_for_batches() => {}
@@ -156,12 +157,13 @@ pub struct Built {
 
 impl Built {
     /// Starts all threads except the driver's.
-    fn start(self) -> std::io::Result<(Driver, Ensemble)> {
+    fn start(self) -> std::io::Result<(Arc<EventLoop>, Ensemble)> {
         let Self { mut driver, ensemble, log, applier, files, .. } = self;
         driver.log.start(log)?;
-        driver.applier.start(applier)?;
+        let applier = driver.applier.start(applier)?;
         driver.snapshots.start(files)?;
-        Ok((driver, ensemble))
+        driver.begin();
+        Ok((Arc::new(EventLoop::new(driver, applier)), ensemble))
     }
 }
 
@@ -171,17 +173,18 @@ pub fn build(
     randomness: Randomness,
     has_threads: bool,
     loaded: Loaded,
-    mailbox: Mailbox<Event>,
+    events: EventQueue,
     network: Option<Box<dyn Network>>,
 ) -> Built {
     let Loaded { live, applied, restored, wal, snapshots, snapshot_index, lock } = loaded;
+    let mailbox = events.mailbox.clone();
     let (member_id, clock) = (options.member_id, options.clock.clone());
     let (live, session_tracker) = (Arc::new(live), Arc::clone(&options.session_tracker));
     let status = Arc::new(SharedStatus::new(Arc::clone(&options.metrics)));
     status.snapshot_index.store(snapshot_index, Ordering::Relaxed);
     // Proposal numbers start at random, so that an entry of an earlier process of this member is
     // not taken for a proposal of this one.
-    let proposal_queue = ProposalQueue::new(member_id, randomness.run, mailbox.clone());
+    let proposal_queue = ProposalQueue::new(member_id, randomness.run, events.clone());
     let proposal_queue = Arc::new(proposal_queue);
     let snapshots = Arc::new(Mutex::new(snapshots));
     let (log_jobs, snapshot_jobs) = (Mailbox::new(), Mailbox::new());
@@ -220,7 +223,7 @@ pub fn build(
     if !has_threads {
         (writer, snapshotter) = (writer.without_threads(), snapshotter.without_threads());
     }
-    let readers = LogReaders { driver: mailbox.clone(), applier: queue.clone(), snapshots };
+    let readers = LogReaders { driver: events, applier: queue.clone(), snapshots };
     let config = NodeConfig {
         request_timeout_ms: options.request_timeout_ms,
         ..NodeConfig::new(randomness.raft(options), randomness.run)

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 use super::apply::ApplyRunner;
 use super::driver::{Driver, Network};
-use super::jobs::{ApplyJob, Event, LogJob, SnapshotJob};
+use super::jobs::{ApplyJob, Event, EventQueue, LogJob, SnapshotJob};
 use super::load;
 use super::log_thread::LogRunner;
 use super::mailbox::Mailbox;
@@ -87,7 +87,7 @@ impl Stepped {
         let loaded = load::load(options)?;
         let (restored, sent) = (loaded.restored.clone(), Sent::default());
         let network: Box<dyn Network> = Box::new(Kept(Arc::clone(&sent)));
-        let built = build(options, randomness, false, loaded, Mailbox::new(), Some(network));
+        let built = build(options, randomness, false, loaded, EventQueue::default(), Some(network));
         let Built { driver, ensemble, log, applier, files, log_jobs, snapshot_jobs } = built;
         let stepped = Self {
             driver,
@@ -139,7 +139,7 @@ impl Stepped {
     /// Takes the jobs that the member has queued.
     pub fn take_jobs(&self) -> Vec<Job> {
         let log = self.log_jobs.take_now().into_iter().map(Kind::Log);
-        let apply = self.driver.applier.queue().take_now().into_iter().map(Kind::Apply);
+        let apply = self.driver.applier.queue().mailbox().take_now().into_iter().map(Kind::Apply);
         let files = self.snapshot_jobs.take_now().into_iter().map(Kind::Files);
         log.chain(apply).chain(files).map(Job).collect()
     }
