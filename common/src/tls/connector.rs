@@ -10,6 +10,7 @@ use tokio::io::BufReader;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::ClientConfig;
+use tokio_rustls::rustls::client::Resumption;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::sign::SingleCertAndKey;
 
@@ -32,8 +33,8 @@ struct Shared {
     config: ArcSwap<ClientConfig>,
     /// The versions of the store files at the last attempt to load them. Held during a reload.
     seen: Mutex<Stamps>,
-    /// When the files were last checked for changes. `None` if this connector belongs to an
-    /// acceptor (the server's side), which then decides when to reload.
+    /// When the files were last checked for changes. `None` if this connector does not check by
+    /// itself, as when it belongs to an acceptor (the server's side), which decides when to reload.
     checked_at: Option<Mutex<Instant>>,
 }
 
@@ -69,6 +70,16 @@ impl Connector {
         let seen = Mutex::new(stamps(options));
         let config = ArcSwap::from_pointee(client_config(options)?);
         Ok(Self(Arc::new(Shared { options: options.clone(), config, seen, checked_at })))
+    }
+
+    /// A connector whose every handshake is a full one, like that of a new client, for benchmarks.
+    /// It keeps the certificates that this one has now.
+    pub fn without_resumption(&self) -> Self {
+        let mut config = ClientConfig::clone(&self.0.config.load());
+        config.resumption = Resumption::disabled();
+        let (options, config) = (self.options().clone(), ArcSwap::from_pointee(config));
+        let seen = Mutex::new(stamps(&options));
+        Self(Arc::new(Shared { options, config, seen, checked_at: None }))
     }
 
     pub fn options(&self) -> &ConnectorOptions {

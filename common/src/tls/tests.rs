@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use tokio_rustls::rustls::HandshakeKind;
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::UnixTime;
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
@@ -86,6 +87,21 @@ async fn a_key_store_that_serves_as_trust_store_trusts_its_own_certificate() {
         let subject = shake(&server, Some("server.pem")).await.unwrap();
         assert_eq!(subject.as_deref(), Some("CN=localhost"));
         assert!(shake(&server, Some("client.pem")).await.is_err(), "{name}");
+    }
+}
+
+#[tokio::test]
+async fn a_connector_resumes_sessions_unless_it_is_told_not_to() {
+    let acceptor = Acceptor::new(&options("server.pem", "ca.pem", ClientAuth::None)).unwrap();
+    let resuming = Connector::new(&client(None)).unwrap();
+    let kinds =
+        [(resuming.without_resumption(), HandshakeKind::Full), (resuming, HandshakeKind::Resumed)];
+    for (connector, kind) in kinds {
+        connect(&acceptor, &connector, "localhost").await.unwrap();
+        let (accepted, dialled) = sockets().await;
+        let both = tokio::join!(acceptor.accept(accepted), connector.connect("localhost", dialled));
+        let (Ok(Stream::Tls(second)), Ok(_)) = both else { panic!("{both:?}") };
+        assert_eq!(second.get_ref().1.handshake_kind(), Some(kind));
     }
 }
 

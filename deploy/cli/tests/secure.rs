@@ -273,6 +273,7 @@ fn every_benchmark_logs_in() {
     admin.does("bench produce t -n 10");
     admin.does("bench consume t -n 10");
     admin.does("bench latency t -n 10");
+    assert!(admin.does("bench connect -n 20").starts_with("20 connections in "));
     admin.does("bench groups -g 1 -m 2 -r 1 -s 1 --protocol consumer --rebalances 0");
 }
 

@@ -4,6 +4,7 @@
 //! requests are pipelined on several connections. With a rate, the latency of a request counts from
 //! the time at which it *should* have been sent, so that stalls of the cluster are included.
 
+mod connect;
 mod consume;
 mod groups;
 mod histogram;
@@ -40,6 +41,8 @@ pub enum BenchCommand {
     Latency(LatencyArguments),
     /// Measure consumer groups: joining, rebalancing, heartbeats, commits.
     Groups(groups::GroupsArguments),
+    /// Measure new connections, with their TLS handshakes and logins.
+    Connect(connect::ConnectArguments),
 }
 
 #[derive(Args, Clone, Debug)]
@@ -201,6 +204,7 @@ pub async fn run(context: &Context, command: BenchCommand) -> anyhow::Result<()>
         }
         BenchCommand::Latency(arguments) => latency::run(context, &arguments).await,
         BenchCommand::Groups(arguments) => groups::run(context, &arguments).await,
+        BenchCommand::Connect(arguments) => connect::run(context, &arguments).await,
     }
 }
 

@@ -1,8 +1,9 @@
 //! A latency histogram with exponential buckets: bounded memory, percentiles at most 3.2 % high.
 
+use std::fmt;
 use std::time::Duration;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// Times below this many microseconds are exact. Each power of two above has half as many buckets.
 const STEPS: usize = 64;
@@ -20,7 +21,7 @@ pub struct Histogram {
     max_us: u64,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Deserialize, Serialize)]
 pub struct Percentiles {
     pub avg_ms: f64,
     pub p50_ms: f64,
@@ -28,6 +29,14 @@ pub struct Percentiles {
     pub p99_ms: f64,
     pub p999_ms: f64,
     pub max_ms: f64,
+}
+
+impl fmt::Display for Percentiles {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { avg_ms, p50_ms, p95_ms, p99_ms, p999_ms, max_ms } = self;
+        write!(f, "avg {avg_ms:.2}  p50 {p50_ms:.2}  p95 {p95_ms:.2}  p99 {p99_ms:.2}  ")?;
+        write!(f, "p99.9 {p999_ms:.2}  max {max_ms:.2} ms")
+    }
 }
 
 impl Default for Histogram {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use indicatif::{ProgressBar, ProgressStyle};
 use ottla_common::tasks;
 use parking_lot::Mutex;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::histogram::Percentiles;
@@ -168,17 +168,8 @@ impl Summary {
             size_text(self.megabytes_per_second * 1e6),
         ))?;
         for (name, latency) in &self.latencies {
-            let figure = |key: &str| latency.get(key).and_then(Value::as_f64).unwrap_or_default();
-            output.line(format_args!(
-                "{:<20} avg {:.2}  p50 {:.2}  p95 {:.2}  p99 {:.2}  p99.9 {:.2}  max {:.2} ms",
-                name.replace('_', " "),
-                figure("avg_ms"),
-                figure("p50_ms"),
-                figure("p95_ms"),
-                figure("p99_ms"),
-                figure("p999_ms"),
-                figure("max_ms"),
-            ))?;
+            let latency = Percentiles::deserialize(latency)?;
+            output.line(format_args!("{:<20} {latency}", name.replace('_', " ")))?;
         }
         Ok(())
     }
