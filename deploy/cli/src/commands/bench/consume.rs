@@ -7,15 +7,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use ottla_client::cluster::{Cluster, TopicMetadata};
+use ottla_common::kafka::client::Pending;
 use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::kafka::messages::fetch::request::{FetchPartition, FetchTopic};
-use ottla_common::kafka::messages::fetch::response::PartitionData;
 use ottla_common::kafka::messages::fetch::{FetchRequest, FetchResponse};
 use ottla_common::kafka::messages::list_offsets::ListOffsetsRequest;
 use ottla_common::kafka::messages::list_offsets::request::{
     ListOffsetsPartition, ListOffsetsTopic,
 };
-use ottla_common::kafka::record_batch::batches;
+use ottla_common::kafka::record_batch::{RecordBatch, batches};
 use ottla_common::kafka::records::RecordLimits;
 use serde_json::json;
 use tokio::task::JoinSet;
@@ -136,27 +136,55 @@ struct Reading {
     ended_at: Instant,
 }
 
+struct SentFetch {
+    response: Pending<FetchRequest>,
+    sent_at: Instant,
+}
+
+/// A batch whose records are still to be counted.
+struct FetchedBatch {
+    batch: RecordBatch,
+    /// The first batch of a partition may begin before this offset.
+    fetch_offset: i64,
+}
+
 impl Reader {
     async fn run(mut self, budget: Arc<Budget>) -> anyhow::Result<Reading> {
         let mut latency = Histogram::default();
         let mut last_record = Instant::now();
-        while !budget.is_over() && !self.offsets.is_empty() {
+        let mut fetch = self.fetch().await?;
+        while let Some(SentFetch { response, sent_at }) = fetch.filter(|_| !budget.is_over()) {
             // --records waits beyond the high watermark, since the last records may not be
             // committed yet. Give up if they do not arrive.
             if !self.arguments.follow && last_record.elapsed() > self.idle_timeout {
                 return Ok(Reading { latency, ended_at: last_record });
             }
-            let sent = Instant::now();
-            let response = self.leader.connection.send(&self.request()?).await?;
-            let records = self.take(response)?;
+            let response = response.await?;
+            let answered_after = sent_at.elapsed();
+            let arrived = self.take(response)?;
+            // Like a real consumer, fetches the next records while it works on these.
+            fetch = self.fetch().await?;
+            let records = self.count(arrived)?;
             if records > 0 {
-                latency.add(sent.elapsed(), 1);
+                latency.add(answered_after, 1);
                 // Counted after the fetch, so a run may read more than --records.
                 budget.take(records);
                 last_record = Instant::now();
             }
         }
         Ok(Reading { latency, ended_at: Instant::now() })
+    }
+
+    /// Sends the next fetch, unless all partitions have been read.
+    async fn fetch(&self) -> anyhow::Result<Option<SentFetch>> {
+        if self.offsets.is_empty() {
+            return Ok(None);
+        }
+        let sent_at = Instant::now();
+        let response = self.leader.connection.dispatch(i16::MAX, &self.request()?).await?;
+        // Lets the connection's task write the request before this one uses the thread for long.
+        tokio::task::yield_now().await;
+        Ok(Some(SentFetch { response, sent_at }))
     }
 
     fn request(&self) -> anyhow::Result<FetchRequest> {
@@ -181,39 +209,41 @@ impl Reader {
         })
     }
 
-    /// Counts the records of a response, and returns their number.
-    fn take(&mut self, response: FetchResponse) -> anyhow::Result<u64> {
+    /// Splits a response into batches, and moves the offsets behind them.
+    fn take(&mut self, response: FetchResponse) -> anyhow::Result<Vec<FetchedBatch>> {
         check(&self.topic, -1, response.error_code)?;
-        let mut records = 0;
+        let waits = self.arguments.follow || self.arguments.extent.records.is_some();
+        let mut fetched = Vec::new();
         for data in response.responses.into_iter().flat_map(|topic| topic.partitions) {
             check(&self.topic, data.partition_index, data.error_code)?;
-            records += self.take_partition(data)?;
+            let Some(next) = self.offsets.get_mut(&data.partition_index) else { continue };
+            let fetch_offset = *next;
+            let bytes = data.records.as_ref().and_then(|records| records.as_bytes()).cloned();
+            for batch in batches(bytes.unwrap_or_default()) {
+                let batch = batch?;
+                *next = batch.header.next_offset();
+                fetched.push(FetchedBatch { batch, fetch_offset });
+            }
+            if *next >= data.high_watermark && !waits {
+                self.offsets.remove(&data.partition_index);
+            }
         }
-        Ok(records)
+        Ok(fetched)
     }
 
-    fn take_partition(&mut self, data: PartitionData) -> anyhow::Result<u64> {
-        let Some(next) = self.offsets.get_mut(&data.partition_index) else { return Ok(0) };
-        let from = *next;
-        let bytes = data.records.as_ref().and_then(|records| records.as_bytes()).cloned();
+    /// Checks the batches and adds them to the counters. Returns the number of records.
+    fn count(&self, fetched: Vec<FetchedBatch>) -> anyhow::Result<u64> {
         let (mut count, mut size) = (0, 0);
-        for batch in batches(bytes.unwrap_or_default()) {
-            let batch = batch?;
+        for FetchedBatch { batch, fetch_offset } in fetched {
             size += batch.bytes.len() as u64;
-            *next = batch.header.next_offset();
             if self.arguments.no_check {
                 count += u64::try_from(batch.header.records_count)?;
                 continue;
             }
             batch.validate()?;
             for view in batch.record_buffer(RecordLimits::default())?.views() {
-                // The first batch may begin before the fetch offset.
-                count += u64::from(view?.offset >= from);
+                count += u64::from(view?.offset >= fetch_offset);
             }
-        }
-        let waits = self.arguments.follow || self.arguments.extent.records.is_some();
-        if *next >= data.high_watermark && !waits {
-            self.offsets.remove(&data.partition_index);
         }
         self.counters.add(count, size);
         Ok(count)
