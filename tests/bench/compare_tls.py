@@ -7,8 +7,8 @@ usage: compare_tls.py --ottla PATH --kafka tests/compat/java/kafka [--rounds N] 
 Each round starts a new server of each kind with one SSL listener and the same P-256 certificate, and measures:
 
 - produce (acks=1) and consume of 1 kB records with `ottla bench`: MB/s, and the server's CPU seconds per GB;
-- new connections, each with a full TLS 1.3 handshake and one ApiVersions request: per second, and the server's CPU
-  milliseconds for each. The clients are Python processes and may limit the rate, but not the CPU time;
+- new connections, each with a full TLS 1.3 handshake and one ApiVersions request (`ottla bench connect`): per
+  second, and the server's CPU milliseconds for each;
 - the server's resident memory while many such connections are open and idle, and how much they added.
 
 Each measurement of speed follows a warm-up of the same kind.
@@ -16,7 +16,6 @@ Each measurement of speed follows a warm-up of the same kind.
 
 import argparse
 import json
-import multiprocessing
 import os
 import resource
 import signal
@@ -37,9 +36,8 @@ FIXTURES = os.path.normpath(os.path.join(HERE, "..", "..", "common", "src", "tls
 AUTHORITY, KEY = os.path.join(FIXTURES, "ca.pem"), os.path.join(FIXTURES, "broker.pem")
 API_VERSIONS = struct.pack(">ihhih", 10, 18, 0, 1, -1)
 RECORD_SIZE = 1000
-WARM_UP_SECONDS = 3
-# Java needs longer to compile its ciphers and the path of a record.
-LOAD_WARM_UP_SECONDS = 15
+# Java needs this long to compile its ciphers and the path of a request.
+WARM_UP_SECONDS = 15
 
 
 class Server:
@@ -128,38 +126,37 @@ def connect(context, port):
     return secured
 
 
-def count_connections(port, seconds):
-    context, deadline, count = ssl.create_default_context(cafile=AUTHORITY), time.monotonic() + seconds, 0
-    while time.monotonic() < deadline:
-        connect(context, port).close()
-        count += 1
-    return count
+def produce(server, topic, seconds):
+    return [server.bench("produce", topic, "--record-size", str(RECORD_SIZE), "--acks", "1", "--duration", f"{seconds}s")]
+
+
+def consume(server, topic, seconds):
+    """Reads the whole topic again and again, since one pass may take less than a second."""
+    passes = []
+    while sum(result["seconds"] for result in passes) < seconds:
+        passes.append(server.bench("consume", topic))
+    return passes
 
 
 def throughput(server, seconds):
-    def load(topic, duration):
-        size = ["--record-size", str(RECORD_SIZE)]
-        return {"produce": ["produce", topic, *size, "--acks", "1", "--duration", f"{duration}s"],
-                "consume": ["consume", topic]}
-
-    for words in load("warm-up", LOAD_WARM_UP_SECONDS).values():
-        server.bench(*words)
-    for name, words in load("measured", seconds).items():
+    for load in produce, consume:
+        load(server, "warm-up", WARM_UP_SECONDS)
+        # What earlier loads have left in the page cache must not be written during this one.
+        os.sync()
         before = server.cpu_seconds()
-        result = server.bench(*words)
-        yield f"{name}, MB/s", result["megabytes_per_second"]
-        yield f"{name}, CPU s per GB", (server.cpu_seconds() - before) / (result["records"] * RECORD_SIZE / 1e9)
+        results = load(server, "measured", seconds)
+        used = server.cpu_seconds() - before
+        gigabytes = sum(result["bytes"] for result in results) / 1e9
+        yield f"{load.__name__}, MB/s", gigabytes * 1000 / sum(result["seconds"] for result in results)
+        yield f"{load.__name__}, CPU s per GB", used / gigabytes
 
 
 def handshakes(server, seconds):
-    clients = os.cpu_count()
-    # The pool ends its processes with SIGTERM, which they must not handle as this one does.
-    with multiprocessing.Pool(clients, signal.signal, (signal.SIGTERM, signal.SIG_DFL)) as pool:
-        pool.starmap(count_connections, [(server.port, WARM_UP_SECONDS)] * clients)
-        before = server.cpu_seconds()
-        count = sum(pool.starmap(count_connections, [(server.port, seconds)] * clients))
-    yield "new connections per second", count / seconds
-    yield "CPU ms per new connection", (server.cpu_seconds() - before) * 1000 / count
+    server.bench("connect", "--duration", f"{WARM_UP_SECONDS}s")
+    before = server.cpu_seconds()
+    result = server.bench("connect", "--duration", f"{seconds}s")
+    yield "new connections per second", result["connections_per_second"]
+    yield "CPU ms per new connection", (server.cpu_seconds() - before) * 1000 / result["connections"]
 
 
 def memory(server, count):
