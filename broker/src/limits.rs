@@ -121,10 +121,15 @@ pub const REQUEST_MEMORY_MIN: usize = 128 * 1024 * 1024;
 /// Pieces of responses per system call.
 pub const WRITE_PIECES_MAX: usize = 64;
 
-/// Bytes of responses that are encrypted at once: four full TLS records. A client that does not
-/// read keeps at most this much ciphertext in memory, which [`UNREAD_REPLY_SIZE_MAX`] does not
-/// include.
-pub const TLS_CHUNK_SIZE: usize = 64 * 1024;
+/// Bytes of responses that are encrypted at once. With the overhead of TLS they just fit into two
+/// of the kernel's largest TCP packets; 128 KiB would need a third for a few bytes. A client that
+/// does not read keeps at most this much ciphertext in memory, which [`UNREAD_REPLY_SIZE_MAX`] does
+/// not include.
+pub const TLS_CHUNK_SIZE: usize = 130_000;
+
+/// Bytes that a socket with TLS queues beyond what it may send. The kernel would take megabytes for
+/// each client, which have left the processor's caches by the time they are sent.
+pub const TLS_UNSENT_SIZE_MAX: u32 = 256 * 1024;
 
 /// Bytes of a file that are copied at once where `sendfile` is unavailable.
 pub const FILE_COPY_SIZE: usize = 256 * 1024;

@@ -13,6 +13,7 @@ use tokio::net::TcpStream;
 
 use super::{Close, ConnectionInfo, Identity};
 use crate::config::principal_mapping::PrincipalMapping;
+use crate::limits;
 
 #[derive(Debug)]
 pub enum Transport {
@@ -82,6 +83,7 @@ impl ListenerTls {
         info: &ConnectionInfo,
         timeout: Duration,
     ) -> Result<Transport, Close> {
+        limit_unsent(&socket);
         let stream = match tokio::time::timeout(timeout, self.acceptor.accept(socket)).await {
             Ok(Ok(stream)) => stream,
             Ok(Err(HandshakeError::Closed)) => return Err(Close::ByClient),
@@ -108,3 +110,12 @@ impl ListenerTls {
         session.map(Transport::Tls).ok_or_else(|| Close::Tls("TLS was not negotiated".to_owned()))
     }
 }
+
+#[cfg(target_os = "linux")]
+fn limit_unsent(socket: &TcpStream) {
+    // Only saves time and memory, so a failure does not matter.
+    let _ = socket2::SockRef::from(socket).set_tcp_notsent_lowat(limits::TLS_UNSENT_SIZE_MAX);
+}
+
+#[cfg(not(target_os = "linux"))]
+fn limit_unsent(_socket: &TcpStream) {}
