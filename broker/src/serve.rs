@@ -4,9 +4,9 @@
 use std::path::PathBuf;
 
 use ottla_common::config::{ConfigError, Settings, Source};
-use ottla_common::open_files;
 use ottla_common::shutdown::{Shutdown, signalled};
 use ottla_common::telemetry::{self, LogFormat};
+use ottla_common::{freed_memory, open_files};
 
 use crate::broker::Broker;
 use crate::config::broker::BrokerConfig;
@@ -68,6 +68,7 @@ impl Serve {
 /// The configuration is wrong, the broker cannot start, or no log directory is left online.
 pub fn run(serve: &Serve) -> anyhow::Result<()> {
     open_files::raise_limit();
+    freed_memory::keep_returning();
     let config = serve.config()?;
     telemetry::start(LogFormat::Text, "info")?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;

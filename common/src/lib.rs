@@ -9,6 +9,7 @@ pub mod cluster_tree;
 pub mod config;
 pub mod coordination;
 pub mod crc32c;
+pub mod freed_memory;
 pub mod held_memory;
 pub mod http;
 pub mod jaas;

@@ -7,9 +7,9 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use clap::Args;
 use ottla_common::config::{Settings, Source};
-use ottla_common::open_files;
 use ottla_common::shutdown::{self, Shutdown};
 use ottla_common::telemetry::{self, LogFormat};
+use ottla_common::{freed_memory, open_files};
 
 use crate::config::Config;
 use crate::server::Server;
@@ -92,6 +92,7 @@ pub fn run(serve: &Serve) -> anyhow::Result<()> {
     // fails only on systems without huge pages.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
     open_files::raise_limit();
+    freed_memory::keep_returning();
     let Configured { settings, warnings, zookeeper } = serve.configured()?;
     let config = Config::from_settings(&settings)
         .context("configure the coordinator (--dir sets data.dir)")?;

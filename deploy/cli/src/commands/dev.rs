@@ -10,6 +10,7 @@ use clap::Args;
 use ottla_broker::broker::{Broker, RunningBroker};
 use ottla_broker::config::broker::BrokerConfig;
 use ottla_common::config::{Settings, Source};
+use ottla_common::freed_memory;
 use ottla_common::net::{SERVERS_PORTS, free_ports};
 use ottla_common::shutdown::{Shutdown, signalled};
 use ottla_common::telemetry::{self, LogFormat};
@@ -61,6 +62,7 @@ pub struct DevArguments {
 
 /// Runs the cluster until SIGINT or SIGTERM, or until the coordinator fails.
 pub async fn run(output: Output, arguments: DevArguments) -> anyhow::Result<()> {
+    freed_memory::keep_returning();
     let began = Instant::now();
     telemetry::start(LogFormat::Text, "warn")?;
     let coordinator_shutdown = Shutdown::new();
