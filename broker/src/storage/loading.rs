@@ -21,7 +21,8 @@ use super::{parallel, recovery};
 /// The outcome of opening one log.
 struct OpenedLog {
     topic_partition: TopicPartition,
-    log: Result<Log, StorageError>,
+    /// Shared from the start: lists of thousands of logs by value would take megabytes.
+    log: Result<Arc<Log>, StorageError>,
 }
 
 pub(super) struct LoadedDir {
@@ -30,7 +31,7 @@ pub(super) struct LoadedDir {
     pub was_clean: bool,
     /// We know which logs are in the directory, even if not all could be opened.
     pub is_complete: bool,
-    pub logs: Vec<Log>,
+    pub logs: Vec<Arc<Log>>,
     /// Copies that are to replace logs.
     pub futures: Vec<Log>,
     /// Logs that cannot be opened, and why.
@@ -201,7 +202,7 @@ fn open_logs(
     parallel::map(logs, config.recovery_threads_per_dir, |topic_partition| {
         let (options, default_config) = (options(&topic_partition), config.default_config.clone());
         let log = recovery::open(dir, topic_partition.clone(), default_config, options);
-        OpenedLog { topic_partition, log }
+        OpenedLog { topic_partition, log: log.map(Arc::new) }
     })
 }
 

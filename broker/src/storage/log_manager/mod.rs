@@ -277,7 +277,7 @@ fn join(loaded: Vec<LoadedDir>) -> Result<Logs, StorageError> {
     for dir in loaded {
         for log in dir.logs {
             let key = log.topic_partition().clone();
-            if let Some(other) = logs.online.insert(key, Arc::new(log)) {
+            if let Some(other) = logs.online.insert(key, log) {
                 let twin = other.topic_partition().to_string();
                 return Err(StorageError::WrongDirectory {
                     path: other.folder().to_owned(),
