@@ -1,15 +1,22 @@
 //! Validates the records of a produced batch as a stream: at most one buffer of decompressed data
 //! is in memory at a time.
 
-use std::io::{BufRead, BufReader};
+use std::cell::RefCell;
+use std::io::Read;
 
 use super::super::compression::{Compression, CompressionError, Decompressor};
 use super::super::record_batch::{BATCH_HEADER_SIZE, BatchError, BatchHeader, RecordBatch};
 use super::super::varint::{read_varint, read_varlong};
 use super::{Reason, RecordLimits};
 
-/// The size of the buffer for decompressed data.
-const BUFFER_SIZE: usize = 16 * 1024;
+/// The size of the buffer for decompressed data: that of the LZ4 blocks of Kafka's clients, which
+/// the decoder then writes straight into it.
+const BUFFER_SIZE: usize = 64 * 1024;
+
+thread_local! {
+    /// Kept between batches: clearing it takes longer than validating a small batch.
+    static BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; BUFFER_SIZE]);
+}
 
 /// The result of [`validate_records`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,12 +61,11 @@ pub fn validate_records(
             Err(CompressionError::TooLarge { limit }.into())
         }
         Compression::None => scan(header, &mut SliceSource { rest: payload }, usize::MAX),
-        codec => {
+        codec => BUFFER.with_borrow_mut(|buffer| {
             let reader = codec.reader(payload, limit)?;
-            let reader = BufReader::with_capacity(BUFFER_SIZE, reader);
-            let mut source = StreamSource { reader, failure: None };
+            let mut source = StreamSource { reader, buffer, start: 0, end: 0, failure: None };
             scan(header, &mut source, limits.decompressed_record_bytes_max)
-        }
+        }),
     }
 }
 
@@ -97,42 +103,44 @@ impl Source for SliceSource<'_> {
 }
 
 struct StreamSource<'a> {
-    reader: BufReader<Decompressor<'a>>,
+    reader: Decompressor<'a>,
+    /// From `start` to `end`, the decompressed bytes that were not consumed.
+    buffer: &'a mut [u8],
+    start: usize,
+    end: usize,
     failure: Option<CompressionError>,
 }
 
 impl StreamSource<'_> {
-    /// The decompressed bytes that were not consumed; empty at the end or after a failure.
-    fn available(&mut self) -> &[u8] {
-        // A second call on a filled buffer is cheap and cannot fail.
-        if let Err(error) = self.reader.fill_buf() {
-            self.failure = Some(self.reader.get_ref().describe(error));
-            return &[];
-        }
-        self.reader.buffer()
+    /// Replaces the content of the buffer. `None` at the end or after a failure.
+    fn refill(&mut self) -> Option<()> {
+        let read = self.reader.read(self.buffer).unwrap_or_else(|error| {
+            self.failure = Some(self.reader.describe(error));
+            0
+        });
+        (self.start, self.end) = (0, read);
+        (read > 0).then_some(())
     }
 }
 
 impl Source for StreamSource<'_> {
     #[inline]
     fn byte(&mut self) -> Option<u8> {
-        let byte = match self.reader.buffer().first() {
-            Some(&byte) => byte,
-            None => *self.available().first()?,
-        };
-        self.reader.consume(1);
+        if self.start == self.end {
+            self.refill()?;
+        }
+        let byte = *self.buffer.get(self.start)?;
+        self.start += 1;
         Some(byte)
     }
 
+    #[inline]
     fn skip(&mut self, mut count: usize) -> Option<()> {
-        while count > 0 {
-            let step = self.available().len().min(count);
-            if step == 0 {
-                return None;
-            }
-            self.reader.consume(step);
-            count -= step;
+        while count > self.end - self.start {
+            count -= self.end - self.start;
+            self.refill()?;
         }
+        self.start += count;
         Some(())
     }
 
