@@ -16,11 +16,15 @@ mod validation;
 
 use bytes::Bytes;
 
+use super::compression::{Compression, CompressionError};
 use super::record_batch::{BatchError, BatchHeader, RecordBatch, TimestampType};
 use super::varint::{take_varint, take_varlong};
 
 pub use builder::{BatchBuilder, BatchOptions, EndTransactionMarker};
 pub use validation::{RecordsSummary, validate_records};
+
+/// The end of an LZ4 frame: a block of length zero.
+const LZ4_END_MARK: &[u8] = &[0; 4];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordLimits {
@@ -120,7 +124,16 @@ impl RecordBatch {
     /// corrupt or exceeds the limit.
     pub fn record_buffer(&self, limits: RecordLimits) -> Result<RecordBuffer, BatchError> {
         let codec = self.header.compression()?;
-        let bytes = codec.decompress(&self.payload(), limits.decompressed_bytes_max)?;
+        let (payload, limit) = (self.payload(), limits.decompressed_bytes_max);
+        let bytes = codec.decompress(&payload, limit).or_else(|error| match error {
+            // Produce refuses a frame that lacks only its end mark, but logs of format version 1
+            // may hold one, and must stay readable.
+            CompressionError::Corrupt { codec: Compression::Lz4, .. } => {
+                let ended = [&payload, LZ4_END_MARK].concat();
+                codec.decompress(&ended.into(), limit).map_err(|_| error)
+            }
+            _ => Err(error),
+        })?;
         Ok(RecordBuffer { header: self.header, bytes })
     }
 }

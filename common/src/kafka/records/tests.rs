@@ -255,6 +255,16 @@ fn more_bytes_than_minimal_in_a_varint_are_counted() {
 
 /// Every codec refuses a small input that expands enormously once the limit is reached.
 #[test]
+fn an_lz4_frame_without_its_end_mark_is_refused_from_producers_but_read_from_logs() {
+    let whole = simple(3, Compression::Lz4);
+    let payload = whole.payload();
+    let unended = with_payload(&whole, &payload[..payload.len() - 4]);
+    assert!(validate_records(&unended, RecordLimits::default()).is_err());
+    assert_eq!(all(&unended).unwrap(), all(&whole).unwrap());
+    assert!(all(&with_payload(&whole, &payload[..payload.len() - 5])).is_err());
+}
+
+#[test]
 fn a_decompression_bomb_is_refused() {
     let limits = RecordLimits { decompressed_bytes_max: 8 << 20, ..RecordLimits::default() };
     for codec in [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd] {
