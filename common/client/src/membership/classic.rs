@@ -2,6 +2,7 @@
 //! fetches its own.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_common::kafka::client::ClientError;
@@ -24,6 +25,7 @@ use ottla_common::types::TopicPartition;
 
 use super::range::{self, Assignments};
 use super::{HeartbeatResult, Membership};
+use crate::cluster::TopicMetadata;
 
 /// The protocol type of consumer groups.
 const PROTOCOL_TYPE: KafkaString = KafkaString::from_static("consumer");
@@ -127,12 +129,9 @@ impl Membership {
             let topics = subscribed_topics(member.metadata.clone());
             let topics = topics.map_err(|error| self.wire_error(ApiKey::JoinGroup, error))?;
             for topic in &topics {
-                // Skips a topic whose lookup fails, whether it does not exist or for any other
-                // reason: this assignment then has none of its partitions.
-                if !counts.contains_key(topic)
-                    && let Ok(found) = self.cluster.topic(topic).await
-                {
-                    counts.insert(topic.clone(), found.partitions_count());
+                if !counts.contains_key(topic) {
+                    let count = partitions_to_assign(self.cluster.topic(topic).await)?;
+                    counts.insert(topic.clone(), count);
                 }
             }
             subscriptions.insert(member.member_id.to_string(), topics);
@@ -189,6 +188,19 @@ impl Membership {
     }
 }
 
+/// A topic that does not exist, or that this client may not see, has no partitions to
+/// assign. Any other failure fails the join: nobody would read the topic until the next rebalance.
+fn partitions_to_assign(
+    found: Result<Arc<TopicMetadata>, ClientError>,
+) -> Result<i32, ClientError> {
+    match found {
+        Ok(topic) => Ok(topic.partitions_count()),
+        Err(ClientError::UnknownTopic { .. }) => Ok(0),
+        Err(error @ ClientError::Refused { .. }) if !error.is_retriable() => Ok(0),
+        Err(error) => Err(error),
+    }
+}
+
 fn subscribed_topics(metadata: Bytes) -> Result<Vec<String>, WireError> {
     let mut reader = Reader::new(metadata);
     // Newer versions only append fields, so they can be read as the newest known one.
@@ -234,6 +246,16 @@ fn write_assignments(assigned: Assignments) -> Result<Vec<SyncGroupRequestAssign
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_topic_that_the_cluster_does_not_offer_is_left_unassigned() {
+        let refused = |code| ClientError::Refused { subject: String::new(), code, message: None };
+        let count = |error| partitions_to_assign(Err(error)).ok();
+        assert_eq!(count(ClientError::UnknownTopic { topic: "t".to_owned() }), Some(0));
+        assert_eq!(count(refused(ErrorCode::TopicAuthorizationFailed)), Some(0));
+        assert_eq!(count(refused(ErrorCode::LeaderNotAvailable)), None);
+        assert_eq!(count(ClientError::NoBootstrapServer { reason: String::new() }), None);
+    }
 
     #[test]
     fn a_member_decodes_the_leaders_assignment() {
