@@ -1,4 +1,5 @@
-//! Limits on the number of open files.
+//! Runs `ottla dev` under a low limit on open files. A log has three files for each segment, so the
+//! broker must raise its soft limit and close idle files to serve many partitions.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -33,7 +34,7 @@ fn the_soft_limit_is_raised_to_the_hard_limit() {
 }
 
 /// In page-cache mode, writes do not wait for the disk, and a file whose data is not on the disk
-/// yet stays open.
+/// yet stays open. The broker must flush logs so that it can close their files.
 #[test]
 fn more_partitions_can_be_written_than_files_can_be_open() {
     let dir = tempfile::tempdir().unwrap();
@@ -56,6 +57,9 @@ fn more_partitions_can_be_written_than_files_can_be_open() {
     assert_eq!(read, (1000..5000).map(|number| number.to_string()).collect::<Vec<_>>());
 }
 
+/// Running out of file descriptors is not a disk failure, so old and new topics must still work
+/// afterwards. The broker closes idle files, so it may never reach the limit here; the unit tests
+/// in `broker/src/storage/tests/open_files.rs` inject the error.
 #[test]
 fn a_log_directory_stays_online_after_too_many_open_files() {
     let dir = tempfile::tempdir().unwrap();

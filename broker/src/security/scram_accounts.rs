@@ -12,7 +12,8 @@ use super::mechanism::{Login, LoginSource};
 use super::scram::ScramAccount;
 use crate::metadata::image::MetadataImage;
 
-/// The users among which a decoy finds the one to resemble.
+/// A decoy imitates the credential of a real user, its model. The model is one of the first this
+/// many users, by name, that have a credential of the mechanism.
 const MODELS_MAX: usize = 64;
 
 const TOKEN_ITERATIONS: u32 = 4096;
@@ -87,7 +88,8 @@ impl ScramAccounts {
         self.token_credentials.retain(|(id, _), _| image.delegation_tokens.contains_key(id));
     }
 
-    /// Tools differ in their iterations and salts, so a decoy takes the look of a real user's.
+    /// Tools differ in their iteration counts and salt formats, so a decoy copies both from a real
+    /// user's credential. Uses the defaults if there is none.
     fn decoy(
         &self,
         image: &MetadataImage,
@@ -103,7 +105,7 @@ impl ScramAccounts {
             let salt = seed.into_iter().take(SALT_SIZE).collect();
             return unprovable(mechanism, salt, ITERATIONS_DEFAULT);
         };
-        // Java's salts are numbers in base 36.
+        // Kafka's Java tools make salts of base-36 digits, among which raw bytes would stand out.
         let is_text = model.salt.iter().all(u8::is_ascii_alphanumeric);
         let digit =
             |byte: u8| if byte % 36 < 10 { b'0' + byte % 36 } else { b'a' + byte % 36 - 10 };
@@ -119,6 +121,7 @@ impl ScramAccounts {
     }
 }
 
+/// A credential that no proof matches: the client would need a key whose hash is all zeros.
 fn unprovable(mechanism: ScramMechanism, salt: Vec<u8>, iterations: u32) -> ScramCredential {
     let key = vec![0; mechanism.key_size()];
     ScramCredential { salt, stored_key: key.clone(), server_key: key, iterations }

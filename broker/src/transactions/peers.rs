@@ -1,6 +1,8 @@
-//! Requests to other brokers: one kept connection for each. The marker sender and the verifier have
-//! [`BrokerPeers`] of their own, because a broker answers the requests of a connection in order: a
-//! verification must not wait for the commit of somebody else's markers.
+//! Sends the requests of transactions to other brokers, over one reused connection for each.
+//!
+//! The marker sender (WriteTxnMarkers) and the verifier (AddPartitionsToTxn, KIP-890) each have
+//! their own `BrokerPeers`, because a broker answers the requests of a connection in order: a
+//! verification must not wait for the commit of another transaction's markers.
 
 use std::collections::HashMap;
 use std::sync::Arc;

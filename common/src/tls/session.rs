@@ -32,7 +32,8 @@ impl TlsSession {
     pub fn new(stream: Stream) -> Option<Self> {
         let Stream::Tls(stream) = stream else { return None };
         let TlsStream::Server(stream) = *stream else { return None };
-        // An acceptor's `BufReader` never holds anything, so nothing is lost with it.
+        // Dropping the `BufReader` loses no data: the acceptor gives it a capacity of one byte, so
+        // every read bypasses it.
         let (socket, mut connection) = stream.into_inner();
         // Lets `encrypt` take any amount at once.
         connection.set_buffer_limit(None);
@@ -54,7 +55,7 @@ impl TlsSession {
         self.connection.wants_write()
     }
 
-    /// Passes queued records to the socket in one system call. Returns how many bytes it took.
+    /// Passes queued records to the socket in one system call. Returns the bytes written.
     pub fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<usize>> {
         match self.connection.write_tls(&mut Polled { socket: &mut self.socket, context }) {
             Err(error) if error.kind() == ErrorKind::WouldBlock => Poll::Pending,
@@ -69,7 +70,8 @@ impl TlsSession {
         let _ = self.poll_send(&mut Context::from_waker(Waker::noop()));
     }
 
-    /// Whether the peer has disconnected. Not detected behind data that has not been read.
+    /// Whether the peer has disconnected or the connection has failed. Always false while there is
+    /// unread plaintext.
     pub fn has_ended(&mut self, context: &mut Context<'_>) -> bool {
         matches!(self.poll_fill(context, READ_SIZE_MIN), Poll::Ready(Ok(false) | Err(_)))
     }
@@ -94,6 +96,7 @@ impl TlsSession {
     }
 
     fn poll_receive(&mut self, context: &mut Context<'_>, size: usize) -> Poll<io::Result<usize>> {
+        // Waits first, so that polling an idle connection allocates no buffer.
         ready!(self.socket.poll_read_ready(context))?;
         self.received.reserve(size.clamp(READ_SIZE_MIN, READ_SIZE_MAX));
         poll_read_buf(Pin::new(&mut self.socket), context, &mut self.received)

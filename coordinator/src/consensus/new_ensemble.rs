@@ -81,7 +81,8 @@ impl RecoverySource {
         if !is_used(folder) {
             return Err(NewEnsembleError::Empty(folder.to_owned()));
         }
-        // A member without others would treat its whole log as committed, and 0 is never a member.
+        // Loads as member 0, which is never in an ensemble. Under the ID of an ensemble's only
+        // member, `load` would treat the whole log as committed.
         let options = EnsembleOptions::new(MemberId(0), folder);
         let mut loaded = load(&options)?;
         let (last, committed) = (loaded.wal.last_index(), loaded.restored.committed);
@@ -123,13 +124,16 @@ impl RecoverySource {
         }
         files.create_folder(folder)?;
         let lock = files.lock(folder)?;
+        // Without the marker, a folder with data counts as that of an earlier build, and the member
+        // would not start in protected mode.
         ottla_common::protected_mode::mark(folder).map_err(StorageError::io("mark", folder))?;
         let (folder, committed, last) = (folder.to_owned(), index, index);
         Ok(Self { folder, files, machine, term, membership, committed, last, _lock: lock })
     }
 
-    /// Creates the ensemble in the folder. After a crash in the middle no member starts there; the
-    /// previous data is then still in the folder, or in its subfolder `replaced-…`.
+    /// Founds the ensemble: writes its snapshot, log and hard state to the folder. After a crash
+    /// while the data is being swapped, no member starts there; the previous data is then still in
+    /// the folder, or in its subfolder `replaced-…`.
     pub fn found(
         mut self,
         member_id: MemberId,
@@ -153,6 +157,7 @@ impl RecoverySource {
             encoded.unwrap_or_else(|error| unreachable!("encode a snapshot: {error}"))
         });
         snapshots.writer().write(&meta, records, &Default::default())?;
+        // Creates an empty log that begins after the snapshot: no member starts without a log.
         drop(Wal::begin_behind(&aside.join("log"), &self.files, WalOptions::default(), &meta)?);
         let replaced = self.move_away(index)?;
         let standing = Standing::Voter;
@@ -167,7 +172,8 @@ impl RecoverySource {
         Ok(NewEnsemble { cluster_id, zxid: zxid_of(index), replaced })
     }
 
-    /// Moves the state to a zxid, and updates `/zookeeper/config`.
+    /// Writes the new membership to `/zookeeper/config` as the change at `index`, which advances
+    /// the state machine's zxid to it.
     fn begin(&mut self, index: u64, time_ms: i64, membership: &Membership) {
         let config = Action::SetConfig(config_text(membership, zxid_of(index)));
         let _ = self.machine.apply(zxid_of(index), time_ms, &Command::by_ensemble(config));
@@ -193,7 +199,7 @@ impl RecoverySource {
     }
 }
 
-/// The reason without the advice, which is about members' folders.
+/// The error's text without its advice, which is about a member's folder and not a backup.
 fn why(error: StorageError) -> String {
     match error {
         StorageError::Corrupt { position, reason, .. } => format!("at byte {position}: {reason}"),

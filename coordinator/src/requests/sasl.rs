@@ -43,6 +43,7 @@ impl fmt::Debug for SaslOptions {
 #[derive(Debug)]
 pub struct Exchange {
     nonce: String,
+    /// This and `service` are fields only so that tests can use the example of the RFC.
     realm: &'static str,
     service: &'static str,
 }
@@ -111,6 +112,8 @@ impl Exchange {
         if authzid.is_some_and(|acting| !acting.is_empty() && acting != user) {
             return Err(Refused("authzid is another user"));
         }
+        // An unknown user is checked against the empty password, so that it takes the same time,
+        // and is refused even if that matches.
         let password = users.get(user);
         let parameters = DigestParameters { exchange: self, cnonce, uri, authzid };
         let secret = parameters.secret(user, password.map_or("", String::as_str));
@@ -155,8 +158,7 @@ impl DigestParameters<'_> {
     }
 }
 
-/// Encodes text as the RFC requires: in ISO 8859-1 if that has all its characters, otherwise in
-/// UTF-8.
+/// Encodes text in ISO 8859-1 if that has all its characters, otherwise in UTF-8.
 fn latin1(text: &str) -> Vec<u8> {
     let bytes = text.chars().map(|c| u8::try_from(u32::from(c)).ok()).collect::<Option<Vec<_>>>();
     bytes.unwrap_or_else(|| text.as_bytes().to_vec())
@@ -261,7 +263,7 @@ mod tests {
         assert_eq!(wrong, nobody);
     }
 
-    /// A user with an empty password must not let unknown users in.
+    /// Unknown users are checked against the empty password, which must not let them in.
     #[test]
     fn an_unknown_user_with_an_empty_password_is_refused() {
         let parameters = DigestParameters {

@@ -44,7 +44,7 @@ pub struct PlannedWrite {
     pub producer_epoch: i16,
     /// `None` for committed offsets, which have no sequence numbers.
     pub base_sequence: Option<i32>,
-    /// The request is of a version that knows a producer epoch for each transaction.
+    /// The request's version gives each transaction its own producer epoch (transaction version 2).
     pub supports_epoch_bump: bool,
     /// Milliseconds since 1970.
     pub now_ms: i64,
@@ -53,8 +53,8 @@ pub struct PlannedWrite {
 #[derive(Clone, Copy, Debug)]
 struct Pending {
     guard: VerificationGuard,
-    /// A batch with a lower number may have failed after the verification, and will be sent again.
-    /// Later ones must not overtake it.
+    /// The lowest base sequence of the requests that share the guard. That batch may fail and be
+    /// sent again, and later ones must not overtake it.
     lowest_sequence: Option<i32>,
     supports_epoch_bump: bool,
     last_asked_ms: i64,
@@ -146,8 +146,8 @@ impl PendingVerifications {
 
     /// A marker has ended the producer's transaction.
     pub fn ended(&mut self, producer_id: i64, marker_epoch: i16, transaction_version: i16) {
-        // The next transaction may have begun to verify: the producer learns its epoch before the
-        // markers are written.
+        // From transaction version 2 on, a marker has the epoch of the next transaction, whose
+        // guard must stay: the producer learns that epoch before the markers are written.
         let is_next = transaction_version >= EPOCH_BUMPS_FROM;
         let last = if is_next { marker_epoch.saturating_sub(1) } else { marker_epoch };
         self.remove_until(producer_id, last);

@@ -1,4 +1,5 @@
-//! Transactions: lists, descriptions, the search for hanging ones, and their end by force.
+//! Admin calls that list and describe transactions, find and abort hanging ones, and fence
+//! producers.
 //!
 //! A transaction *hangs* if a partition holds it open although no coordinator will end it.
 //! Consumers with `read_committed` then wait at its first record for ever.
@@ -275,8 +276,8 @@ impl Admin {
         Ok(hanging(candidates, &known))
     }
 
-    /// Writes an abort marker for a transaction at the partition leader, past its coordinator. Only
-    /// for hanging transactions: the others lose records that their producer believes committed.
+    /// Writes an abort marker for a transaction at the partition leader, bypassing the coordinator.
+    /// Only for hanging transactions: others lose records that their producer believes committed.
     pub async fn abort_hanging_transaction(
         &self,
         open: &OpenTransaction,
@@ -292,7 +293,8 @@ impl Admin {
                 ..WritableTxnMarkerTopic::default()
             }],
             coordinator_epoch: open.coordinator_epoch.max(0),
-            // The marker has the epoch of the open transaction, which version 2 would refuse.
+            // The marker has the producer epoch of the open transaction. With transaction version 2
+            // (KIP-890), the leader would require a higher one.
             transaction_version: 0,
             ..WritableTxnMarker::default()
         };
@@ -338,8 +340,8 @@ impl Admin {
     }
 }
 
-/// The transactions that no coordinator will end: it ends those partitions that it lists. `known`
-/// has the producer ids that the coordinators know.
+/// The candidates that no coordinator will end: a coordinator writes markers only to the partitions
+/// that it lists for a transaction. `known` has the coordinators' transactions by producer id.
 fn hanging(
     candidates: Vec<OpenTransaction>,
     known: &BTreeMap<i64, TransactionDescription>,

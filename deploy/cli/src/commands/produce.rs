@@ -1,4 +1,7 @@
 //! `ottla produce`: writes records from standard input or files, one per line.
+//!
+//! Also translates the properties of Kafka's producer into options, for the benchmarks and for the
+//! commands that stand in for Kafka's tools.
 
 mod input;
 mod json;
@@ -112,6 +115,7 @@ impl SendingArguments {
             compression: self.compression,
             linger_ms: self.linger_ms,
             batch_bytes: self.batch_size,
+            // Also limits the size of a record, so `--batch-size` is the way to allow larger ones.
             request_bytes_max: defaults.request_bytes_max.max(self.batch_size),
             buffer_bytes: defaults.buffer_bytes.max(self.batch_size * 16),
             ..defaults
@@ -246,7 +250,7 @@ fn report(output: Output, topic: &str, sender: &Sender) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Adds the option that helps to an error, if there is one.
+/// Extends an error with a hint at the relevant flags, if there are any.
 fn with_advice(error: anyhow::Error) -> anyhow::Error {
     let of_transaction = error.downcast_ref::<TransactionError>();
     let cause = of_transaction.and_then(TransactionError::cause).or(error.downcast_ref());

@@ -1,4 +1,6 @@
-//! The secrets of a cluster, and the security settings that servers and clients derive from them.
+//! The secrets of a cluster, and the security settings made from them, as the text of properties
+//! files for coordinators, brokers and clients.
+//!
 //! Addresses are left to the callers: `ottla secure init` and `ottla dev --secure`.
 
 use std::path::Path;
@@ -92,6 +94,8 @@ impl ClusterSecrets {
     /// For a broker with a listener `SASL_SSL` whose certificates are in `dir`.
     pub fn broker(&self, dir: &Path) -> anyhow::Result<String> {
         let dir = path_value(dir)?;
+        // Creates the administrator, without whom nobody could log in to a new cluster. The file
+        // gets a salted credential for each mechanism, not the password.
         let mut initial_users = Vec::new();
         for mechanism in ScramMechanism::ALL {
             let password = self.admin_password.expose();
@@ -125,7 +129,7 @@ impl ClusterSecrets {
         ))
     }
 
-    /// For `ottla` and Java clients, as the administrator. `dir` holds the authority's certificate.
+    /// For `ottla` and Java clients, as the administrator. `dir` holds the CA certificate.
     pub fn client(&self, dir: &Path, addresses: &Addresses) -> anyhow::Result<String> {
         let dir = path_value(dir)?;
         Ok(format!(
