@@ -160,8 +160,10 @@ impl Broker {
             coordinator.until_answered(async || agree_on_cluster(&client).await).await?;
         let secret = coordinator.until_answered(async || agree_on_secret(&client).await).await?;
         let dialler = dialler(&config, &listeners, secret)?;
+        // The logs are opened before the first image exists, so read the dynamic configs directly.
         let stored =
             coordinator.until_answered(async || live::stored(&config, &client).await).await?;
+        // Before `open_logs`, while a new log directory can still be told from an existing one.
         let protected_mode = listeners::guard(&config, &mut listeners);
         let logs = open_logs(&stored, cluster_id).await?;
         let previous = previous_registration(&config, &client);
@@ -477,6 +479,7 @@ async fn build_parts(
     lease: RegistrationLease,
     background: &Shutdown,
 ) -> Result<Built, Error> {
+    // Two pairs of publisher and reader; `Built::seen` explains the difference.
     let ((at_once, seen), (applied, image)) = (image_channel(), image_channel());
     let rate = |name| rate_source(config.clone(), image.clone(), name);
     let throttles = Throttles::new(rate(LEADER_RATE), rate(FOLLOWER_RATE));
@@ -496,10 +499,13 @@ async fn build_parts(
     let live =
         LiveConfig::new(config.clone(), replicas.clone(), quotas.clone(), background.clone());
     let (limits, held) = (live.listeners(), replicas.clone());
+    // Runs for each image before handlers see it. `live` applies dynamic broker configs and quotas.
+    // `held`, the replica manager, creates and deletes logs and makes replicas lead or follow.
     let apply = Arc::new(move |image: &_, delta: &_| {
         live.apply(image, delta);
         held.apply(image, delta);
     });
+    // Writes back what the tree lacks if the coordinator is restored from an older copy.
     let tree_repair = TreeRepair {
         client: client.clone(),
         broker_id: config.broker_id,
@@ -673,7 +679,8 @@ fn leads_from_before_restart(image: &MetadataImage, broker_id: BrokerId) -> bool
 }
 
 /// Removes this broker from the tombstones of deleted topics whose logs it has deleted. A tombstone
-/// is a znode that lists the brokers that still have to. Failures are retried with the next image.
+/// is a znode that lists the brokers that have yet to delete them. Failures are retried with the
+/// next image.
 async fn confirm_deletions(parts: Arc<Parts>, shutdown: Shutdown) {
     let mut changed = parts.image.changed();
     let mut seen = Arc::new(MetadataImage::default());

@@ -1,5 +1,6 @@
 //! Every advertised version of every API gets a response, for topics that exist and for others.
-//! This finds fields that are lost, or that close the connection, in an old version.
+//! This finds versions in which the broker closes the connection, or sends a response that cannot
+//! be decoded. A response with an error code passes.
 
 use ottla_common::kafka::messages as api;
 use ottla_common::kafka::records::BatchOptions;
@@ -25,7 +26,9 @@ impl Versions {
         R::Response: std::fmt::Debug,
     {
         self.keys.push(R::KEY.code());
+        // An unstable version must not be advertised, so it is not tested.
         let served = if R::LATEST_UNSTABLE { R::MAX_VERSION - 1 } else { R::MAX_VERSION };
+        // Metadata version 12, which has topic IDs.
         let id = self.client.call(12, &all_topics()).await.unwrap().topics[0].topic_id;
         let existing = Target { topic: "t".into(), id, partition: 0 };
         let missing = Target { topic: "nowhere".into(), id: Uuid([9; 16]), partition: 77 };

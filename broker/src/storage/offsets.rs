@@ -5,6 +5,9 @@
 //! start ≤ recovery_point ≤ synced ≤ flushed ≤ end
 //! start ≤ high_watermark ≤ end
 //! ```
+//!
+//! The journal is a write-ahead log that the logs of one directory share. A flush can write records
+//! to it instead of syncing their segment files, which are then synced later.
 
 use parking_lot::Mutex;
 
@@ -95,6 +98,8 @@ impl OffsetTracker {
         self.update(|offsets| offsets.end = end)
     }
 
+    /// Moves the start forward, and with it every offset below it. Panics if `start` is beyond the
+    /// log's end.
     pub fn advance_start(&self, start: i64) {
         self.update(|offsets| offsets.advance_start(start));
     }
@@ -127,8 +132,9 @@ impl OffsetTracker {
         })
     }
 
-    /// The journal has synced the segments of what the log had when `before` was read. This never
-    /// moves the flushed offset: only a flush may, because it calls the listeners.
+    /// The journal has synced the segments of what the log had when `before` was read, so that it
+    /// can drop (retire) its copy. This never moves the flushed offset: only a flush may, because
+    /// it calls the listeners that wait for that offset (`Log::on_flush`).
     pub fn note_retired(&self, before: &LogOffsets) {
         self.update(|offsets| {
             if offsets.truncations == before.truncations {

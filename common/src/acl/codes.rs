@@ -1,5 +1,5 @@
 //! The enumerations of an ACL, with their wire codes and their names. They hold only values that a
-//! stored ACL can have: a filter says `ANY` with `None`.
+//! stored ACL can have: a filter represents Kafka's `ANY` as `None`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -142,7 +142,8 @@ impl AclOperation {
         is_implied || self.denies(asked)
     }
 
-    /// Whether an ACL that denies `self` also denies `asked`. A denial implies nothing.
+    /// Whether an ACL that denies `self` also denies `asked`. Only `All` covers other operations:
+    /// denying `Read` does not deny `Describe`.
     pub fn denies(self, asked: Self) -> bool {
         self == asked || self == Self::All
     }

@@ -1,4 +1,4 @@
-//! Multi: several operations, all or nothing.
+//! ZooKeeper's multi request: applies several operations to the tree, all or nothing.
 
 use ottla_common::coordination::protocol::{CoordinationError, Op, OpResult};
 
@@ -7,8 +7,8 @@ use crate::limits::MULTI_OPS_MAX;
 
 impl Tree {
     /// Applies the operations in order. Each sees the effects of those before it. If one fails,
-    /// nothing has changed: all work is done on a clone, which costs nothing and replaces the tree
-    /// at the end.
+    /// nothing has changed: all work is done on a clone, which replaces the tree at the end. The
+    /// clone is cheap, because it shares all unchanged nodes with the tree.
     pub(super) fn apply_multi(
         &mut self,
         context: &mut CommandContext<'_>,

@@ -1,4 +1,5 @@
-//! Converts a state to records and back. How records are stored in a file is up to `storage`.
+//! Converts the replicated state (znodes and sessions) to the records of a raft snapshot and back.
+//! How records are stored in a file is up to `storage`.
 
 use std::sync::Arc;
 
@@ -54,7 +55,7 @@ pub struct NodeRecord {
 /// Why the records of a snapshot are not a valid state.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
-    /// The last record is missing, or others follow it.
+    /// The root node or the `End` record is missing, or records follow `End`.
     #[error("the snapshot is not complete")]
     Incomplete,
     /// The node is a duplicate, has no parent, or has an invalid path.
@@ -111,7 +112,8 @@ impl StateMachine {
         }
     }
 
-    /// Builds a state from sessions and nodes. Parents must precede their children.
+    /// Builds a state from sessions and nodes that have no digest to check, such as ZooKeeper's
+    /// data. The root must come first, and parents must precede their children.
     pub fn from_parts(
         zxid: Zxid,
         sessions: impl IntoIterator<Item = (SessionId, Session)>,
@@ -180,6 +182,7 @@ impl Tree {
             }
             _ => return Err(SnapshotError::BadNode(path)),
         };
+        // The parent's `pzxid` and `children_created` come from its own record: do not change them.
         self.attach(&path, record.into_node(&parent_acl), |_| ());
         Ok(())
     }

@@ -129,6 +129,7 @@ impl Context {
     async fn connect(&self, defaults: ClusterOptions) -> anyhow::Result<Cluster> {
         let connected = async {
             let options = self.properties.cluster_options(defaults)?;
+            // The list names keys that count as used besides those of the client: none here.
             self.properties.warn_of_unused(&[]);
             connect(&self.bootstrap_servers, options).await
         };
@@ -140,8 +141,8 @@ impl Context {
     }
 }
 
-/// The file of client properties that applies without --command-config. An empty variable turns it
-/// off.
+/// The file of client properties that applies without --command-config. An empty
+/// OTTLA_COMMAND_CONFIG turns it off.
 fn profile() -> Option<PathBuf> {
     let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
     if std::env::var_os("OTTLA_COMMAND_CONFIG").is_some() {

@@ -3,6 +3,9 @@
 //!
 //! Nothing here changes the group: the caller appends the decision's records and replays them.
 //! Until then, an `Overlay` shows the group with the member's change applied.
+//!
+//! The protocol is KIP-848. The group's `has_stale_topics` means that the cluster's topics may have
+//! changed, so regular expressions must be resolved and the metadata hash computed again.
 
 use std::collections::BTreeSet;
 
@@ -31,7 +34,8 @@ pub struct HeartbeatResult {
     pub heartbeat_interval_ms: i32,
     /// The partitions that the member may own; `None` if it knows them already.
     pub assignment: Option<Assignment>,
-    /// For [`ConsumerGroup::hide_topics`]; not part of the response.
+    /// The matches of the member's regular expression that ACLs do not let it describe. Not part of
+    /// the response: the caller passes them to `ConsumerGroup::hide_topics`.
     pub hidden_topics: BTreeSet<KafkaString>,
 }
 
@@ -404,7 +408,8 @@ impl<'a> RequestMember<'a> {
 }
 
 /// The member with the fields of a request. Those that the request omits (null, or a timeout of -1)
-/// stay.
+/// stay. Strings are copied (`detached`), so that the member does not keep the request's frame
+/// alive.
 fn with_request(
     member: &ConsumerMember,
     request: &ConsumerGroupHeartbeatRequest,
@@ -440,6 +445,7 @@ fn with_request(
         updated.client_id = client.id.as_str().into();
         updated.client_host = client.host.as_str().into();
     }
+    // A member that sends this request no longer uses the classic protocol.
     updated.classic = None;
     Ok(updated)
 }
@@ -469,7 +475,7 @@ fn timers(
     context: &ConsumerContext<'_>,
 ) -> Vec<TimerChange<ConsumerTimer>> {
     let mut timers = found.timers_of_replaced();
-    // The member has just switched from the classic protocol, whose timers are left.
+    // The member has just switched from the classic protocol, whose timers may still be set.
     if found.member.classic.is_some() {
         timers.push(TimerChange::Cancel(ConsumerTimer::Join(next.id.clone())));
         timers.push(TimerChange::Cancel(ConsumerTimer::Sync(next.id.clone())));

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// The maximum deviation of a pause, relative to its length. With it, a pause can exceed the
-/// maximum.
+/// The fraction by which a pause may be shorter or longer. It applies after the cap, so a pause can
+/// exceed `max`.
 const JITTER: f64 = 0.2;
 
 #[derive(Clone, Copy, Debug)]

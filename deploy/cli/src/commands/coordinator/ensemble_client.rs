@@ -1,5 +1,5 @@
-//! Connections to all members of the ensemble. Admin requests need no session, so members answer
-//! them with or without a leader.
+//! Connections to all members of the ensemble, for the `ottla coordinator` commands. They need no
+//! session, so members answer queries even without a leader. Membership changes need the leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,7 +30,8 @@ const PAUSE: Duration = Duration::from_millis(200);
 #[derive(Debug)]
 pub struct EnsembleClient {
     members: BTreeMap<MemberId, AdminClient>,
-    /// The addresses that do not answer, with the reasons.
+    /// The members that do not answer, with the reasons. Each is named by its address, or as
+    /// `member ID` if it failed after connecting. They are not tried again.
     pub missing: Vec<(String, String)>,
     /// The members of the ensemble, according to one of them.
     pub known: Members,
@@ -99,7 +100,7 @@ impl EnsembleClient {
         self.members.get_mut(&id?)?.members().await.ok()
     }
 
-    /// The recent digests of each member.
+    /// Each member's hashes of its state at recent zxids. They differ only if states have diverged.
     pub async fn digests(&mut self) -> BTreeMap<MemberId, Vec<StateDigest>> {
         let asking = self.members.iter_mut().map(|(id, client)| async {
             let digests = client.digests().await;
