@@ -23,6 +23,7 @@ use ottla_common::kafka::wire::{Decode, Encode, Reader, Records};
 
 const VERSION: i16 = 12;
 
+/// Not a valid record batch: the codec treats records as opaque bytes.
 fn records() -> Records {
     Records::Bytes(Bytes::from(vec![7; 1 << 20]))
 }
@@ -76,6 +77,7 @@ fn codec(criterion: &mut Criterion) {
             ProduceRequest::decode(&mut reader, VERSION).unwrap()
         });
     });
+    // The third-party crate `kafka-protocol`, for comparison.
     criterion.bench_function("decode produce of 1 MiB, kafka-protocol", |bencher| {
         bencher
             .iter(|| TheirProduceRequest::decode(&mut black_box(&frame).clone(), VERSION).unwrap());

@@ -52,7 +52,8 @@ pub struct ListenerLimits {
 }
 
 impl ListenerLimits {
-    /// Applies the connection limits and creation rates of single listeners.
+    /// Applies the connection limits and creation rates of single listeners. The broker-wide
+    /// creation rate caps each listener separately, not their sum.
     fn limit_each(&self, network: &NetworkConfig) {
         for (name, limits) in &*self.each {
             let own = network.listener_limits.get(name).copied().unwrap_or_default();
@@ -66,6 +67,7 @@ impl ListenerLimits {
     }
 }
 
+/// The limits of one listener. Clones share their state, so a change reaches the running listener.
 #[derive(Clone, Debug)]
 pub struct OwnLimits {
     pub connections: SharedLimits,
@@ -80,6 +82,7 @@ impl Default for OwnLimits {
 }
 
 pub struct LiveConfig {
+    /// The static config, on top of which the dynamic configs are applied.
     started_with: Arc<BrokerConfig>,
     replicas: Arc<ReplicaManager>,
     quotas: Arc<Quotas>,
@@ -219,8 +222,8 @@ pub fn cleaner_config(logs: &LogsConfig) -> CleanerConfig {
     }
 }
 
-/// Reads the dynamic configs from the coordinator, for what a broker does before it follows the
-/// tree: opening its logs.
+/// Reads the dynamic configs from the coordinator, because the broker opens its logs before it has
+/// a metadata image.
 ///
 /// # Errors
 /// If the coordinator does not answer.

@@ -4,6 +4,8 @@
 //! - Lists the groups for which this broker is the coordinator; tools ask all brokers. While some
 //!   groups are loading: COORDINATOR_LOAD_IN_PROGRESS, since the list would be incomplete.
 //! - Filters ignore case; an unknown state or type matches nothing.
+//! - A client with Describe on the cluster sees all groups; any other sees those that it may
+//!   describe. Hidden groups cause no error and are not audited as denials.
 //!
 //! Version notes: 3 flexible; 4 states (KIP-518); 5 types (KIP-848).
 //!
@@ -25,6 +27,7 @@ use crate::network::{Close, Reply};
 pub fn handle(context: Context, request: ListGroupsRequest) -> Result<Reply, Close> {
     let filters = [&request.states_filter, &request.types_filter].map(|words| Filter::new(words));
     let groups = &context.parts.groups;
+    // Each partition of `__consumer_offsets` has its own shard of groups.
     let partitions = groups.partitions().into_iter();
     let looking = partitions.map(|partition| {
         let pending = groups.read(partition, |shard| {

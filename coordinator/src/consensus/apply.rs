@@ -33,6 +33,7 @@ use crate::watches::LiveState;
 #[derive(Debug)]
 pub struct Applier {
     pub member_id: MemberId,
+    /// The state machine, which other threads read, and the connections that watch it.
     pub live: Arc<LiveState>,
     pub session_tracker: Arc<SessionTracker>,
     pub proposal_queue: Arc<ProposalQueue>,
@@ -237,13 +238,14 @@ impl ApplyRunner {
         true
     }
 
+    /// Reports applied entries to the driver and the snapshotter, which may start a snapshot.
     fn applied(&mut self, entries: &[Entry]) {
         let size = size_of(entries);
         let backlog = self.queue.applied(size);
         let Some(index) = entries.last().map(|entry| entry.index) else { return };
         let applied = Event::Input(Input::Applied(index));
         // At this backlog the driver accepts no more entries, so it must be woken to resume.
-        // Otherwise the news can wait for its next round.
+        // Otherwise the event can wait until the driver next runs.
         if backlog >= APPLY_BACKLOG_MAX {
             self.driver.send(applied);
         } else {

@@ -1,7 +1,8 @@
 //! Deletes offsets that have expired, offsets of deleted topics, and groups that have nothing left.
 //!
 //! The shard (one partition of `__consumer_offsets`) calls this from its timers and when topics are
-//! deleted. It only adds tombstones to the turn; the state changes when they are replayed.
+//! deleted. A turn is one call of the shard's state machine, and collects the records and timers
+//! that result. This code only adds tombstones; the state changes when they are replayed.
 
 use super::decisions::{carry_out, write};
 use super::offset_requests::offset_tombstone;
@@ -10,7 +11,8 @@ use crate::groups::classic::{ClassicGroup, State};
 use crate::groups::offsets::CommittedOffset;
 use crate::metadata::image::MetadataImage;
 
-/// Ends a round once it has this many records, so that it does not block the shard for long.
+/// Ends a round (one scan of the groups) once it has this many records, so that it does not block
+/// the shard for long.
 const RECORDS_PER_ROUND_MAX: usize = 10_000;
 
 /// Delay before the next round, if one was not enough.
@@ -30,8 +32,9 @@ enum RetainedSince {
 }
 
 impl GroupShard {
-    /// Deletes expired offsets, and empty groups that have no others.
+    /// Deletes expired offsets, and empty groups that have no offsets left.
     pub(super) fn expire_offsets(&mut self, turn: &mut GroupTurn) {
+        // A wall clock that has jumped, or disagrees with the cluster, could expire offsets early.
         if !turn.now().is_clock_trusted {
             return turn.set_timer_in(GroupTimer::Expiry, UNTRUSTED_CLOCK_RETRY_MS);
         }
@@ -53,7 +56,8 @@ impl GroupShard {
         turn.set_timer_in(GroupTimer::Expiry, interval_ms);
     }
 
-    /// Returns true if the group has no offsets left, not even in open transactions.
+    /// Adds tombstones for the group's expired offsets. Returns true if that leaves it no offsets,
+    /// not even in open transactions.
     fn expire_offsets_of(&self, id: &str, group: &Group, turn: &mut GroupTurn) -> bool {
         let is_open = self.offsets.has_open_transaction(id);
         let Some(topics) = self.offsets.of_group(id) else { return !is_open };

@@ -73,6 +73,7 @@ impl Admin {
                 timeout_ms: self.timeout_ms(),
                 ..Default::default()
             };
+            // Not `send_to`, which retries on the same broker: the leader may have changed.
             let answer = async { self.cluster.connection(leader).await?.send(&request).await };
             let answer = answer.await;
             for (tp, _) in before {
@@ -85,7 +86,8 @@ impl Admin {
     }
 
     /// Runs `attempt` for these partitions, then repeats it for those with a transient error after
-    /// a pause and with new metadata.
+    /// a pause and with new metadata, until `api_timeout_ms` has passed. The results are not in the
+    /// order of `wanted`.
     async fn for_partitions<'a, T: Copy, U>(
         &'a self,
         wanted: &[(TopicPartition, T)],

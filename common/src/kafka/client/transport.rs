@@ -30,11 +30,11 @@ pub(super) struct InFlight {
     pub api: &'static str,
     pub deadline: Instant,
     pub answer: oneshot::Sender<Result<Bytes, ClientError>>,
-    /// The request's place within the limit of requests in flight, freed on drop.
+    /// Counts the request against the limit of requests in flight until it is dropped.
     pub _place: OwnedSemaphorePermit,
 }
 
-/// A request without a response, which completes when it was written.
+/// A request that gets no response (Produce with acks=0). It completes once it is written.
 pub(super) struct Unanswered {
     pub written: oneshot::Sender<()>,
     /// As in [`InFlight`].
@@ -237,7 +237,8 @@ async fn write_requests<W>(
         {
             outgoing.push(next);
         }
-        // The deadline of a request with a response is never later than this timeout.
+        // Requests without a response have no deadline, so the write needs its own timeout. It
+        // never expires before the deadline of a request that has one.
         let write = timeout(shared.request_timeout, async {
             writer.write_all_buf(&mut outgoing).await?;
             writer.flush().await

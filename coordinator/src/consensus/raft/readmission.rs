@@ -1,5 +1,12 @@
 //! On the leader: demotes voters that have lost their data to learners, and promotes learners that
 //! are to become voters once they have caught up.
+//!
+//! A member that has lost its data (`Standing::Amnesiac`) has forgotten its votes and
+//! acknowledgements, so its vote could undo a decision that relied on them. It reports
+//! `Standing::Voter` again once its demotion is committed, and can then be promoted.
+//!
+//! A member's standing is its own report of whether it can safely vote. Its role in the membership
+//! decides whether its vote counts, so a learner can have `Standing::Voter`.
 
 use ottla_common::types::MemberId;
 
@@ -17,7 +24,7 @@ pub struct MemberHealth {
 }
 
 impl MemberHealth {
-    /// Whether it can vote and acknowledge entries.
+    /// Whether it could help to form a majority, whatever its current role.
     pub fn decides(&self) -> bool {
         self.alive && self.standing == Some(Standing::Voter)
     }
@@ -28,7 +35,8 @@ impl MemberHealth {
     }
 }
 
-/// The next membership change, if one is due.
+/// The next membership change, if one is due. Only learners marked `rejoining` are promoted: those
+/// that lost their data or are being added as voters.
 pub fn next_change(
     membership: &Membership,
     health: impl Fn(MemberId) -> MemberHealth,
@@ -46,7 +54,8 @@ pub fn next_change(
         }
     };
     let is_safe = |change: &MembershipChange| match change {
-        // The other voters must be able to commit the change without this one.
+        // The other voters must be able to commit the change. A membership takes effect when it is
+        // appended, so they need a majority of the new set of voters, not of the old one.
         MembershipChange::Demote { id, .. } => {
             let mut rest = membership.clone();
             rest.members.remove(id);
@@ -79,6 +88,7 @@ impl Raft {
     /// The leader calls it at every tick.
     pub(super) fn readmit(&mut self) {
         let busy = self.leading.as_ref().is_none_or(|leading| leading.transfer.is_some());
+        // One change at a time: the newest membership must be committed first.
         if busy || self.memberships.newest().0 > self.log.commit() {
             return;
         }

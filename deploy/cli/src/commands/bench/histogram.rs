@@ -7,9 +7,10 @@ use serde::{Deserialize, Serialize};
 
 /// Times below this many microseconds are exact. Each power of two above has half as many buckets.
 const STEPS: usize = 64;
-/// The leading bits of a time that choose its bucket.
+/// How many of a time's most significant bits choose its bucket.
 const STEP_BITS: u32 = STEPS.trailing_zeros();
-/// Sizes the table of buckets, which covers every `u64`.
+/// Sizes the table in units of `STEPS` buckets, each of which spans two powers of two. That gives
+/// 2,240 buckets, of which `u64::MAX` needs 1,920.
 const DOUBLINGS: usize = 34;
 
 /// Times in microseconds.
@@ -110,7 +111,7 @@ fn bucket_of(time_us: u64) -> usize {
     doubling as usize * (STEPS / 2) + step
 }
 
-/// The upper bound of a bucket.
+/// The largest time that falls into a bucket.
 fn upper_bound_us(index: usize) -> u64 {
     if index < STEPS {
         return index as u64;

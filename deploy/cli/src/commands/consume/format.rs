@@ -34,7 +34,8 @@ impl Template {
         Self { pieces: vec![Piece::Value, Piece::Text(b"\n".to_vec())] }
     }
 
-    /// Parses a template. An unknown placeholder is an error.
+    /// Parses the value of `--format`. An unknown placeholder is an error; an unknown backslash
+    /// escape stands for the escaped character.
     pub fn new(text: &str) -> Result<Self, String> {
         let mut pieces = Vec::new();
         let mut plain = Vec::new();
@@ -78,7 +79,7 @@ impl Template {
         Ok(Self { pieces })
     }
 
-    /// Prints a record.
+    /// Prints a record. A null key or value prints as nothing, and its size as -1.
     pub fn write(&self, to: &mut dyn Write, shown: &Shown<'_>) -> io::Result<()> {
         let record = &shown.record;
         let size = |part: Option<&[u8]>| part.map_or(-1, |bytes| bytes.len() as i64);
