@@ -5,6 +5,7 @@
 //! that ran the driver instead (`event_loop.rs`).
 
 use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -156,12 +157,19 @@ impl ApplyThread {
     /// Starts the thread. Returns its worker, for applying inline.
     pub fn start(&mut self, runner: ApplyRunner) -> io::Result<Arc<SharedWorker<ApplyRunner>>> {
         let jobs = self.queue.mailbox().clone();
+        let driver = runner.driver.clone();
         let shared = Arc::new(SharedWorker::new(runner, jobs.clone()));
         let worker = Arc::clone(&shared);
         let thread = std::thread::Builder::new().name("coordinator-apply".to_owned());
-        self.thread = Some(thread.spawn(move || {
+        let run = move || {
             while worker.run().is_continue() {
                 jobs.wait();
+            }
+        };
+        self.thread = Some(thread.spawn(move || {
+            // Otherwise the member would go on voting and taking requests that it never answers.
+            if catch_unwind(AssertUnwindSafe(run)).is_err() {
+                driver.send(Event::Failed(Arc::from("the state machine has panicked")));
             }
         })?);
         Ok(shared)
@@ -198,8 +206,13 @@ impl Worker for ApplyRunner {
     type Job = ApplyJob;
 
     fn is_short(&self, jobs: &[ApplyJob]) -> bool {
+        // A long command would keep the caller from reading heartbeats or from writing the log.
+        let is_quick = |entry| command_of(entry).is_ok_and(|(it, _)| it.action.is_quick());
         self.queue.backlog() <= INLINE_SIZE_MAX
-            && jobs.iter().all(|job| matches!(job, ApplyJob::Entries(_)))
+            && jobs.iter().all(|job| match job {
+                ApplyJob::Entries(entries) => entries.iter().all(is_quick),
+                _ => false,
+            })
     }
 
     fn work(&mut self, jobs: Vec<ApplyJob>) -> bool {

@@ -16,11 +16,12 @@ use ottla_common::types::{MemberId, Uuid};
 
 use super::SharedStatus;
 use super::apply::ApplyThread;
-use super::jobs::{ApplyJob, Event, SnapshotJob};
+use super::jobs::{ApplyJob, Event, INLINE_SIZE_MAX, SnapshotJob};
 use super::log_thread::LogThread;
 use super::mailbox::Mailbox;
 use super::messages::PeerMessage;
 use super::node::{Input, NodeEffect, Now, Persist, RaftNode};
+use super::peers::WireMessage;
 use super::proposal_queue::ProposalQueue;
 use super::raft::{EntryId, Membership, MessageKind};
 use super::shared_worker::Worker;
@@ -69,8 +70,13 @@ impl Worker for Driver {
     type Job = Event;
 
     fn is_short(&self, events: &[Event]) -> bool {
+        let is_short = |event: &Event| match event {
+            Event::Peer(_, message, _) => message.size() <= INLINE_SIZE_MAX,
+            Event::Input(_) | Event::RequestsQueued | Event::Tick => true,
+            Event::Failed(_) | Event::Stop => false,
+        };
         // A single-member ensemble waits for its disk during a round.
-        !self.is_alone && !events.iter().any(|e| matches!(e, Event::Failed(_) | Event::Stop))
+        !self.is_alone && events.iter().all(is_short)
     }
 
     fn work(&mut self, events: Vec<Event>) -> bool {

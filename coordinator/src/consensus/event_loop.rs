@@ -4,6 +4,7 @@
 //! a quarter more of them done that way.
 
 use std::ops::ControlFlow;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -51,10 +52,16 @@ impl EventLoop {
 
 impl RunInline for EventLoop {
     fn run_inline(&self, inline: Inline) {
-        self.driver.run_inline();
-        match inline {
-            Inline::Driver => self.to_apply.wake(),
-            Inline::DriverAndApply => self.applier.run_inline(),
+        let run = || {
+            self.driver.run_inline();
+            match inline {
+                Inline::Driver => self.to_apply.wake(),
+                Inline::DriverAndApply => self.applier.run_inline(),
+            }
+        };
+        // The caller's thread or task has duties of its own, and may be needed to stop the member.
+        if catch_unwind(AssertUnwindSafe(run)).is_err() {
+            self.events.send(Event::Failed(Arc::from("raft or the state machine has panicked")));
         }
     }
 }

@@ -7,8 +7,8 @@
 //! index and timestamp; the log thread (`log_thread.rs`) makes a batch durable with one flush while
 //! the followers do the same (`peers/`). Otherwise the commands are forwarded to the leader. A
 //! separate thread (`apply.rs`) applies committed entries in log order, and the member that
-//! proposed a command answers its caller. A command's zxid is its index in the log. For single small
-//! commands, `event_loop.rs` saves most of these thread switches.
+//! proposed a command answers its caller. A command's zxid is its index in the log. For single
+//! small commands, `event_loop.rs` saves most of these thread switches.
 
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 

@@ -16,7 +16,7 @@ use tokio::sync::{Notify, Semaphore};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::driver::Network;
-use super::jobs::{Event, EventQueue, INLINE_SIZE_MAX, Inline};
+use super::jobs::{Event, EventQueue, Inline};
 use super::messages::PeerMessage;
 use super::node::Input;
 use super::peers::{self, PeerOptions, PeerSecurity, Peers};
@@ -172,15 +172,12 @@ impl peers::Receiver<PeerMessage> for PeerReceiver {
     }
 
     async fn received(&self, from: MemberId, message: PeerMessage) {
-        let size = peers::WireMessage::size(&message);
-        let permits = u32::try_from(size).unwrap_or(u32::MAX);
+        let size = u32::try_from(peers::WireMessage::size(&message)).unwrap_or(u32::MAX);
+        let memory = Arc::clone(&self.memory);
         // The semaphore is never closed. While no memory is free, the connection is not read.
-        let Ok(permit) = Arc::clone(&self.memory).acquire_many_owned(permits).await else { return };
-        let event = Event::Peer(from, message, Some(permit));
-        if size <= INLINE_SIZE_MAX {
+        if let Ok(permit) = memory.acquire_many_owned(size).await {
+            let event = Event::Peer(from, message, Some(permit));
             self.driver.send_inline(event, Inline::DriverAndApply);
-        } else {
-            self.driver.mailbox.send(event);
         }
     }
 

@@ -9,7 +9,7 @@
 //!    order of the effects, on any thread; then send [`Input::Persisted`]. If that fails, stop for
 //!    good.
 //! 3. [`NodeEffect::Apply`], [`NodeEffect::Lead`] and installed snapshots: in the order of the
-//!    effects, on one thread; send [`Input::Applied`] after entries. Answer the proposers.
+//!    effects, one at a time; send [`Input::Applied`] after entries. Answer the proposers.
 //! 4. [`NodeEffect::Send`] and [`NodeEffect::SendSoon`]: deliver to the member, authenticated, as
 //!    [`Input::Peer`]. Messages may be lost, duplicated and reordered.
 //! 5. Handle snapshots as described at their effects and inputs.

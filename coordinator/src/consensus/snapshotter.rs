@@ -1,7 +1,7 @@
 //! Takes snapshots while commands are applied: clones the state between two commands, which is
 //! cheap, and writes the clone on a separate thread.
 //!
-//! The apply thread owns the `Snapshotter`.
+//! The `Snapshotter` belongs to the runner that applies entries (`apply.rs`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

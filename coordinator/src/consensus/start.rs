@@ -244,8 +244,8 @@ pub fn build(
         status: Arc::clone(&status),
         clock: clock.clone(),
         tick,
-        // Set in the first round, from the node's `Members` effect.
-        is_alone: false,
+        // Set in the first round, from the node's `Members` effect. Until then nothing runs inline.
+        is_alone: true,
         noted: 0,
         awaited_logged_at: std::time::Instant::now(),
     };

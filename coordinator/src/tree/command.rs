@@ -11,6 +11,8 @@ use ottla_common::coordination::protocol::{
 use ottla_common::types::{MemberId, SessionId};
 use serde::{Deserialize, Serialize};
 
+use super::path::QUOTAS;
+
 /// Identifies the proposal that a command comes from. It precedes the command in the log, so that
 /// the member that proposed it recognizes it when it is applied, and can answer the client.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -163,6 +165,22 @@ impl Action {
         }
     }
 
+    /// Whether the work of applying this is in proportion to its size, whatever the tree holds.
+    pub fn is_quick(&self) -> bool {
+        match self {
+            // These delete all ephemeral nodes of their sessions.
+            Self::CloseSession | Self::ExpireSessions(_) => false,
+            _ => self.ops().iter().all(|op| match op {
+                Op::DeleteRecursive { .. } | Op::Import(_) => false,
+                // A new quota counts the nodes that it covers.
+                Op::Create { path, .. } | Op::CreateWithoutData { path, .. } => {
+                    !path.starts_with(QUOTAS)
+                }
+                _ => true,
+            }),
+        }
+    }
+
     pub fn ops_mut(&mut self) -> &mut [Op] {
         match self {
             Self::Write(op) => std::slice::from_mut(op),
@@ -258,5 +276,26 @@ impl Change {
         /// Includes its allocations and its slot in a list.
         const HEAD: usize = size_of::<Change>() + 128;
         HEAD + self.path.len() + self.data.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_common::coordination::protocol::CreateMode;
+
+    use super::*;
+
+    #[test]
+    fn a_small_command_that_can_touch_many_nodes_is_not_quick() {
+        let create = |path: &str| Op::CreateWithoutData {
+            path: path.to_owned(),
+            mode: CreateMode::Persistent,
+            acl: Acl::open(),
+        };
+        let delete_all = Op::DeleteRecursive { path: "/a".to_owned(), version: None };
+        assert!(Action::Multi(vec![create("/a"), create("/a/b")]).is_quick());
+        assert!(!Action::Multi(vec![create("/a"), delete_all]).is_quick());
+        assert!(!Action::Write(create("/zookeeper/quota/a/zookeeper_stats")).is_quick());
+        assert!(!Action::CloseSession.is_quick());
     }
 }

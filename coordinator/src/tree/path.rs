@@ -4,6 +4,9 @@ use ottla_common::coordination::protocol::CoordinationError;
 
 use crate::limits::{PATH_DEPTH_MAX, PATH_LENGTH_MAX};
 
+/// The root of the nodes that describe quotas.
+pub const QUOTAS: &str = "/zookeeper/quota";
+
 pub fn validate(path: &str) -> Result<(), CoordinationError> {
     match fault(path) {
         None => Ok(()),

@@ -11,10 +11,10 @@ use std::fmt;
 
 use ottla_common::coordination::protocol::CoordinationError;
 
-use super::{CommandContext, Tree, path};
+use super::path::{self, QUOTAS};
+use super::{CommandContext, Tree};
 use crate::limits::QUOTA_NODES_COUNTED_MAX;
 
-const QUOTAS: &str = "/zookeeper/quota";
 const LIMITS: &str = "/zookeeper_limits";
 const STATS: &str = "/zookeeper_stats";
 

@@ -1,4 +1,4 @@
-//! The applied state of a member. The apply thread changes it, and requests read it.
+//! The applied state of a member. Committed commands change it, and requests read it.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crate::tree::{
 /// The shortest interval between log messages about exceeded quotas.
 const QUOTA_LOG_INTERVAL_MS: i64 = 10_000;
 
-/// The applied state, with the connections that wait for its changes. Only the apply thread changes
+/// The applied state, with the connections that wait for its changes. One thread at a time changes
 /// it; any thread may read it.
 #[derive(Debug)]
 pub struct LiveState {
@@ -123,8 +123,8 @@ impl LiveState {
     }
 
     /// Applies a committed command, and queues its watch events before anyone can read the change.
-    /// Must be called in log order, by one thread, before the outcome is sent to the proposer. Also
-    /// used to replay the log at the start.
+    /// Must be called in log order, one call at a time, before the outcome is sent to the proposer.
+    /// Also used to replay the log at the start.
     pub fn apply(&self, zxid: Zxid, time_ms: i64, command: &Command) -> Outcome {
         let mut state = self.state.write();
         let (outcome, changes) = state.machine.apply(zxid, time_ms, command);
