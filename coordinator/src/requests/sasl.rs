@@ -138,7 +138,8 @@ impl DigestParameters<'_> {
     /// `HEX(H(A1))` of the RFC.
     fn secret(&self, user: &str, password: &str) -> String {
         let realm = self.exchange.realm;
-        let key = Md5::digest(latin1(&[user, ":", realm, ":", password].concat()));
+        // The RFC chooses the encoding for each of them by itself.
+        let key = Md5::digest([user, realm, password].map(latin1).join(&b':'));
         let mut hash = Md5::new();
         hash.update(key);
         hash.update([":", &self.exchange.nonce, ":", self.cnonce].concat());
@@ -251,6 +252,17 @@ mod tests {
         let proved = exchange().verify(TOKEN.as_bytes(), &users(&[("chris", "secret")])).unwrap();
         assert_eq!(proved.user, "chris");
         assert_eq!(proved.token, b"rspauth=ea40f60335c427b5527b84dbabcdfffd");
+    }
+
+    #[test]
+    fn a_name_in_latin_1_goes_with_a_password_beyond_it() {
+        // From Java's SASL client.
+        let token = TOKEN.replace("chris", "jürg");
+        let token = token.replace("OA6MHXh6VqTrRk", "NcYGu27fadR/Nnk+e+FHNRzVv4Yqc+DTZnTOa8mx");
+        let token =
+            token.replace("d388dad90d4bbd760a152321f2143af7", "83b1b84b0d84804998df41236e7978d2");
+        let proved = exchange().verify(token.as_bytes(), &users(&[("jürg", "5 €")])).unwrap();
+        assert_eq!(proved.user, "jürg");
     }
 
     #[test]
