@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use ottla_client::cluster::{Cluster, TopicMetadata};
-use ottla_common::kafka::client::Pending;
+use ottla_common::kafka::client::ClientError;
 use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::kafka::messages::fetch::request::{FetchPartition, FetchTopic};
 use ottla_common::kafka::messages::fetch::{FetchRequest, FetchResponse};
@@ -17,8 +17,9 @@ use ottla_common::kafka::messages::list_offsets::request::{
 };
 use ottla_common::kafka::record_batch::{RecordBatch, batches};
 use ottla_common::kafka::records::RecordLimits;
+use ottla_common::tasks;
 use serde_json::json;
-use tokio::task::JoinSet;
+use tokio::task::{JoinHandle, JoinSet};
 
 use super::histogram::Histogram;
 use super::leader_connections::{self, Budget, LeaderConnection};
@@ -136,9 +137,12 @@ struct Reading {
     ended_at: Instant,
 }
 
-struct SentFetch {
-    response: Pending<FetchRequest>,
-    sent_at: Instant,
+/// A task that waits for a response, so that its time is taken also while the reader is busy.
+type SentFetch = JoinHandle<Result<TimedResponse, ClientError>>;
+
+struct TimedResponse {
+    response: FetchResponse,
+    answered_after: Duration,
 }
 
 /// A batch whose records are still to be counted.
@@ -153,14 +157,13 @@ impl Reader {
         let mut latency = Histogram::default();
         let mut last_record = Instant::now();
         let mut fetch = self.fetch().await?;
-        while let Some(SentFetch { response, sent_at }) = fetch.filter(|_| !budget.is_over()) {
+        while let Some(running) = fetch.filter(|_| !budget.is_over()) {
             // --records waits beyond the high watermark, since the last records may not be
             // committed yet. Give up if they do not arrive.
             if !self.arguments.follow && last_record.elapsed() > self.idle_timeout {
                 return Ok(Reading { latency, ended_at: last_record });
             }
-            let response = response.await?;
-            let answered_after = sent_at.elapsed();
+            let TimedResponse { response, answered_after } = running.await??;
             let arrived = self.take(response)?;
             // Like a real consumer, fetches the next records while it works on these.
             fetch = self.fetch().await?;
@@ -182,9 +185,12 @@ impl Reader {
         }
         let sent_at = Instant::now();
         let response = self.leader.connection.dispatch(i16::MAX, &self.request()?).await?;
+        let running = tasks::spawn(async move {
+            Ok(TimedResponse { response: response.await?, answered_after: sent_at.elapsed() })
+        });
         // Lets the connection's task write the request before this one uses the thread for long.
         tokio::task::yield_now().await;
-        Ok(Some(SentFetch { response, sent_at }))
+        Ok(Some(running))
     }
 
     fn request(&self) -> anyhow::Result<FetchRequest> {
