@@ -211,7 +211,7 @@ impl Admin {
                 let answer = self.cluster.connection(broker).await?.send(&request).await?;
                 let mut partitions = answer.topics.into_iter().flat_map(|topic| topic.partitions);
                 let Some(answer) = partitions.next() else {
-                    return Ok(Vec::new());
+                    return Err(missing(&subject));
                 };
                 check(&subject, answer.error_code, answer.error_message.as_ref())?;
                 Ok(answer.active_producers)
