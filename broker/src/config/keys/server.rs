@@ -35,7 +35,7 @@ config_keys! {
     List "listeners" = "PLAINTEXT://:9092", Any, PerBroker, Works:
         "Addresses to listen on, as NAME://host:port; an empty host means all interfaces.";
     Int "max.connection.creation.rate" = "2147483647", AtLeast(1), ClusterWide, Works:
-        "Maximum number of new connections per second.";
+        "Maximum number of new connections per second, for each listener.";
     Int "max.connections" = "16384", AtLeast(1), ClusterWide, Works:
         "Maximum number of open connections.";
     Int "max.connections.per.ip" = "4096", AtLeast(0), ClusterWide, Works:
