@@ -13,7 +13,6 @@ use tokio::net::TcpStream;
 
 use super::{Close, ConnectionInfo, Identity};
 use crate::config::principal_mapping::PrincipalMapping;
-use crate::limits;
 
 #[derive(Debug)]
 pub enum Transport {
@@ -114,7 +113,8 @@ impl ListenerTls {
 #[cfg(target_os = "linux")]
 fn limit_unsent(socket: &TcpStream) {
     // Only saves time and memory, so a failure does not matter.
-    let _ = socket2::SockRef::from(socket).set_tcp_notsent_lowat(limits::TLS_UNSENT_SIZE_MAX);
+    let _ =
+        socket2::SockRef::from(socket).set_tcp_notsent_lowat(crate::limits::TLS_UNSENT_SIZE_MAX);
 }
 
 #[cfg(not(target_os = "linux"))]

@@ -126,8 +126,8 @@ impl RecordBatch {
         let codec = self.header.compression()?;
         let (payload, limit) = (self.payload(), limits.decompressed_bytes_max);
         let bytes = codec.decompress(&payload, limit).or_else(|error| match error {
-            // Produce refuses a frame that lacks only its end mark, but logs of format version 1
-            // may hold one, and must stay readable.
+            // Produce refuses a frame that lacks only its end mark, but an older broker may have
+            // stored one, and its log must stay readable.
             CompressionError::Corrupt { codec: Compression::Lz4, .. } => {
                 let ended = [&payload, LZ4_END_MARK].concat();
                 codec.decompress(&ended.into(), limit).map_err(|_| error)

@@ -253,7 +253,6 @@ fn more_bytes_than_minimal_in_a_varint_are_counted() {
     assert!(validate_records(&batch, RecordLimits::default()).is_ok());
 }
 
-/// Every codec refuses a small input that expands enormously once the limit is reached.
 #[test]
 fn an_lz4_frame_without_its_end_mark_is_refused_from_producers_but_read_from_logs() {
     let whole = simple(3, Compression::Lz4);
@@ -264,6 +263,7 @@ fn an_lz4_frame_without_its_end_mark_is_refused_from_producers_but_read_from_log
     assert!(all(&with_payload(&whole, &payload[..payload.len() - 5])).is_err());
 }
 
+/// Every codec refuses a small input that expands enormously once the limit is reached.
 #[test]
 fn a_decompression_bomb_is_refused() {
     let limits = RecordLimits { decompressed_bytes_max: 8 << 20, ..RecordLimits::default() };
