@@ -149,8 +149,10 @@ fn package(arguments: &[String]) -> anyhow::Result<()> {
     run(command)
 }
 
-/// Builds an optimized simulator and runs it. `--seeded-bugs` needs a build with the one bug that
-/// the simulator cannot make from outside.
+/// Builds an optimized simulator and runs it. The profile `checked` keeps debug assertions on.
+///
+/// `--seeded-bugs` tests whether the simulator finds deliberate bugs. One of them, unsafe raft
+/// membership changes, is in the coordinator's own code and needs the feature `seeded-bugs`.
 fn simulate(arguments: &[String]) -> anyhow::Result<()> {
     if let Some(others) = without_replication_flag(arguments) {
         let mut command = Command::new(cargo_path());

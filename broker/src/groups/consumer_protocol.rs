@@ -1,6 +1,9 @@
 //! The data that consumers exchange through a classic group: each member's subscription, and the
-//! assignment that the leader makes. The broker reads and writes both where classic members and the
-//! consumer protocol meet.
+//! assignment that the leader makes. Kafka calls this format `ConsumerProtocol`; it is not the
+//! group protocol of KIP-848.
+//!
+//! The broker reads subscriptions to learn which topics a classic group consumes. It also needs the
+//! format to serve classic members of a KIP-848 group, and to convert between both kinds of group.
 
 use bytes::Bytes;
 use ottla_common::kafka::messages::records::{
@@ -15,7 +18,7 @@ use crate::metadata::image::MetadataImage;
 /// The protocol type of consumers.
 pub const CONSUMER_PROTOCOL: &str = "consumer";
 
-/// Reads a member's subscription, and the version that it is written in.
+/// Reads a member's subscription, and its version, capped at the newest known one.
 ///
 /// # Errors
 /// Damaged bytes: clients may send anything.

@@ -1,9 +1,9 @@
 //! Shared parts of the group handlers: finding a group's shard, and replying when the group's
 //! records are committed or other members have answered.
 //!
-//! A *shard* is the state of one partition of `__consumer_offsets`. Closures run on it at once,
-//! under its lock; a `GroupTurn` collects the records that they write. A `Ticket` identifies a
-//! request that the group may answer later.
+//! A *shard* is the state of one partition of `__consumer_offsets`. Closures run on it
+//! synchronously, under its lock; a `GroupTurn` collects the records that they write. A `Ticket`
+//! identifies a request that the group may answer later.
 
 use ottla_common::kafka::ErrorCode;
 use ottla_common::kafka::response::ApiResponse;
@@ -70,7 +70,8 @@ where
     Ok(Reply::Later(Box::pin(async move { answer.encode(respond(committing.wait().await)) })))
 }
 
-/// Replies once several results are committed.
+/// Replies once every result is committed or has failed. `respond` receives the results in the
+/// order of `pending`, each with its key, such as a group ID.
 pub fn reply_when_all<K, T, R>(
     context: &Context,
     pending: Vec<(K, Pending<T>)>,

@@ -47,9 +47,9 @@ impl TransactionRecord {
     }
 }
 
-/// Encodes the state of a transactional id. `finalized_version` is that of `transaction.version`:
-/// the first value format serves brokers from before it, but lacks some fields, and is used only if
-/// these are empty.
+/// Encodes the state of a transactional id. `finalized_version` is the cluster's level of the
+/// feature `transaction.version`. At level 0, this writes value version 0, which older brokers can
+/// read, unless the state needs the tagged fields of version 1.
 ///
 /// # Errors
 /// A text that is too long, which requests cannot carry.

@@ -64,7 +64,8 @@ pub struct Verifier {
     trusted: Vec<CertificateDer<'static>>,
     /// Those of `trusted` that may sign others. `roots` holds the same in webpki's form.
     authorities: Vec<CertificateDer<'static>>,
-    /// The authorities that the server names in its request for a client certificate.
+    /// The subjects of the whole trust store, which the server names in its request for a client
+    /// certificate.
     hints: Vec<DistinguishedName>,
     algorithms: WebPkiSupportedAlgorithms,
     is_mandatory: bool,
@@ -195,6 +196,7 @@ impl ClientCertVerifier for Verifier {
     signature_checks!(algorithms);
 }
 
+/// Verifies a server's certificate against a trust store, and its host name if `checks_name`.
 #[derive(Debug)]
 pub struct ServerVerifier {
     trust: Verifier,

@@ -1,10 +1,13 @@
-//! ZooKeeper's transaction logs: a header (`ZKLG`, version, database), then records. A record is an
-//! Adler-32 checksum in eight bytes, a length, the transaction, and the byte `B`. Space is
-//! preallocated, so a log ends in zeros.
+//! Reads ZooKeeper's transaction logs, so that a member can start from a ZooKeeper server's data.
+//!
+//! A log is a header (`ZKLG`, version, database), then records. A record is an Adler-32 checksum in
+//! eight bytes, a length, the transaction, and the byte `B`. Space is preallocated, so a log ends
+//! in zeros.
 //!
 //! If a process dies while it writes, it leaves an incomplete record with nothing after it. A valid
 //! record after a broken one means that the broken one was written long before. Then the file is
-//! damaged, and stopping there would lose acknowledged changes.
+//! damaged, and stopping there would lose acknowledged changes. A complete record with a wrong
+//! checksum always counts as damage, even if it is the last one.
 
 use std::path::{Path, PathBuf};
 
@@ -93,6 +96,7 @@ impl Iterator for TransactionLog {
         let content = match record(self.bytes.get(position..)?) {
             Record::Whole(content) => content,
             Record::Damaged => {
+                // Ends the iteration, which would otherwise repeat this error forever.
                 self.position = self.bytes.len();
                 return Some(Err(self.damaged(position, "the checksum of a transaction is wrong")));
             }

@@ -77,6 +77,7 @@ impl ClassicGroup {
             let assignment = member.assignment.clone();
             return decision.answer_sync(ticket, self.sync_response(assignment));
         }
+        // A retry replaces the member's parked SyncGroup, which still needs a response.
         member.fail_sync(ErrorCode::RebalanceInProgress, decision);
         member.syncing = Some(ticket);
         if self.leader.as_deref() == Some(id) {
@@ -86,6 +87,8 @@ impl ClassicGroup {
 
     /// Writes the leader's assignments, and answers every parked SyncGroup once they are committed.
     /// If the append fails, the clients get an error and the group stays as it is: they try again.
+    /// The members get their assignments, and the group becomes stable, only when `replay` applies
+    /// the record.
     fn assign(&mut self, request: &SyncGroupRequest, decision: &mut DecisionBuilder<'_>) {
         let assignments = request.assignments.iter();
         let assignments: BTreeMap<&str, Bytes> = assignments

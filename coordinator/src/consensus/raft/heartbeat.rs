@@ -3,7 +3,12 @@
 //! candidate for an election timeout after it. The leader's lease relies on that. A leader that has
 //! had no responses from a majority for that long steps down.
 //!
-//! A *round* is one heartbeat to every member. Rounds are numbered within a term.
+//! A *round* is one heartbeat to every member. Rounds are numbered within a term. A linearizable
+//! read that the lease does not cover waits until a majority has answered a round that began after
+//! it (`read_index`).
+//!
+//! A leader has *handed over* once it has told its successor in a leadership transfer to campaign.
+//! The successor may then be elected at any time, so the lease no longer holds.
 
 use ottla_common::types::MemberId;
 
@@ -75,6 +80,7 @@ impl Raft {
         if wanted {
             self.send_heartbeats();
         }
+        // Waiting reads succeed only here: responses to heartbeats just update the progress.
         self.answer_reads();
     }
 
@@ -100,6 +106,8 @@ impl Raft {
         }
     }
 
+    /// On a follower: answers a heartbeat. `verified_index` is how far its log is known to match
+    /// the leader's, `match_index` how much of that is durable, and `standing` whether it may vote.
     pub(super) fn heartbeat(
         &mut self,
         from: MemberId,
@@ -120,6 +128,8 @@ impl Raft {
         self.send(from, kind);
     }
 
+    /// On the leader: records a response for the lease and for waiting reads, and uses it to detect
+    /// lost appends and lost data.
     pub(super) fn heartbeat_answered(
         &mut self,
         from: MemberId,

@@ -13,7 +13,8 @@ pub fn is_credential(change: &ConfigChange) -> bool {
     ScramMechanism::from_name(&change.name).is_some()
 }
 
-/// Applies changes of credentials, after all of them have been checked.
+/// Applies changes of credentials, after all of them have been checked. A change without a
+/// value deletes the credential.
 pub async fn alter(admin: &Admin, user: &str, changes: &[ConfigChange]) -> anyhow::Result<()> {
     let mut parsed = Vec::new();
     for change in changes {
@@ -39,7 +40,7 @@ pub async fn alter(admin: &Admin, user: &str, changes: &[ConfigChange]) -> anyho
 /// Parses `[iterations=N,]password=TEXT`. Errors do not repeat the text, which holds a password.
 fn parse(text: &str) -> anyhow::Result<(Secret, u32)> {
     let split = text.strip_prefix("iterations=").and_then(|rest| rest.split_once(','));
-    // -1, or no number, means the minimum.
+    // The minimum applies if `iterations` is -1 or omitted.
     let (iterations, rest) = match split {
         Some(("-1", rest)) => (*ITERATIONS.start(), rest),
         Some((number, rest)) => (users::iterations(number).map_err(misuse)?, rest),

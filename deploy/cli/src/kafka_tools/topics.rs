@@ -1,4 +1,5 @@
-//! `kafka-topics`.
+//! `kafka-topics`: creates, lists, describes, alters and deletes topics. Flags and output follow
+//! Kafka's tool, so that existing scripts keep working.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -89,7 +90,8 @@ pub struct Topics {
     partition_size_limit_per_response: Option<i32>,
 }
 
-/// Checks the combination of options.
+/// Checks the combination of options. `run` relies on exactly one action: with none, it would
+/// delete topics.
 fn check(arguments: &Topics) -> anyhow::Result<()> {
     let Topics { create, list, describe, alter, delete, .. } = arguments;
     let actions = [
