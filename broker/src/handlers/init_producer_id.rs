@@ -3,10 +3,12 @@
 //! Behaviour:
 //! - Gives an idempotent producer a new, unique ID with producer epoch 0. The producer's previous
 //!   ID does not matter: it is never used again.
-//! - A producer with a transactional ID gets the ID's producer with the next epoch, which fences
-//!   earlier instances. Its open transaction is aborted first: CONCURRENT_TRANSACTIONS until that
-//!   is done.
-//! - An ID without an epoch, or the reverse, is INVALID_REQUEST.
+//! - A producer with a transactional ID gets the producer ID that belongs to it, with the next
+//!   epoch, which fences earlier instances. Its open transaction is aborted first:
+//!   CONCURRENT_TRANSACTIONS until that is done.
+//! - A producer ID without an epoch, or the reverse, is INVALID_REQUEST.
+//! - Needs Write on the transactional ID. Without such an ID, needs IdempotentWrite on the cluster
+//!   or Write on any topic.
 //!
 //! Version notes: 2 flexible; 3 the current ID and epoch (KIP-360); 4 PRODUCER_FENCED; 5
 //! TRANSACTION_ABORTABLE (KIP-890). 6 (KIP-939) is not final in Kafka and not served.
@@ -43,6 +45,7 @@ async fn new_producer(
     context: &Context,
     request: &InitProducerIdRequest,
 ) -> Result<Producer, ErrorCode> {
+    // Either right is enough, so only a denial of the second is audited.
     if !context.is_authorized_unaudited(Operation::IdempotentWrite, Resource::Cluster)
         && !context.may_write_any_topic()
     {

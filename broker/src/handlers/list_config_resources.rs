@@ -3,8 +3,10 @@
 //! Behaviour:
 //! - Lists the resources with configs, of the requested types or of all types: topics, brokers and
 //!   their loggers, groups with configs of their own, and client metrics subscriptions.
+//! - An unknown resource type fails the whole request with UNSUPPORTED_VERSION.
 //!
-//! Version notes: 0 was ListClientMetricsResources (KIP-1000); 1 types.
+//! Version notes: 0 was ListClientMetricsResources (KIP-1000) and lists only subscriptions; 1 adds
+//! the filter by resource type.
 
 use std::collections::BTreeSet;
 

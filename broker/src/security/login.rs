@@ -7,7 +7,8 @@
 //!
 //! Before the handshake a client may ask for ApiVersions, once. A session with a lifetime serves
 //! requests only until it ends, and is extended by a new login with the same mechanism and
-//! principal (KIP-368). Every failure is final: the state is then `Ended`.
+//! principal (KIP-368). Every failure except `HandshakeRefusal::NotNow` is final: the state is then
+//! `Ended`. Another broker may reach `Ready` through `ProvingBroker` instead of `Exchanging`.
 
 use super::authenticator::{Exchange, SaslListener};
 use super::mechanism::{Login, LoginFailure, LoginSource, Step, shown};
@@ -28,7 +29,8 @@ pub struct Moment {
 #[derive(Debug)]
 pub struct LoginSession {
     state: State,
-    /// The last login. It stays during a re-authentication.
+    /// The last login. It stays during a re-authentication. `None` before the first login, and
+    /// after the inter-broker handshake.
     granted: Option<Granted>,
     connected_at_ms: u64,
     reauthenticated_at_ms: Option<u64>,
@@ -133,7 +135,8 @@ impl LoginSession {
         }
     }
 
-    /// Starts a login. `is_bare` if its messages come without request headers.
+    /// Starts a login. `is_bare` if its messages come without request headers, as they do after
+    /// SaslHandshake version 0.
     pub fn begin(
         &mut self,
         listener: &SaslListener,

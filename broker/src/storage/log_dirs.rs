@@ -40,7 +40,8 @@ pub struct LogDir {
     on_failure: OnceLock<FailureHook>,
     checkpoints: CheckpointFiles,
     generation: Generation,
-    /// The segments that a clean stop left, until all logs are open.
+    /// The segments that each log had at the last clean stop. Opening a log compares its files with
+    /// them to detect missing or shortened segments. Empty once the start has opened all logs.
     segments: Mutex<Inventory>,
     /// A log in it needs recovery at the next start.
     has_unclean: AtomicBool,
@@ -176,8 +177,8 @@ impl LogDir {
         }
     }
 
-    /// Takes the directory offline for a disk failure. A shortage of space or file handles passes:
-    /// a full disk is only reported to operators.
+    /// Takes the directory offline for a disk failure. A shortage of space or file handles is
+    /// temporary, so the directory stays online; a full disk is only reported to operators.
     pub fn fail_unless_shortage(self: &std::sync::Arc<Self>, error: &StorageError) {
         if error.is_disk_full() {
             self.space.refused(&self.path, self.free_bytes(), error);
@@ -257,7 +258,8 @@ impl LogDir {
         let shutdown_epoch = mark.map(|mark| broker_epoch_of(&mark).unwrap_or(-1));
         *self.segments.lock() = inventory::take(&self.file_system, &self.path, shutdown_epoch)?;
         if was_clean {
-            // Before the mark is removed, which alone tells that a journal is outdated.
+            // A journal next to the mark is outdated: another program has used the directory since.
+            // Only the mark shows that, so the journal must be removed first.
             self.journal.discard()?;
             self.file_system.remove(&path).map_err(StorageError::io("remove", &path))?;
             let synced = self.file_system.sync_folder(&self.path);
@@ -272,7 +274,9 @@ impl LogDir {
         self.segments.lock().get(topic_partition).cloned().unwrap_or_default()
     }
 
-    /// All logs are open. From here on their segments change.
+    /// Drops the list of segments from the last clean stop, in memory and on disk, once all logs
+    /// are open. From then on segments change, and a log that is opened later (after a move, or for
+    /// a recreated topic) would seem to have lost records if it were compared with the list.
     pub(super) fn forget_segments(&self) -> Result<(), StorageError> {
         self.segments.lock().clear();
         inventory::forget(&self.file_system, &self.path)
@@ -310,7 +314,7 @@ impl LogDir {
         &self.checkpoints
     }
 
-    /// What is known about a log that was not closed cleanly.
+    /// The options for opening a log as after a crash, with the offsets in the checkpoint files.
     pub fn open_options(&self, topic_partition: &TopicPartition, now_ms: i64) -> OpenOptions {
         self.checkpoints.read(|written| OpenOptions::new(written, topic_partition, now_ms))
     }

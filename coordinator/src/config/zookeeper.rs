@@ -18,8 +18,9 @@
 //! | `tls.trust.store`, `.password`, `.type` | | authorities for client certificates |
 //! | `tls.client.auth` | `need` | client certificates: `need`, `want` or `none` |
 //!
-//! With `zookeeper.require.sasl`, clients of the native protocol must authenticate with
-//! `super.digest` or one of `auth.digests`, or connect from localhost if neither is set.
+//! `zookeeper.require.sasl` also affects Ottla's native protocol, which shares the port and would
+//! otherwise bypass SASL. Its clients must authenticate with `super.digest` or one of
+//! `auth.digests`, or connect from localhost if neither is set.
 //!
 //! A node can hold 1 MiB of data, or `zookeeper.message.size.max` if that is more.
 //!
@@ -151,7 +152,7 @@ impl ZooKeeperOptions {
 pub struct TlsOptions {
     pub listen: String,
     pub key_store: Store,
-    /// `tls.trust.store`; without one, no client certificate is trusted.
+    /// `tls.trust.store`; required unless `tls.client.auth` is `none`.
     pub trust_store: Option<Store>,
     pub client_auth: ClientAuth,
 }
@@ -183,6 +184,7 @@ impl TlsOptions {
                 _ => Err("expected need, want or none".to_owned()),
             }
         });
+        // `None` for an invalid value, so that it does not also cause a trust store error.
         let client_auth = mistakes.or(client_auth, ClientAuth::None);
         if client_auth != ClientAuth::None && trust_store.is_none() {
             mistakes.add(missing("tls.trust.store"));

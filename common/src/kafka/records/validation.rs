@@ -14,7 +14,7 @@ use super::{Reason, RecordLimits};
 const BUFFER_SIZE: usize = 64 * 1024;
 
 thread_local! {
-    /// Kept between batches: clearing it takes longer than validating a small batch.
+    /// Kept between batches: zeroing a new one takes longer than validating a small batch.
     static BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; BUFFER_SIZE]);
 }
 
@@ -203,6 +203,8 @@ fn scan(
     }
 }
 
+/// The error for a record that cannot be read. A failure of the stream takes precedence, since it
+/// makes the record look truncated.
 fn fail(source: &mut impl Source, index: i32, reason: Reason) -> BatchError {
     match source.failure() {
         Some(error) => error.into(),
@@ -243,6 +245,7 @@ fn scan_length(source: &mut impl Source) -> Result<Length, Reason> {
 fn scan_body(source: &mut impl Source, length: Length) -> Result<Scanned, Reason> {
     let size = length.field + length.body;
     let mut body = Body { source, left: length.body };
+    // The record's attributes, which are unused.
     body.skip(1, "empty record")?;
     let timestamp_delta = body.varlong("truncated timestamp")?;
     let offset_delta = body.varint("truncated offset")?;

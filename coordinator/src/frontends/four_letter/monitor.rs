@@ -1,4 +1,5 @@
-//! The response to `mntr`: one line with name and value for each metric.
+//! The response to ZooKeeper's four-letter word `mntr`: one line with name and value for each
+//! metric.
 
 use std::fmt::{Display, Write as _};
 
@@ -7,7 +8,8 @@ use ottla_common::metrics::Durations;
 use super::figures::Figure;
 use super::report::{Report, decimal};
 
-/// The reported quantiles of durations.
+/// The reported quantiles of durations. Each is the bound of a histogram bucket, so even `min` and
+/// `max` are approximate.
 const QUANTILES: [(&str, f64); 6] =
     [("min", 0.0), ("p50", 0.5), ("p95", 0.95), ("p99", 0.99), ("p999", 0.999), ("max", 1.0)];
 

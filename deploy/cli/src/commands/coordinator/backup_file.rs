@@ -1,5 +1,5 @@
-//! Writes the backup that a member sends to a file, in the format of a member's snapshots. The file
-//! gets its name when it is complete and on disk.
+//! Fetches a backup from a member of the coordinator ensemble and writes it to a file, in the
+//! format of a member's snapshots. The file has a temporary name until it is complete and on disk.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -47,6 +47,7 @@ impl BackupFile {
         let mut piece = member.backup_piece().await.map_err(explain)?;
         let (zxid, term) = (piece.zxid, piece.term);
         let membership = Membership { cluster_id: self.cluster_id, ..Membership::default() };
+        // A zxid is the index of its entry in the raft log.
         let index = zxid.0.unsigned_abs();
         let meta = SnapshotMeta { index, term, membership, ..SnapshotMeta::default() };
         let (records, mut waiting) = mpsc::channel::<Vec<u8>>(WAITING_MAX);

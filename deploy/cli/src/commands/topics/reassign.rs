@@ -137,7 +137,8 @@ async fn clear_throttles(
     output.done(format_args!("Removed replication throttles from brokers {}", list(&brokers)))
 }
 
-/// Whether any reassignment is in progress: a broker has one throttle for all of them.
+/// Whether any reassignment is in progress in the cluster. A broker has one throttle for all of
+/// them, so it must stay until the last one ends.
 pub async fn is_moving(admin: &Admin) -> Result<bool, ClientError> {
     Ok(!moving(admin).await?.is_empty())
 }
@@ -149,7 +150,7 @@ async fn print_progress(output: Output, admin: &Admin, plan: &Plan) -> anyhow::R
             let text = match progress {
                 Progress::Moving => "moving".to_owned(),
                 Progress::Done => "done".to_owned(),
-                // The JSON output keeps its released wording.
+                // JSON keeps the wording of earlier releases, which scripts may match.
                 Progress::Elsewhere(replicas) if replicas.is_empty() => {
                     if output.json { "deleted" } else { "topic does not exist" }.to_owned()
                 }
@@ -210,6 +211,7 @@ struct Counts {
     /// Moved, or deleted.
     done: usize,
     moving: usize,
+    /// Not moving, but on other brokers or in other log directories than planned.
     elsewhere: usize,
 }
 
