@@ -312,7 +312,8 @@ fn partitions(parts: &Parts) -> Vec<PartitionFigures> {
             log_end_offset: partition.log_end_offset(),
             log_start_offset: partition.log_start_offset(),
             last_stable_offset_lag: {
-                // In this order: the last stable offset is not above the high watermark.
+                // Read before the high watermark: both may advance in between, and the lag must not
+                // be negative.
                 let last_stable_offset = partition.last_stable_offset();
                 partition.high_watermark().saturating_sub(last_stable_offset)
             },
@@ -343,7 +344,8 @@ fn lags(parts: &Parts) -> Vec<Lag> {
     lags
 }
 
-/// The newest commits are not on all replicas yet: they appear in the next scrape.
+/// A shard's newest records are not committed yet. A scrape does not wait for that: it omits all
+/// groups of the shard. The code itself is discarded.
 const NOT_YET: ottla_common::kafka::ErrorCode =
     ottla_common::kafka::ErrorCode::CoordinatorLoadInProgress;
 

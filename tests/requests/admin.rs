@@ -1,4 +1,5 @@
-//! Creating, changing and deleting topics, and configurations.
+//! Tests the admin APIs with raw requests to one broker: creating, changing and deleting topics,
+//! configurations, and ACL requests without an authorizer.
 //!
 //! Error codes as numbers: 3 UNKNOWN_TOPIC_OR_PARTITION, 17 INVALID_TOPIC_EXCEPTION, 42
 //! INVALID_REQUEST, 100 UNKNOWN_TOPIC_ID. Config sources: 1 the topic, 2 the broker (dynamic), 3
@@ -68,12 +69,14 @@ async fn topics_are_created_independently_of_each_other_in_every_version() {
         };
         let response = client.call(version, &request).await.unwrap();
         let codes: Vec<_> = response.topics.iter().map(|topic| topic.error_code).collect();
+        // A name that the request repeats gets one result.
         assert_eq!(codes, [0, 17, 42], "version {version}");
         let good = &response.topics[0];
         if version >= 5 {
             assert_eq!((good.num_partitions, good.replication_factor), (4, 1));
             assert!(good.configs.as_ref().unwrap().len() > 20);
         }
+        // The response has the topic ID since version 7.
         assert_eq!(good.topic_id.is_zero(), version < 7);
     }
     let all = client.call(12, &all_topics()).await.unwrap();
@@ -310,6 +313,7 @@ async fn resources_with_a_configuration_are_listed() {
         (0, vec![], vec![]),
         (1, vec![], vec![(BROKER, "1"), (BROKER_LOGGER, "1"), (TOPIC, "t")]),
         (1, vec![TOPIC], vec![(TOPIC, "t")]),
+        // Client metrics and groups.
         (1, vec![16, 32], vec![]),
     ] {
         let request = ListConfigResourcesRequest { resource_types: types, ..Default::default() };

@@ -1,9 +1,10 @@
 //! Handles a registration under this broker's ID that exists before this process has registered.
 //!
 //! It may belong to a previous process, whose session outlives it for a while, or to a live one,
-//! for instance when somebody starts a copy of its folder. The previous owner has certainly ended
-//! only if it held a lock file that this process holds now: then its registration is deleted
-//! immediately. In all other cases this process waits for the session to expire.
+//! for instance when somebody starts a broker on a copy of its log directories. The previous owner
+//! has certainly ended only if it held a lock file that this process holds now: then its
+//! registration is deleted immediately. In all other cases this process waits for the session to
+//! expire.
 
 use std::fmt;
 use std::time::Duration;
@@ -42,15 +43,16 @@ impl fmt::Display for IdHolder {
 pub struct PreviousRegistration {
     pub client: Client,
     pub broker_id: BrokerId,
-    /// The lock files of this broker's log directories, as named in its registration.
+    /// The lock files of this broker's log directories, as named in its registration. A name
+    /// consists of the machine's boot ID, the device and the inode, so a copy has another name.
     pub lock_files: Vec<String>,
 }
 
 impl PreviousRegistration {
     /// Waits up to `timeout` until no other process is registered. Returns the one that still is.
     ///
-    /// Call this before locking the log directories. A previous process of the same folder is not
-    /// waited for, since the locks will tell whether it has ended.
+    /// Call this before locking the log directories. A previous process that used the same ones is
+    /// not waited for, since the locks will tell whether it has ended.
     ///
     /// # Errors
     /// If the coordinator does not answer.
@@ -76,8 +78,8 @@ impl PreviousRegistration {
         Ok(None)
     }
 
-    /// Deletes the registration of a previous process of this folder, whose session may outlive it.
-    /// Returns the registered process if it is another one.
+    /// Deletes the registration of a previous process that used the same log directories, whose
+    /// session may outlive it. Returns the registered process if it is another one.
     ///
     /// Call this while holding the locks of the log directories.
     ///

@@ -114,6 +114,7 @@ impl SharedLimits {
 
     /// Counts a connection from `ip`, or refuses it if a limit is reached.
     pub(super) fn admit(&self, ip: IpAddr) -> Result<ConnectionPermit, Refusal> {
+        // `::ffff:a.b.c.d` and `a.b.c.d` count as one address.
         let ip = ip.to_canonical();
         let mut guard = self.0.counted.lock();
         let counted = &mut *guard;
@@ -167,7 +168,8 @@ pub struct ConnectionPermit {
 }
 
 impl ConnectionPermit {
-    /// Joins the places that one connection takes in two sets of limits.
+    /// Joins the places that one connection takes in two sets of limits: those that its listener
+    /// shares with others, and the listener's own. Dropping the result frees both.
     pub(super) fn with(mut self, other: Self) -> Self {
         self._other = Some(Box::new(other));
         self

@@ -1,5 +1,5 @@
-//! Connects the driver with the other members: sends its messages over [`Peers`], and puts received
-//! ones into its mailbox.
+//! Connects the driver, which runs this member's raft node, with the other members: sends its
+//! messages over [`Peers`], and puts received ones into its mailbox.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -55,7 +55,7 @@ pub struct PeerNetwork {
     /// The configured members. They are contacted even if the log does not know them, and at these
     /// addresses unless the log has changed them since this member started.
     configured: Membership,
-    /// The membership in the log when this member started.
+    /// The membership in the log when this member started; `None` until the first `set_members`.
     at_start: Option<Membership>,
     /// `set_members` spawns tasks, but may run on a thread outside the runtime.
     runtime: Handle,
@@ -104,7 +104,7 @@ impl PeerNetwork {
         let peers = Peers::start(options, listener, Arc::clone(&receiver), shutdown);
         let members = configured.members.iter();
         let met = members.map(|(id, member)| (*id, member.peer_address.clone()));
-        // Set the members now, so that none is refused while the core loads its state.
+        // Set the members now, so that none is refused while this member loads its state.
         peers.set_members(&met.filter(|(_, address)| !address.is_empty()).collect());
         let soon = Arc::new(Notify::new());
         let flushing = tasks::spawn(flush_soon(peers.clone(), Arc::clone(&soon)));
@@ -123,7 +123,8 @@ impl PeerNetwork {
 
 impl Network for PeerNetwork {
     fn send(&self, to: MemberId, message: PeerMessage) {
-        // The sender of a dropped message retries it.
+        // Drops the message if the member is not connected or too much is queued for it. The raft
+        // node tolerates lost messages.
         self.peers.send(to, message);
         self.urgency.set(Urgency::Now);
     }
@@ -192,6 +193,7 @@ impl peers::Receiver<PeerMessage> for PeerReceiver {
 
 impl peers::WireMessage for PeerMessage {
     fn size(&self) -> usize {
+        // An estimate, in bytes, of what a message or an entry takes besides its payload.
         const HEAD: usize = 64;
         HEAD + match self {
             Self::Raft(message) => match &message.kind {

@@ -4,7 +4,8 @@
 //! There are four kinds with a response: proposals, *barriers* (how far to apply before a
 //! linearizable read), *confirms* (whether a session is alive) and *orders* (membership changes and
 //! leadership transfers). A request is *fresh* until the driver collects it. A *chain* is the
-//! writes of one connection: once it is cut, no later one is applied.
+//! writes of one connection. It is *cut* when one of them is dropped, so that no later write that
+//! the client has pipelined is applied without it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -122,7 +123,8 @@ impl ProposalQueue {
     /// Wakes the driver at once or soon, depending on how many requests have no outcome yet.
     fn wake(&self, outstanding: usize) {
         if outstanding <= WOKEN_AT_ONCE_MAX {
-            // The caller may hold the lock of the state, so it must not apply anything.
+            // The driver may run on this thread. It must not apply entries here, because the caller
+            // may hold the lock of the state machine.
             self.driver.send_inline(Event::RequestsQueued, Inline::Driver);
         } else {
             self.batch.notify_one();
@@ -145,6 +147,9 @@ impl ProposalQueue {
 
     /// Queues a proposal. Its position after all earlier ones is fixed when this returns. If it is
     /// rejected because too many are waiting, so are all later ones on its chain.
+    ///
+    /// With `only_term`, the command is applied only if this member appends it as the leader of
+    /// that term.
     pub fn propose(
         &self,
         command: Command,
@@ -155,6 +160,8 @@ impl ProposalQueue {
             return Err(ProposeError::Unavailable);
         }
         let taken = self.take_in(command, only_term, chain);
+        // `TooLong` does not cut the chain: the client gets a definite error, as for an invalid
+        // write, and its connection stays open.
         if matches!(taken, Err(ProposeError::Busy | ProposeError::Stopped)) {
             chain.cut();
         }

@@ -1,4 +1,5 @@
-//! Whether a leader still leads while its session with the coordinators cannot be renewed. Pure.
+//! Whether a leader still leads while its session with the coordinators cannot be renewed.
+//! This module does no I/O and reads no clock: the caller passes the time.
 //!
 //! The *record* is the partition's state in the coordinator's tree, and an *image* is a broker's
 //! copy of that tree.

@@ -1,5 +1,9 @@
-//! Tools that only read: `kafka-cluster`, `kafka-log-dirs`, `kafka-get-offsets`,
-//! `kafka-broker-api-versions`; and `kafka-delete-records`.
+//! Replacements for five of Kafka's tools: `kafka-cluster`, `kafka-log-dirs`, `kafka-get-offsets`
+//! and `kafka-broker-api-versions`, which only read, and `kafka-delete-records`.
+//!
+//! Flags and output follow Kafka's, odd wording included, so that existing scripts work. After
+//! printing an error in Kafka's words, a tool returns `AlreadyPrinted`, which makes the program
+//! exit with a failure and no further message.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;

@@ -1,4 +1,6 @@
-//! Log segments: a line for each batch, and optionally for each record.
+//! Prints a log segment for `ottla log dump` and `kafka-dump-log`: a line for each batch, and
+//! optionally for each record. The text follows Kafka's tool, down to Java's `OptionalLong`, so
+//! that existing scripts can read it. `Printer` writes either the text or the JSON, never both.
 
 use std::fs::File;
 use std::io::{BufReader, Read};
@@ -14,6 +16,8 @@ use serde_json::json;
 
 use super::{DumpOptions, Printer, offset_in_name};
 
+/// Prints a segment, and returns a description of the last damage found, if any. Continues after a
+/// batch with a wrong checksum, but stops at an invalid header or a truncated batch.
 pub(super) fn dump(
     printer: &mut Printer,
     file: &Path,
@@ -70,6 +74,7 @@ fn next_batch(reader: &mut impl Read, left: u64) -> anyhow::Result<Next> {
     if size as u64 > left {
         return Ok(Next::Damaged(format!("its size is {size} bytes, the file has {left}")));
     }
+    // A batch's bytes include its header, most of which the checksum covers.
     let mut bytes = BytesMut::zeroed(size);
     let (start, rest) = bytes.split_at_mut(BATCH_HEADER_SIZE);
     start.copy_from_slice(&head);
