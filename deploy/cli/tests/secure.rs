@@ -272,6 +272,8 @@ fn every_benchmark_logs_in() {
     let (_server, admin) = dev(dir.path(), "--secure ");
     admin.does("bench produce t -n 10");
     admin.does("bench consume t -n 10");
+    admin.does("bench produce many -n 600 --batch-size 2000");
+    assert!(admin.does("bench consume many --in-flight 4").starts_with("600 records in "));
     admin.does("bench latency t -n 10");
     assert!(admin.does("bench connect -n 20").starts_with("20 connections in "));
     admin.does("bench groups -g 1 -m 2 -r 1 -s 1 --protocol consumer --rebalances 0");

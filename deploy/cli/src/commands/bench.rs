@@ -157,6 +157,11 @@ pub struct BenchConsumeArguments {
     /// The number of connections to each leader.
     #[arg(long, default_value_t = 1)]
     connections: usize,
+    /// The number of unanswered fetches on each connection, each for other partitions. Consumers
+    /// have one; with more, the broker does not wait while records are checked. A fetch that waits
+    /// for new records delays those behind it.
+    #[arg(long, default_value_t = 1)]
+    in_flight: usize,
     /// The largest fetch response.
     #[arg(long, default_value = "50MiB", value_parser = size)]
     fetch_size: usize,

@@ -1,5 +1,6 @@
 //! `ottla bench consume`: reads a topic from its beginning and measures throughput and fetch
-//! latency. Sends Fetch requests straight to the leaders, without a group, one task per connection.
+//! latency. Sends Fetch requests straight to the leaders, without a group. Each task has one
+//! fetch in flight.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,19 +8,18 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use ottla_client::cluster::{Cluster, TopicMetadata};
-use ottla_common::kafka::client::ClientError;
 use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::kafka::messages::fetch::request::{FetchPartition, FetchTopic};
+use ottla_common::kafka::messages::fetch::response::PartitionData;
 use ottla_common::kafka::messages::fetch::{FetchRequest, FetchResponse};
 use ottla_common::kafka::messages::list_offsets::ListOffsetsRequest;
 use ottla_common::kafka::messages::list_offsets::request::{
     ListOffsetsPartition, ListOffsetsTopic,
 };
-use ottla_common::kafka::record_batch::{RecordBatch, batches};
+use ottla_common::kafka::record_batch::batches;
 use ottla_common::kafka::records::RecordLimits;
-use ottla_common::tasks;
 use serde_json::json;
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::task::JoinSet;
 
 use super::histogram::Histogram;
 use super::leader_connections::{self, Budget, LeaderConnection};
@@ -41,11 +41,12 @@ pub async fn run(
 ) -> anyhow::Result<Summary> {
     let topic = cluster.topic(&arguments.topic).await?;
     let connections = positive("--connections", arguments.connections)?;
+    let in_flight = positive("--in-flight", arguments.in_flight)?;
     // `false`: connections share no partitions, so each record is read once.
     let leaders = leader_connections::open(cluster, &topic, connections, false).await?;
     let counters = Arc::new(Counters::default());
     let mut readers = Vec::new();
-    for leader in leaders {
+    for leader in leaders.iter().flat_map(|leader| leader.split(in_flight)) {
         let offsets = first_offsets(&leader, &topic).await?;
         readers.push(Reader {
             offsets,
@@ -58,7 +59,8 @@ pub async fn run(
     }
     let settings = json!({
         "topic": arguments.topic,
-        "connections": readers.len(),
+        "connections": leaders.len(),
+        "in_flight": in_flight,
         "fetch_size": arguments.fetch_size,
         "partition_fetch_size": arguments.partition_fetch_size,
         "checked": !arguments.no_check,
@@ -118,7 +120,7 @@ fn check(topic: &TopicMetadata, partition: i32, error_code: i16) -> anyhow::Resu
     }
 }
 
-/// Reads on one connection.
+/// Reads some partitions of one leader.
 struct Reader {
     leader: LeaderConnection,
     topic: Arc<TopicMetadata>,
@@ -137,60 +139,27 @@ struct Reading {
     ended_at: Instant,
 }
 
-/// A task that waits for a response, so that its time is taken also while the reader is busy.
-type SentFetch = JoinHandle<Result<TimedResponse, ClientError>>;
-
-struct TimedResponse {
-    response: FetchResponse,
-    answered_after: Duration,
-}
-
-/// A batch whose records are still to be counted.
-struct FetchedBatch {
-    batch: RecordBatch,
-    /// The first batch of a partition may begin before this offset.
-    fetch_offset: i64,
-}
-
 impl Reader {
     async fn run(mut self, budget: Arc<Budget>) -> anyhow::Result<Reading> {
         let mut latency = Histogram::default();
         let mut last_record = Instant::now();
-        let mut fetch = self.fetch().await?;
-        while let Some(running) = fetch.filter(|_| !budget.is_over()) {
+        while !budget.is_over() && !self.offsets.is_empty() {
             // --records waits beyond the high watermark, since the last records may not be
             // committed yet. Give up if they do not arrive.
             if !self.arguments.follow && last_record.elapsed() > self.idle_timeout {
                 return Ok(Reading { latency, ended_at: last_record });
             }
-            let TimedResponse { response, answered_after } = running.await??;
-            let arrived = self.take(response)?;
-            // Like a real consumer, fetches the next records while it works on these.
-            fetch = self.fetch().await?;
-            let records = self.count(arrived)?;
+            let sent = Instant::now();
+            let response = self.leader.connection.send(&self.request()?).await?;
+            let records = self.take(response)?;
             if records > 0 {
-                latency.add(answered_after, 1);
+                latency.add(sent.elapsed(), 1);
                 // Counted after the fetch, so a run may read more than --records.
                 budget.take(records);
                 last_record = Instant::now();
             }
         }
         Ok(Reading { latency, ended_at: Instant::now() })
-    }
-
-    /// Sends the next fetch, unless all partitions have been read.
-    async fn fetch(&self) -> anyhow::Result<Option<SentFetch>> {
-        if self.offsets.is_empty() {
-            return Ok(None);
-        }
-        let sent_at = Instant::now();
-        let response = self.leader.connection.dispatch(i16::MAX, &self.request()?).await?;
-        let running = tasks::spawn(async move {
-            Ok(TimedResponse { response: response.await?, answered_after: sent_at.elapsed() })
-        });
-        // Lets the connection's task write the request before this one uses the thread for long.
-        tokio::task::yield_now().await;
-        Ok(Some(running))
     }
 
     fn request(&self) -> anyhow::Result<FetchRequest> {
@@ -215,41 +184,39 @@ impl Reader {
         })
     }
 
-    /// Splits a response into batches, and moves the offsets behind them.
-    fn take(&mut self, response: FetchResponse) -> anyhow::Result<Vec<FetchedBatch>> {
+    /// Counts the records of a response, and returns their number.
+    fn take(&mut self, response: FetchResponse) -> anyhow::Result<u64> {
         check(&self.topic, -1, response.error_code)?;
-        let waits = self.arguments.follow || self.arguments.extent.records.is_some();
-        let mut fetched = Vec::new();
+        let mut records = 0;
         for data in response.responses.into_iter().flat_map(|topic| topic.partitions) {
             check(&self.topic, data.partition_index, data.error_code)?;
-            let Some(next) = self.offsets.get_mut(&data.partition_index) else { continue };
-            let fetch_offset = *next;
-            let bytes = data.records.as_ref().and_then(|records| records.as_bytes()).cloned();
-            for batch in batches(bytes.unwrap_or_default()) {
-                let batch = batch?;
-                *next = batch.header.next_offset();
-                fetched.push(FetchedBatch { batch, fetch_offset });
-            }
-            if *next >= data.high_watermark && !waits {
-                self.offsets.remove(&data.partition_index);
-            }
+            records += self.take_partition(data)?;
         }
-        Ok(fetched)
+        Ok(records)
     }
 
-    /// Checks the batches and adds them to the counters. Returns the number of records.
-    fn count(&self, fetched: Vec<FetchedBatch>) -> anyhow::Result<u64> {
+    fn take_partition(&mut self, data: PartitionData) -> anyhow::Result<u64> {
+        let Some(next) = self.offsets.get_mut(&data.partition_index) else { return Ok(0) };
+        let from = *next;
+        let bytes = data.records.as_ref().and_then(|records| records.as_bytes()).cloned();
         let (mut count, mut size) = (0, 0);
-        for FetchedBatch { batch, fetch_offset } in fetched {
+        for batch in batches(bytes.unwrap_or_default()) {
+            let batch = batch?;
             size += batch.bytes.len() as u64;
+            *next = batch.header.next_offset();
             if self.arguments.no_check {
                 count += u64::try_from(batch.header.records_count)?;
                 continue;
             }
             batch.validate()?;
             for view in batch.record_buffer(RecordLimits::default())?.views() {
-                count += u64::from(view?.offset >= fetch_offset);
+                // The first batch may begin before the fetch offset.
+                count += u64::from(view?.offset >= from);
             }
+        }
+        let waits = self.arguments.follow || self.arguments.extent.records.is_some();
+        if *next >= data.high_watermark && !waits {
+            self.offsets.remove(&data.partition_index);
         }
         self.counters.add(count, size);
         Ok(count)

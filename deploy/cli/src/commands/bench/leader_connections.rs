@@ -18,6 +18,16 @@ pub struct LeaderConnection {
     pub partitions: Vec<i32>,
 }
 
+impl LeaderConnection {
+    /// Up to `count` handles to the same connection, which share no partitions.
+    pub fn split(&self, count: usize) -> impl Iterator<Item = Self> {
+        (0..count.min(self.partitions.len())).map(move |first| Self {
+            connection: self.connection.clone(),
+            partitions: self.partitions.iter().copied().skip(first).step_by(count).collect(),
+        })
+    }
+}
+
 /// For the connections that a benchmark opens itself, with the cluster's TLS and login.
 pub fn options(cluster: &Cluster) -> ClientOptions {
     let security = cluster.options().client.security.clone();

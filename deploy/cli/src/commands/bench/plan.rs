@@ -83,6 +83,7 @@ impl ConsumePlan {
             topic: self.topic.clone(),
             extent: ExtentArguments { records: Some(self.records), duration: None },
             connections: 1,
+            in_flight: 1,
             fetch_size: 50 << 20,
             partition_fetch_size: self.partition_fetch_bytes,
             follow: false,
