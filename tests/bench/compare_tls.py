@@ -6,7 +6,8 @@ usage: compare_tls.py --ottla PATH --kafka tests/compat/java/kafka [--rounds N] 
 
 Each round starts a new server of each kind with one SSL listener and the same P-256 certificate, and measures:
 
-- produce (acks=1) and consume of 1 kB records with `ottla bench`: MB/s, and the server's CPU seconds per GB;
+- produce (acks=1) and consume of 1 kB records with `ottla bench`: MB/s, and the server's CPU seconds per GB.
+  Both keep several requests in flight on one connection, so that the server does not wait for the client;
 - new connections, each with a full TLS 1.3 handshake and one ApiVersions request (`ottla bench connect`): per
   second, and the server's CPU milliseconds for each;
 - the server's resident memory while many such connections are open and idle, and how much they added.
@@ -134,13 +135,14 @@ def consume(server, topic, seconds):
     """Reads the whole topic again and again, since one pass may take less than a second."""
     passes = []
     while sum(result["seconds"] for result in passes) < seconds:
-        passes.append(server.bench("consume", topic))
+        passes.append(server.bench("consume", topic, "--in-flight", "2"))
     return passes
 
 
 def throughput(server, seconds):
-    for load in produce, consume:
-        load(server, "warm-up", WARM_UP_SECONDS)
+    # Consumers warm up on the topic that is measured, so that both servers have it in the page cache.
+    for load, warm_up_topic in (produce, "warm-up"), (consume, "measured"):
+        load(server, warm_up_topic, WARM_UP_SECONDS)
         # What earlier loads have left in the page cache must not be written during this one.
         os.sync()
         before = server.cpu_seconds()
