@@ -100,6 +100,15 @@ async fn until(brokers: &Brokers, condition: impl Fn(&MetadataImage) -> bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_broker_that_is_named_twice_does_not_lower_the_replication_factor() {
+    let operator = Operator::new().await;
+    let brokers = cluster(2, &[("orders", &[1, 2])]).await;
+    let generate = ["topics", "reassign", "--generate", "orders", "--brokers", "1,1"];
+    let refused = operator.run(&brokers, &generate).await;
+    assert!(refused.code == 1 && refused.stderr.contains("replication factor 2"), "{refused:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_broker_can_be_removed_after_its_replicas_have_moved() {
     let operator = Operator::new().await;
     let mut brokers = cluster(3, &[("orders", &[1, 2]), ("wide", &[1, 2, 3])]).await;

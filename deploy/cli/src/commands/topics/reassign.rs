@@ -115,7 +115,18 @@ async fn execute(
         throttles::set(admin, plan, &present, bytes_per_second).await?;
     }
     start(admin, plan).await?;
-    log_dirs::begin_all(admin, &plan.wanted_dirs()?, LOG_DIRS_TIMEOUT).await?;
+    let mut moves = plan.wanted_dirs()?;
+    for begun in log_dirs::begin_all(admin, &moves, LOG_DIRS_TIMEOUT).await? {
+        moves.remove(&begun);
+    }
+    if let Some(first) = moves.keys().next() {
+        anyhow::bail!(
+            "the reassignment has started, but {} of its moves to log directories have not, such \
+             as that of {first}: their brokers do not have the replicas yet. Run the command again \
+             with --additional",
+            moves.len()
+        );
+    }
     if !arguments.wait {
         return Ok(());
     }
@@ -267,7 +278,8 @@ pub async fn propose(
 ) -> anyhow::Result<Plan> {
     let known = admin.describe_cluster(false).await?.brokers;
     let mut candidates = Vec::new();
-    for id in brokers {
+    // A broker that is named twice must not count twice towards the replication factor.
+    for id in brokers.iter().collect::<BTreeSet<_>>() {
         let found = known.iter().find(|broker| broker.broker_id == *id);
         let broker = found.with_context(|| format!("broker {id} is not running"))?;
         let rack = broker.rack.as_ref().filter(|_| by_rack).map(|rack| rack.to_string());
