@@ -331,10 +331,9 @@ fn lags(parts: &Parts) -> Vec<Lag> {
     // holds the groups of that partition.
     for shard in parts.groups.partitions() {
         let committed = parts.groups.read(shard, |machine| machine.committed_offsets());
-        let Ok(committed) = committed.and_then(|read| read.ready().map_err(|_| NOT_YET)) else {
-            continue;
-        };
-        for (group, partition, committed_offset) in committed {
+        let Ok(committed) = committed else { continue };
+        // A busy shard nearly always has records that wait for replicas, and a metric may be early.
+        for (group, partition, committed_offset) in committed.skip_commit() {
             let held = parts.replicas.partition(&partition.topic, partition.partition);
             let Ok(held) = held else { continue };
             let lag = held.high_watermark().saturating_sub(committed_offset).max(0);
@@ -343,11 +342,6 @@ fn lags(parts: &Parts) -> Vec<Lag> {
     }
     lags
 }
-
-/// A shard's newest records are not committed yet. A scrape does not wait for that: it omits all
-/// groups of the shard. The code itself is discarded.
-const NOT_YET: ottla_common::kafka::ErrorCode =
-    ottla_common::kafka::ErrorCode::CoordinatorLoadInProgress;
 
 impl Collector for Figures {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
