@@ -123,12 +123,17 @@ impl Leadership {
             followed_at_ms(*id).is_some_and(|at_ms| now_ms.saturating_sub(at_ms) <= SILENCE_MAX_MS)
         };
         if self.successors(settings).is_some_and(|successors| successors.iter().all(follows)) {
-            self.doubtful_since_ms = None;
+            self.end_doubt();
             return LeadershipStatus::Certain;
         }
         let since_ms = *self.doubtful_since_ms.get_or_insert(now_ms);
         let is_brief = now_ms.saturating_sub(since_ms) <= DOUBT_MAX_MS;
         if is_brief { LeadershipStatus::Doubtful } else { LeadershipStatus::Replaced }
+    }
+
+    /// Notes that the leadership is certain, so that the next doubt is timed from its own start.
+    pub fn end_doubt(&mut self) {
+        self.doubtful_since_ms = None;
     }
 
     /// Advances the high watermark when the session may have expired. Returns it if it changed.

@@ -24,6 +24,7 @@ impl Partition {
         let mut leadership = leadership.lock();
         // The lease holds while the session is certainly alive.
         if leadership.successor().is_none() && (self.shared.lease)(*broker_epoch) {
+            leadership.end_doubt();
             return LeadershipStatus::Certain;
         }
         let followed_at_ms = |replica| self.followed_at_ms(replica, *leader_epoch);
@@ -161,6 +162,20 @@ mod tests {
         assert_eq!((append(&partition, 1), partition.check_serves(0, true)), (Ok(1), Ok(())));
         drop(session);
         assert!(!partition.leads_for_sure(), "its connection is gone");
+    }
+
+    #[test]
+    fn a_renewed_session_ends_a_doubt() {
+        let folder = tempfile::tempdir().unwrap();
+        let partition = leased(&folder, Arc::new(|_| true));
+        partition.apply(&led_for_two(), Some(0)).unwrap();
+        let status_without_session = |now_ms| {
+            let Role::Leader { leadership, .. } = &*partition.role.read() else { panic!() };
+            leadership.lock().status(now_ms, partition.settings(), |_| None)
+        };
+        assert_eq!(status_without_session(0), LeadershipStatus::Doubtful);
+        assert!(partition.leads_for_sure());
+        assert_eq!(status_without_session(60_000), LeadershipStatus::Doubtful);
     }
 
     #[test]
