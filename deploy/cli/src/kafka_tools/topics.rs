@@ -46,7 +46,7 @@ pub struct Topics {
     /// Delete a topic.
     #[arg(long)]
     delete: bool,
-    /// The topic; but for --create, a regular expression.
+    /// The topic: a regular expression, except with --create.
     #[arg(long)]
     topic: Option<String>,
     /// The number of partitions for the topic being created or altered.
