@@ -15,7 +15,7 @@ use ottla_common::types::{BrokerId, TopicPartition};
 use super::log_dirs::{self, DirectoryMove};
 use super::plan::{Placed, Plan, Replica};
 use super::{Topic, describe, described, throttles};
-use crate::output::{Output, count_of, misuse};
+use crate::output::{Output, count_of, misuse, printable};
 
 /// The time between two checks of progress.
 pub const PROGRESS_PAUSE: Duration = Duration::from_millis(500);
@@ -119,12 +119,11 @@ async fn execute(
     for begun in log_dirs::begin_all(admin, &moves, LOG_DIRS_TIMEOUT).await? {
         moves.remove(&begun);
     }
-    if let Some(first) = moves.keys().next() {
-        anyhow::bail!(
-            "the reassignment has started, but {} of its moves to log directories have not, such \
-             as that of {first}: their brokers do not have the replicas yet. Run the command again \
-             with --additional",
-            moves.len()
+    // No error: a broker remembers the directory, and creates the replica there.
+    for replica in moves.keys() {
+        eprintln!(
+            "warning: {} does not exist yet; --verify shows whether it reaches its log directory",
+            printable(&replica.to_string())
         );
     }
     if !arguments.wait {
