@@ -60,7 +60,7 @@ pub async fn run(
     let settings = json!({
         "topic": arguments.topic,
         "connections": leaders.len(),
-        "in_flight": in_flight,
+        "in_flight_max": in_flight,
         "fetch_size": arguments.fetch_size,
         "partition_fetch_size": arguments.partition_fetch_size,
         "checked": !arguments.no_check,
@@ -151,9 +151,10 @@ impl Reader {
             }
             let sent = Instant::now();
             let response = self.leader.connection.send(&self.request()?).await?;
+            let answered_after = sent.elapsed();
             let records = self.take(response)?;
             if records > 0 {
-                latency.add(sent.elapsed(), 1);
+                latency.add(answered_after, 1);
                 // Counted after the fetch, so a run may read more than --records.
                 budget.take(records);
                 last_record = Instant::now();
