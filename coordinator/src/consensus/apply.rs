@@ -169,6 +169,7 @@ impl ApplyThread {
         self.thread = Some(thread.spawn(move || {
             // Otherwise the member would go on voting and taking requests that it never answers.
             if catch_unwind(AssertUnwindSafe(run)).is_err() {
+                tracing::error!("the applying thread has panicked");
                 driver.send(Event::Failed(Arc::from("the state machine has panicked")));
             }
         })?);
@@ -182,10 +183,9 @@ impl ApplyThread {
     /// Finishes the queued jobs and stops the thread.
     pub fn finish(&mut self) {
         self.queue.send(ApplyJob::Stop);
-        if let Some(thread) = self.thread.take()
-            && thread.join().is_err()
-        {
-            tracing::error!("the applying thread has panicked");
+        if let Some(thread) = self.thread.take() {
+            // The thread reports a panic itself.
+            let _ = thread.join();
         }
     }
 }

@@ -60,6 +60,7 @@ impl RunInline for EventLoop {
             }
         };
         // The caller's thread or task has duties of its own, and may be needed to stop the member.
+        // If it was the driver that panicked, the event only wakes its thread, which then ends.
         if catch_unwind(AssertUnwindSafe(run)).is_err() {
             self.events.send(Event::Failed(Arc::from("raft or the state machine has panicked")));
         }
