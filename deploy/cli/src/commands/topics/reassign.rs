@@ -122,7 +122,7 @@ async fn execute(
     // No error: a broker remembers the directory, and creates the replica there.
     for replica in moves.keys() {
         eprintln!(
-            "warning: {} does not exist yet; --verify shows whether it reaches its log directory",
+            "Warning: {} does not exist yet; --verify shows whether it reaches its log directory",
             printable(&replica.to_string())
         );
     }
