@@ -144,7 +144,7 @@ const MODULES: [(&str, Order); 5] = [
 /// The folders in which the name of a public type stands once: those of the crates, and the two of
 /// the tests that have many types.
 const TYPE_FOLDERS: [&str; 7] = [
-    "common/codegen/",
+    "common/protocol/codegen/",
     "common/src/",
     "coordinator/src/",
     "broker/src/",
@@ -338,7 +338,7 @@ fn every_handler_is_in_the_table_and_has_the_name_of_its_api() {
     }
     let apis: BTreeSet<&str> = files
         .iter()
-        .filter_map(|path| path.strip_prefix("common/schema/api/")?.strip_suffix(".api"))
+        .filter_map(|path| path.strip_prefix("common/protocol/schema/api/")?.strip_suffix(".api"))
         .filter_map(|name| Some(name.split_once('_')?.1))
         .collect();
     let code = code_of(&table);
@@ -351,7 +351,9 @@ fn every_handler_is_in_the_table_and_has_the_name_of_its_api() {
             problems.push(format!("{folder}{name}.rs: add it to the table in {table}"));
         }
         if !apis.contains(name.as_str()) {
-            problems.push(format!("{folder}{name}.rs: no API in common/schema/api has this name"));
+            problems.push(format!(
+                "{folder}{name}.rs: no API in common/protocol/schema/api has this name"
+            ));
         }
     }
     for name in listed.iter().filter(|name| apis.contains(name.as_str())) {

@@ -3,9 +3,8 @@
 
 use std::net::AddrParseError;
 
-use ottla_common::kafka::ErrorCode;
-
-use crate::storage::error::{AppendError, ProducerError, StorageError};
+use ottla_protocol::ErrorCode;
+use ottla_storage::error::{AppendError, ProducerError, StorageError};
 
 /// Why a broker fails to start, or stops.
 #[derive(Debug, thiserror::Error)]

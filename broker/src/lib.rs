@@ -8,14 +8,11 @@
 //! all parts, and `serve`, the command line of the server.
 
 pub mod broker;
-pub mod config;
 pub mod controller;
 pub mod error;
 pub mod groups;
 pub mod handlers;
 pub mod internal_topics;
-pub mod limits;
-pub mod metadata;
 pub mod metrics;
 pub mod monitoring;
 pub mod network;
@@ -23,6 +20,5 @@ pub mod quotas;
 pub mod replication;
 pub mod security;
 pub mod serve;
-pub mod storage;
 pub mod telemetry;
 pub mod transactions;

@@ -7,14 +7,14 @@ use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use dashmap::DashMap;
-use ottla_common::kafka::traffic::{Traffic, TrafficReport};
-use ottla_common::kafka::{ApiKey, ErrorCode};
 use ottla_common::metrics::Histogram;
 use ottla_common::shutdown::Shutdown;
 use ottla_common::tls::Acceptor;
-use traffic::TrafficTable;
+use ottla_metadata::limits::METRICS_IDLE_PERIOD;
+use ottla_protocol::traffic::{Traffic, TrafficReport};
+use ottla_protocol::{ApiKey, ErrorCode};
 
-use crate::limits::METRICS_IDLE_PERIOD;
+use traffic::TrafficTable;
 
 /// Every API key is below this.
 const API_KEYS_MAX: usize = 128;

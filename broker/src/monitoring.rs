@@ -4,7 +4,7 @@
 //!
 //! They include the lag of each consumer group that this broker coordinates, for partitions that it
 //! replicates. The number of series per partition and group is bounded by
-//! [`limits`](crate::limits); `series_left_out` counts the omitted ones. The `clients` module adds
+//! [`limits`](ottla_metadata::limits); `series_left_out` counts the omitted ones. The `clients` module adds
 //! the metrics that clients push.
 
 mod clients;
@@ -17,25 +17,25 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::future::BoxFuture;
 use ottla_common::http::{Pages, encode_durations};
-use ottla_common::kafka::ApiKey;
 use ottla_common::metrics::Durations;
 use ottla_common::net::SharedLimits;
-use ottla_common::process_metrics::ProcessMetrics;
+use ottla_common::process::process_metrics::ProcessMetrics;
 use ottla_common::protected_mode::ProtectedMode;
 use ottla_common::tls::Acceptor;
 use ottla_common::types::TopicPartition;
+use ottla_metadata::limits::{METRICS_GROUP_SERIES_MAX, METRICS_PARTITION_SERIES_MAX};
+use ottla_protocol::ApiKey;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet, text};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 use tokio::sync::watch;
-use usage::UsageFigures;
 
 use crate::handlers::APIS;
-use crate::handlers::context::Parts;
-use crate::limits::{METRICS_GROUP_SERIES_MAX, METRICS_PARTITION_SERIES_MAX};
+use crate::handlers::shared::context::Parts;
 use crate::network::unread_replies::UnreadReplies;
 use crate::telemetry::clients::TelemetryFigures;
+use usage::UsageFigures;
 
 /// What the HTTP pages read.
 pub struct BrokerPages {

@@ -5,12 +5,13 @@ use std::path::PathBuf;
 use std::pin::pin;
 
 use ottla_common::config::{ConfigError, Settings, Source};
+use ottla_common::logging;
+use ottla_common::logging::LogFormat;
+use ottla_common::process::{freed_memory, open_files};
 use ottla_common::shutdown::{Shutdown, signalled};
-use ottla_common::telemetry::{self, LogFormat};
-use ottla_common::{freed_memory, open_files};
+use ottla_metadata::config::broker::BrokerConfig;
 
 use crate::broker::Broker;
-use crate::config::broker::BrokerConfig;
 
 /// The flags of a broker.
 #[derive(Debug, clap::Args)]
@@ -71,7 +72,7 @@ pub fn run(serve: &Serve) -> anyhow::Result<()> {
     open_files::raise_limit();
     freed_memory::keep_returning();
     let config = serve.config()?;
-    telemetry::start(LogFormat::Text, "info")?;
+    logging::start(LogFormat::Text, "info")?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(async {
         let shutdown = Shutdown::new();

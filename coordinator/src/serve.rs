@@ -7,9 +7,10 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use clap::Args;
 use ottla_common::config::{Settings, Source};
+use ottla_common::logging;
+use ottla_common::logging::LogFormat;
+use ottla_common::process::{freed_memory, open_files};
 use ottla_common::shutdown::{self, Shutdown};
-use ottla_common::telemetry::{self, LogFormat};
-use ottla_common::{freed_memory, open_files};
 
 use crate::config::Config;
 use crate::server::Server;
@@ -97,7 +98,7 @@ pub fn run(serve: &Serve) -> anyhow::Result<()> {
     let config = Config::from_settings(&settings)
         .context("configure the coordinator (--dir sets data.dir)")?;
     let format = settings.read("log.format", LogFormat::Text, str::parse)?;
-    telemetry::start(format, &settings.text("log.filter", "info"))?;
+    logging::start(format, &settings.text("log.filter", "info"))?;
     for warning in warnings {
         tracing::warn!("{warning}");
     }

@@ -10,16 +10,16 @@ use bytes::Bytes;
 use criterion::{BatchSize, Criterion, criterion_group, criterion_main};
 use kafka_protocol::messages::ProduceRequest as TheirProduceRequest;
 use kafka_protocol::protocol::Decodable;
-use ottla_common::kafka::messages::fetch::FetchResponse;
-use ottla_common::kafka::messages::fetch::response::{FetchableTopicResponse, PartitionData};
-use ottla_common::kafka::messages::metadata::MetadataResponse;
-use ottla_common::kafka::messages::metadata::response::{
+use ottla_protocol::messages::fetch::FetchResponse;
+use ottla_protocol::messages::fetch::response::{FetchableTopicResponse, PartitionData};
+use ottla_protocol::messages::metadata::MetadataResponse;
+use ottla_protocol::messages::metadata::response::{
     MetadataResponsePartition, MetadataResponseTopic,
 };
-use ottla_common::kafka::messages::produce::ProduceRequest;
-use ottla_common::kafka::messages::produce::request::{PartitionProduceData, TopicProduceData};
-use ottla_common::kafka::response::encode_response;
-use ottla_common::kafka::wire::{Decode, Encode, Reader, Records};
+use ottla_protocol::messages::produce::ProduceRequest;
+use ottla_protocol::messages::produce::request::{PartitionProduceData, TopicProduceData};
+use ottla_protocol::response::encode_response;
+use ottla_protocol::wire::{Decode, Encode, Reader, Records};
 
 const VERSION: i16 = 12;
 

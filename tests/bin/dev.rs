@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use anyhow::{Context, bail};
 use clap::{Parser, Subcommand};
-use ottla_broker::config::reference;
+use ottla_metadata::config::reference;
 use ottla_tests::{cli_reference, history};
 
 /// Everyday commands for working on Ottla

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use ottla_broker::broker::{Broker, RunningBroker};
-use ottla_broker::config::BrokerConfig;
 use ottla_common::shutdown::Shutdown;
 use ottla_common::types::BrokerId;
 use ottla_coordinator::server::{Config, Server};
+use ottla_metadata::config::BrokerConfig;
 use tempfile::TempDir;
 
 use crate::ports::free_port;

@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use ottla_broker::broker::{Broker, RunningBroker};
-use ottla_broker::config::BrokerConfig;
 use ottla_common::shutdown::Shutdown;
 use ottla_coordinator::server::{Config, Server};
+use ottla_metadata::config::BrokerConfig;
 use tempfile::TempDir;
 
 use crate::raw::RawClient;

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
-use ottla_common::kafka::request::{ApiRequest, encode_request};
-use ottla_common::kafka::response::decode_response;
-use ottla_common::kafka::wire::KafkaString;
+use ottla_protocol::request::{ApiRequest, encode_request};
+use ottla_protocol::response::decode_response;
+use ottla_protocol::wire::KafkaString;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Creates a data folder with one build of Ottla and archives it next to this script.
-# tests/cluster/t05_released_data.rs opens it with later builds.
+# tests/cluster/storage/released_data.rs opens it with later builds.
 #
 #   tests/released/record.sh OTTLA NAME    writes NAME.tar.zst; NAME is the commit of that build
 set -euo pipefail

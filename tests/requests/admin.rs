@@ -5,29 +5,29 @@
 //! INVALID_REQUEST, 100 UNKNOWN_TOPIC_ID. Config sources: 1 the topic, 2 the broker (dynamic), 3
 //! all brokers (dynamic), 5 the default. Config operations: 0 set, 2 append.
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::alter_configs::{self, AlterConfigsRequest};
-use ottla_common::kafka::messages::create_acls::CreateAclsRequest;
-use ottla_common::kafka::messages::create_acls::request::AclCreation;
-use ottla_common::kafka::messages::create_partitions::CreatePartitionsRequest;
-use ottla_common::kafka::messages::create_partitions::request::CreatePartitionsTopic;
-use ottla_common::kafka::messages::create_topics::CreateTopicsRequest;
-use ottla_common::kafka::messages::create_topics::request::{
+use ottla_common::types::Uuid;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::alter_configs;
+use ottla_protocol::messages::alter_configs::AlterConfigsRequest;
+use ottla_protocol::messages::create_acls::CreateAclsRequest;
+use ottla_protocol::messages::create_acls::request::AclCreation;
+use ottla_protocol::messages::create_partitions::CreatePartitionsRequest;
+use ottla_protocol::messages::create_partitions::request::CreatePartitionsTopic;
+use ottla_protocol::messages::create_topics::CreateTopicsRequest;
+use ottla_protocol::messages::create_topics::request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
 };
-use ottla_common::kafka::messages::delete_acls::DeleteAclsRequest;
-use ottla_common::kafka::messages::delete_acls::request::DeleteAclsFilter;
-use ottla_common::kafka::messages::delete_topics::DeleteTopicsRequest;
-use ottla_common::kafka::messages::delete_topics::request::DeleteTopicState;
-use ottla_common::kafka::messages::describe_acls::DescribeAclsRequest;
-use ottla_common::kafka::messages::describe_configs::DescribeConfigsRequest;
-use ottla_common::kafka::messages::describe_configs::request::DescribeConfigsResource;
-use ottla_common::kafka::messages::describe_configs::response::DescribeConfigsResourceResult;
-use ottla_common::kafka::messages::incremental_alter_configs::{
-    self, IncrementalAlterConfigsRequest,
-};
-use ottla_common::kafka::messages::list_config_resources::ListConfigResourcesRequest;
-use ottla_common::types::Uuid;
+use ottla_protocol::messages::delete_acls::DeleteAclsRequest;
+use ottla_protocol::messages::delete_acls::request::DeleteAclsFilter;
+use ottla_protocol::messages::delete_topics::DeleteTopicsRequest;
+use ottla_protocol::messages::delete_topics::request::DeleteTopicState;
+use ottla_protocol::messages::describe_acls::DescribeAclsRequest;
+use ottla_protocol::messages::describe_configs::DescribeConfigsRequest;
+use ottla_protocol::messages::describe_configs::request::DescribeConfigsResource;
+use ottla_protocol::messages::describe_configs::response::DescribeConfigsResourceResult;
+use ottla_protocol::messages::incremental_alter_configs;
+use ottla_protocol::messages::incremental_alter_configs::IncrementalAlterConfigsRequest;
+use ottla_protocol::messages::list_config_resources::ListConfigResourcesRequest;
 use ottla_tests::node::Node;
 use ottla_tests::raw::RawClient;
 

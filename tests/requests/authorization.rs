@@ -11,13 +11,13 @@ use std::time::{Duration, Instant};
 
 use ottla_broker::controller::acls::AclChange;
 use ottla_broker::controller::internal_topics::InternalTopic;
-use ottla_broker::handlers::context::Parts;
+use ottla_broker::handlers::shared::context::Parts;
 use ottla_common::acl::{
     AclBinding, AclEntry, AclFilter, CLUSTER_NAME, HostPattern, Permission, ResourcePattern,
 };
-use ottla_common::kafka::messages::offset_commit::OffsetCommitRequest;
-use ottla_common::kafka::request::ApiRequest;
 use ottla_common::types::TopicId;
+use ottla_protocol::messages::offset_commit::OffsetCommitRequest;
+use ottla_protocol::request::ApiRequest;
 use ottla_tests::brokers::Brokers;
 use ottla_tests::raw::RawClient;
 

@@ -1,12 +1,12 @@
 //! Feature versions, the metadata quorum and the unregistration of brokers.
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
-use ottla_common::kafka::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
-use ottla_common::kafka::messages::describe_quorum::{DescribeQuorumRequest, request};
-use ottla_common::kafka::messages::unregister_broker::UnregisterBrokerRequest;
-use ottla_common::kafka::messages::update_features::UpdateFeaturesRequest;
-use ottla_common::kafka::messages::update_features::request::FeatureUpdateKey;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
+use ottla_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
+use ottla_protocol::messages::describe_quorum::{DescribeQuorumRequest, request};
+use ottla_protocol::messages::unregister_broker::UnregisterBrokerRequest;
+use ottla_protocol::messages::update_features::UpdateFeaturesRequest;
+use ottla_protocol::messages::update_features::request::FeatureUpdateKey;
 use ottla_tests::brokers::Brokers;
 use ottla_tests::node::Node;
 use ottla_tests::raw::RawClient;
@@ -56,11 +56,10 @@ async fn heartbeat(client: &mut RawClient) -> ErrorCode {
             ErrorCode::CoordinatorNotAvailable
             | ErrorCode::CoordinatorLoadInProgress
             | ErrorCode::NotCoordinator => {
-                let request =
-                    ottla_common::kafka::messages::find_coordinator::FindCoordinatorRequest {
-                        coordinator_keys: vec!["g".into()],
-                        ..Default::default()
-                    };
+                let request = ottla_protocol::messages::find_coordinator::FindCoordinatorRequest {
+                    coordinator_keys: vec!["g".into()],
+                    ..Default::default()
+                };
                 client.call(4, &request).await.unwrap();
             }
             code => return code,

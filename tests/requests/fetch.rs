@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::delete_topics::DeleteTopicsRequest;
-use ottla_common::kafka::messages::fetch::request::ForgottenTopic;
-use ottla_common::kafka::messages::fetch::{FetchRequest, FetchResponse};
 use ottla_common::types::Uuid;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::delete_topics::DeleteTopicsRequest;
+use ottla_protocol::messages::fetch::request::ForgottenTopic;
+use ottla_protocol::messages::fetch::{FetchRequest, FetchResponse};
 use ottla_tests::node::Node;
 
 use crate::helpers::{all_topics, create, fetch, put, values};

@@ -1,19 +1,19 @@
 //! Short functions for the requests that several tests send.
 
 use bytes::Bytes;
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::create_topics::CreateTopicsRequest;
-use ottla_common::kafka::messages::create_topics::request::CreatableTopic;
-use ottla_common::kafka::messages::fetch::FetchRequest;
-use ottla_common::kafka::messages::fetch::request::{FetchPartition, FetchTopic};
-use ottla_common::kafka::messages::fetch::response::PartitionData;
-use ottla_common::kafka::messages::metadata::MetadataRequest;
-use ottla_common::kafka::messages::produce::request::{PartitionProduceData, TopicProduceData};
-use ottla_common::kafka::messages::produce::response::PartitionProduceResponse;
-use ottla_common::kafka::messages::produce::{ProduceRequest, ProduceResponse};
-use ottla_common::kafka::record_batch::RecordBatch;
-use ottla_common::kafka::records::{BatchBuilder, BatchOptions, RecordLimits};
-use ottla_common::kafka::wire::Records;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::create_topics::CreateTopicsRequest;
+use ottla_protocol::messages::create_topics::request::CreatableTopic;
+use ottla_protocol::messages::fetch::FetchRequest;
+use ottla_protocol::messages::fetch::request::{FetchPartition, FetchTopic};
+use ottla_protocol::messages::fetch::response::PartitionData;
+use ottla_protocol::messages::metadata::MetadataRequest;
+use ottla_protocol::messages::produce::request::{PartitionProduceData, TopicProduceData};
+use ottla_protocol::messages::produce::response::PartitionProduceResponse;
+use ottla_protocol::messages::produce::{ProduceRequest, ProduceResponse};
+use ottla_protocol::record_batch::RecordBatch;
+use ottla_protocol::records::{BatchBuilder, BatchOptions, RecordLimits};
+use ottla_protocol::wire::Records;
 use ottla_tests::raw::RawClient;
 
 /// The timestamp of the first record of a batch.

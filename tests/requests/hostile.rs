@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use fastrand::Rng;
 use ottla_broker::handlers::APIS;
-use ottla_common::kafka::messages::api_versions::ApiVersionsRequest;
-use ottla_common::kafka::records::BatchOptions;
-use ottla_common::kafka::request::encode_request;
+use ottla_protocol::messages::api_versions::ApiVersionsRequest;
+use ottla_protocol::records::BatchOptions;
+use ottla_protocol::request::encode_request;
 use ottla_tests::node::Node;
 
 use crate::helpers::{batch, create, fetch, produce};

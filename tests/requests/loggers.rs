@@ -2,8 +2,9 @@
 
 use ottla_client::admin::{Admin, ConfigChange, ConfigResource, ConfigResourceType, ConfigSource};
 use ottla_client::cluster::{Cluster, ClusterOptions};
-use ottla_common::kafka::ErrorCode;
-use ottla_common::telemetry::{self, LogFormat};
+use ottla_common::logging;
+use ottla_common::logging::LogFormat;
+use ottla_protocol::ErrorCode;
 use ottla_tests::node::Node;
 
 /// The loggers of broker 1.
@@ -28,7 +29,7 @@ async fn alter(admin: &Admin, change: ConfigChange) -> ErrorCode {
 #[tokio::test(flavor = "multi_thread")]
 async fn log_levels_can_be_changed_at_runtime() {
     // Log levels are global to the process, so no other test of this program may change them.
-    telemetry::start(LogFormat::Text, "off").unwrap();
+    logging::start(LogFormat::Text, "off").unwrap();
     let node = Node::start(&[]).await.unwrap();
     let address = node.address.to_string();
     let cluster = Cluster::connect(&[&address], ClusterOptions::default()).await.unwrap();

@@ -4,16 +4,16 @@
 //! operations are a bit for each ACL operation: 3576 is all of a topic, 8096 all of the cluster,
 //! and `i32::MIN` means that they were not requested.
 
-use ottla_common::kafka::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
-use ottla_common::kafka::messages::describe_cluster::DescribeClusterRequest;
-use ottla_common::kafka::messages::describe_topic_partitions::DescribeTopicPartitionsRequest;
-use ottla_common::kafka::messages::describe_topic_partitions::request::{Cursor, TopicRequest};
-use ottla_common::kafka::messages::metadata::MetadataRequest;
-use ottla_common::kafka::messages::metadata::request::MetadataRequestTopic;
-use ottla_common::kafka::messages::streams_group_describe::StreamsGroupDescribeRequest;
-use ottla_common::kafka::wire::{Decode, Reader};
-use ottla_common::kafka::{ApiKey, ErrorCode};
 use ottla_common::types::Uuid;
+use ottla_protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
+use ottla_protocol::messages::describe_cluster::DescribeClusterRequest;
+use ottla_protocol::messages::describe_topic_partitions::DescribeTopicPartitionsRequest;
+use ottla_protocol::messages::describe_topic_partitions::request::{Cursor, TopicRequest};
+use ottla_protocol::messages::metadata::MetadataRequest;
+use ottla_protocol::messages::metadata::request::MetadataRequestTopic;
+use ottla_protocol::messages::streams_group_describe::StreamsGroupDescribeRequest;
+use ottla_protocol::wire::{Decode, Reader};
+use ottla_protocol::{ApiKey, ErrorCode};
 use ottla_tests::node::Node;
 
 use crate::helpers::create;

@@ -1,22 +1,20 @@
 //! ListOffsets, OffsetForLeaderEpoch, DeleteRecords, DescribeProducers and DescribeLogDirs.
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::delete_records::DeleteRecordsRequest;
-use ottla_common::kafka::messages::delete_records::request::{
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::delete_records::DeleteRecordsRequest;
+use ottla_protocol::messages::delete_records::request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
-use ottla_common::kafka::messages::describe_log_dirs::DescribeLogDirsRequest;
-use ottla_common::kafka::messages::describe_producers::DescribeProducersRequest;
-use ottla_common::kafka::messages::describe_producers::request::TopicRequest;
-use ottla_common::kafka::messages::list_offsets::ListOffsetsRequest;
-use ottla_common::kafka::messages::list_offsets::request::{
-    ListOffsetsPartition, ListOffsetsTopic,
-};
-use ottla_common::kafka::messages::offset_for_leader_epoch::OffsetForLeaderEpochRequest;
-use ottla_common::kafka::messages::offset_for_leader_epoch::request::{
+use ottla_protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
+use ottla_protocol::messages::describe_producers::DescribeProducersRequest;
+use ottla_protocol::messages::describe_producers::request::TopicRequest;
+use ottla_protocol::messages::list_offsets::ListOffsetsRequest;
+use ottla_protocol::messages::list_offsets::request::{ListOffsetsPartition, ListOffsetsTopic};
+use ottla_protocol::messages::offset_for_leader_epoch::OffsetForLeaderEpochRequest;
+use ottla_protocol::messages::offset_for_leader_epoch::request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
-use ottla_common::kafka::records::BatchOptions;
+use ottla_protocol::records::BatchOptions;
 use ottla_tests::node::Node;
 
 use crate::helpers::{batch, create, only_partition, produce, put, sequenced};

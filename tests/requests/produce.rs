@@ -1,12 +1,12 @@
 //! Produce: acks, order, idempotence and errors.
 
 use bytes::Bytes;
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::compression::Compression;
-use ottla_common::kafka::messages::init_producer_id::InitProducerIdRequest;
-use ottla_common::kafka::messages::produce::ProduceRequest;
-use ottla_common::kafka::records::BatchOptions;
 use ottla_common::types::Uuid;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::compression::Compression;
+use ottla_protocol::messages::init_producer_id::InitProducerIdRequest;
+use ottla_protocol::messages::produce::ProduceRequest;
+use ottla_protocol::records::BatchOptions;
 use ottla_tests::node::Node;
 
 use crate::helpers::{

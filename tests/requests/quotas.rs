@@ -1,10 +1,10 @@
 //! DescribeClientQuotas and AlterClientQuotas.
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::alter_client_quotas::AlterClientQuotasRequest;
-use ottla_common::kafka::messages::alter_client_quotas::request::{EntityData, EntryData, OpData};
-use ottla_common::kafka::messages::describe_client_quotas::request::ComponentData;
-use ottla_common::kafka::messages::describe_client_quotas::{
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::alter_client_quotas::AlterClientQuotasRequest;
+use ottla_protocol::messages::alter_client_quotas::request::{EntityData, EntryData, OpData};
+use ottla_protocol::messages::describe_client_quotas::request::ComponentData;
+use ottla_protocol::messages::describe_client_quotas::{
     DescribeClientQuotasRequest, DescribeClientQuotasResponse,
 };
 use ottla_tests::node::Node;

@@ -9,18 +9,19 @@ mod users;
 use std::time::{Duration, Instant};
 
 use ottla_common::config::Secret;
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::client::{
+use ottla_common::kafka_client::{
     ClientError, ClientOptions, Connection, SaslLogin, SaslMechanism,
 };
-use ottla_common::kafka::messages::api_versions::ApiVersionsRequest;
-use ottla_common::kafka::messages::create_topics::{CreateTopicsRequest, request::CreatableTopic};
-use ottla_common::kafka::messages::sasl_authenticate::{
+use ottla_common::scram::ScramMechanism;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::api_versions::ApiVersionsRequest;
+use ottla_protocol::messages::create_topics::CreateTopicsRequest;
+use ottla_protocol::messages::create_topics::request::CreatableTopic;
+use ottla_protocol::messages::sasl_authenticate::{
     SaslAuthenticateRequest, SaslAuthenticateResponse,
 };
-use ottla_common::kafka::messages::sasl_handshake::SaslHandshakeRequest;
-use ottla_common::kafka::records::BatchOptions;
-use ottla_common::scram::ScramMechanism;
+use ottla_protocol::messages::sasl_handshake::SaslHandshakeRequest;
+use ottla_protocol::records::BatchOptions;
 use ottla_tests::brokers::Brokers;
 use ottla_tests::raw::RawClient;
 

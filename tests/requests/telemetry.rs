@@ -1,21 +1,19 @@
 //! Metrics that clients push to the broker (KIP-714).
 
-use ottla_common::kafka::messages::api_versions::ApiVersionsRequest;
-use ottla_common::kafka::messages::describe_configs::request::DescribeConfigsResource;
-use ottla_common::kafka::messages::describe_configs::{
-    DescribeConfigsRequest, DescribeConfigsResponse,
-};
-use ottla_common::kafka::messages::get_telemetry_subscriptions::{
+use ottla_common::types::Uuid;
+use ottla_protocol::messages::api_versions::ApiVersionsRequest;
+use ottla_protocol::messages::describe_configs::request::DescribeConfigsResource;
+use ottla_protocol::messages::describe_configs::{DescribeConfigsRequest, DescribeConfigsResponse};
+use ottla_protocol::messages::get_telemetry_subscriptions::{
     GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse,
 };
-use ottla_common::kafka::messages::incremental_alter_configs::IncrementalAlterConfigsRequest;
-use ottla_common::kafka::messages::incremental_alter_configs::request::{
+use ottla_protocol::messages::incremental_alter_configs::IncrementalAlterConfigsRequest;
+use ottla_protocol::messages::incremental_alter_configs::request::{
     AlterConfigsResource, AlterableConfig,
 };
-use ottla_common::kafka::messages::list_config_resources::ListConfigResourcesRequest;
-use ottla_common::kafka::messages::push_telemetry::PushTelemetryRequest;
-use ottla_common::kafka::{ApiKey, ErrorCode};
-use ottla_common::types::Uuid;
+use ottla_protocol::messages::list_config_resources::ListConfigResourcesRequest;
+use ottla_protocol::messages::push_telemetry::PushTelemetryRequest;
+use ottla_protocol::{ApiKey, ErrorCode};
 use ottla_tests::node::Node;
 use ottla_tests::raw::RawClient;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -4,34 +4,34 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::add_partitions_to_txn::request::AddPartitionsToTxnTopic;
-use ottla_common::kafka::messages::add_partitions_to_txn::{
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::add_partitions_to_txn::request::AddPartitionsToTxnTopic;
+use ottla_protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
 };
-use ottla_common::kafka::messages::describe_producers::DescribeProducersRequest;
-use ottla_common::kafka::messages::describe_producers::request::TopicRequest;
-use ottla_common::kafka::messages::describe_transactions::{
+use ottla_protocol::messages::describe_producers::DescribeProducersRequest;
+use ottla_protocol::messages::describe_producers::request::TopicRequest;
+use ottla_protocol::messages::describe_transactions::{
     DescribeTransactionsRequest, DescribeTransactionsResponse,
 };
-use ottla_common::kafka::messages::end_txn::{EndTxnRequest, EndTxnResponse};
-use ottla_common::kafka::messages::fetch::response::PartitionData;
-use ottla_common::kafka::messages::find_coordinator::FindCoordinatorRequest;
-use ottla_common::kafka::messages::init_producer_id::InitProducerIdRequest;
-use ottla_common::kafka::messages::list_transactions::ListTransactionsRequest;
-use ottla_common::kafka::messages::produce::{ProduceRequest, ProduceResponse};
-use ottla_common::kafka::messages::txn_offset_commit::request::{
+use ottla_protocol::messages::end_txn::{EndTxnRequest, EndTxnResponse};
+use ottla_protocol::messages::fetch::response::PartitionData;
+use ottla_protocol::messages::find_coordinator::FindCoordinatorRequest;
+use ottla_protocol::messages::init_producer_id::InitProducerIdRequest;
+use ottla_protocol::messages::list_transactions::ListTransactionsRequest;
+use ottla_protocol::messages::produce::{ProduceRequest, ProduceResponse};
+use ottla_protocol::messages::txn_offset_commit::request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
-use ottla_common::kafka::messages::txn_offset_commit::{
+use ottla_protocol::messages::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitResponse,
 };
-use ottla_common::kafka::messages::write_txn_markers::WriteTxnMarkersRequest;
-use ottla_common::kafka::messages::write_txn_markers::request::{
+use ottla_protocol::messages::write_txn_markers::WriteTxnMarkersRequest;
+use ottla_protocol::messages::write_txn_markers::request::{
     WritableTxnMarker, WritableTxnMarkerTopic,
 };
-use ottla_common::kafka::records::BatchOptions;
-use ottla_common::kafka::request::ApiRequest;
+use ottla_protocol::records::BatchOptions;
+use ottla_protocol::request::ApiRequest;
 use ottla_tests::node::Node;
 use ottla_tests::raw::RawClient;
 

@@ -2,12 +2,12 @@
 //! This finds versions in which the broker closes the connection, or sends a response that cannot
 //! be decoded. A response with an error code passes.
 
-use ottla_common::kafka::messages as api;
-use ottla_common::kafka::records::BatchOptions;
-use ottla_common::kafka::request::ApiRequest;
-use ottla_common::kafka::wire::KafkaString;
-use ottla_common::kafka::{ApiKey, ErrorCode};
 use ottla_common::types::{TopicId, Uuid};
+use ottla_protocol::messages as api;
+use ottla_protocol::records::BatchOptions;
+use ottla_protocol::request::ApiRequest;
+use ottla_protocol::wire::KafkaString;
+use ottla_protocol::{ApiKey, ErrorCode};
 use ottla_tests::node::Node;
 use ottla_tests::raw::RawClient;
 

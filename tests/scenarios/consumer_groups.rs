@@ -29,26 +29,25 @@ use std::fmt::Write as _;
 use std::path::Path;
 use std::sync::Arc;
 
-use ottla_broker::groups::assignors::{Assignment, Assignor};
-use ottla_broker::groups::consumer::heartbeat::HeartbeatResult;
-use ottla_broker::groups::consumer::leave::is_leaving;
-use ottla_broker::groups::consumer::member::ConsumerMember;
-use ottla_broker::groups::consumer::records::ConsumerGroupRecord;
-use ottla_broker::groups::consumer::requests::{Committer, validate};
-use ottla_broker::groups::consumer::{
+use ottla_common::types::{TopicId, Zxid};
+use ottla_groups::assignors::{Assignment, Assignor};
+use ottla_groups::consumer::heartbeat::HeartbeatResult;
+use ottla_groups::consumer::leave::is_leaving;
+use ottla_groups::consumer::member::ConsumerMember;
+use ottla_groups::consumer::records::ConsumerGroupRecord;
+use ottla_groups::consumer::requests::{Committer, validate};
+use ottla_groups::consumer::{
     ConsumerContext, ConsumerDecision, ConsumerGroup, ConsumerGroupSettings, ConsumerTimer,
     GroupError,
 };
-use ottla_broker::groups::decision::GroupClient;
-use ottla_broker::internal_topics::{Now, TimerChange};
-use ottla_broker::metadata::image::{MetadataImage, PartitionImage, TopicImage};
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::consumer_group_describe::response;
-use ottla_common::kafka::messages::consumer_group_heartbeat::{
-    ConsumerGroupHeartbeatRequest as Request, request::TopicPartitions,
-};
-use ottla_common::kafka::wire::KafkaString;
-use ottla_common::types::{TopicId, Zxid};
+use ottla_groups::decision::GroupClient;
+use ottla_groups::machine::{Now, TimerChange};
+use ottla_metadata::image::{MetadataImage, PartitionImage, TopicImage};
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::consumer_group_describe::response;
+use ottla_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest as Request;
+use ottla_protocol::messages::consumer_group_heartbeat::request::TopicPartitions;
+use ottla_protocol::wire::KafkaString;
 use ottla_tests::datadriven::{self, Step};
 
 const START_MS: u64 = 100_000;

@@ -29,10 +29,10 @@ use ottla_broker::controller::election::{
     ElectionDecision, ElectionRules, PartitionElection, Presence,
 };
 use ottla_broker::controller::reassignment;
-use ottla_broker::metadata::eligible::{InSyncAndEligible, eligible_after};
-use ottla_broker::metadata::image::PartitionImage;
 use ottla_common::cluster_tree::PartitionAssignment;
 use ottla_common::types::{BrokerId, Zxid};
+use ottla_metadata::eligible::{InSyncAndEligible, eligible_after};
+use ottla_metadata::image::PartitionImage;
 use ottla_tests::datadriven::{self, Step};
 
 struct World {

@@ -37,30 +37,30 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_broker::groups::classic::{ClassicGroupRecord, JoinRequest};
-use ottla_broker::groups::decision::{GroupClient, GroupResponse};
-use ottla_broker::groups::records::GroupRecord;
-use ottla_broker::groups::settings::GroupSettings;
-use ottla_broker::groups::shard::{
-    Commit, FetchedOffset, Group, GroupShard, GroupTimer, GroupTurn, OffsetToCommit,
-};
-use ottla_broker::internal_topics::machine::Effects;
 use ottla_broker::internal_topics::timers::Timers;
-use ottla_broker::internal_topics::{
+use ottla_common::types::{Uuid, Zxid};
+use ottla_groups::classic::{ClassicGroupRecord, JoinRequest};
+use ottla_groups::decision::{GroupClient, GroupResponse};
+use ottla_groups::machine::Effects;
+use ottla_groups::machine::{
     Ids, LogPosition, Now, Record, StateMachine, Ticket, TimerChange, TopicChanges,
 };
-use ottla_broker::metadata::image::{Guarded, MetadataImage, TopicImage};
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
-use ottla_common::kafka::messages::heartbeat::HeartbeatRequest;
-use ottla_common::kafka::messages::join_group::JoinGroupRequest;
-use ottla_common::kafka::messages::join_group::request::JoinGroupRequestProtocol;
-use ottla_common::kafka::messages::leave_group::request::MemberIdentity;
-use ottla_common::kafka::messages::records::consumer_protocol_subscription as subscription;
-use ottla_common::kafka::messages::sync_group::SyncGroupRequest;
-use ottla_common::kafka::messages::sync_group::request::SyncGroupRequestAssignment;
-use ottla_common::kafka::wire::Encode;
-use ottla_common::types::{Uuid, Zxid};
+use ottla_groups::records::GroupRecord;
+use ottla_groups::settings::GroupSettings;
+use ottla_groups::shard::{
+    Commit, FetchedOffset, Group, GroupShard, GroupTimer, GroupTurn, OffsetToCommit,
+};
+use ottla_metadata::image::{Guarded, MetadataImage, TopicImage};
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
+use ottla_protocol::messages::heartbeat::HeartbeatRequest;
+use ottla_protocol::messages::join_group::JoinGroupRequest;
+use ottla_protocol::messages::join_group::request::JoinGroupRequestProtocol;
+use ottla_protocol::messages::leave_group::request::MemberIdentity;
+use ottla_protocol::messages::records::consumer_protocol_subscription as subscription;
+use ottla_protocol::messages::sync_group::SyncGroupRequest;
+use ottla_protocol::messages::sync_group::request::SyncGroupRequestAssignment;
+use ottla_protocol::wire::Encode;
 use ottla_tests::datadriven::{self, Step};
 
 /// Wall time at the start, so that it differs from the monotonic clock.

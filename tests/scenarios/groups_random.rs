@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use fastrand::Rng;
-use ottla_broker::groups::classic::State;
-use ottla_broker::groups::decision::GroupResponse;
-use ottla_broker::groups::settings::GroupSettings;
-use ottla_broker::groups::shard::Group;
-use ottla_common::kafka::ErrorCode;
+use ottla_groups::classic::State;
+use ottla_groups::decision::GroupResponse;
+use ottla_groups::settings::GroupSettings;
+use ottla_groups::shard::Group;
+use ottla_protocol::ErrorCode;
 use ottla_tests::datadriven::{Step, words};
 
 use super::{World, short_id};

@@ -31,5 +31,9 @@ pub mod run;
 pub mod trace;
 pub mod world;
 
-#[path = "../harness/history/mod.rs"]
-pub mod history;
+// Shared as source: depending on the harness would make the simulator wait for the broker's build.
+#[path = "../harness"]
+mod harness {
+    pub mod history;
+}
+pub use harness::history;

@@ -5,8 +5,9 @@ use std::ops::RangeInclusive;
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::{ApiKey as TheirKey, RequestKind, ResponseKind};
-use ottla_common::kafka::messages::{self, ApiKey};
-use ottla_common::kafka::wire::{Decode, Encode, Reader, WireError};
+use ottla_protocol::messages;
+use ottla_protocol::messages::ApiKey;
+use ottla_protocol::wire::{Decode, Encode, Reader, WireError};
 
 use crate::Side;
 
@@ -62,7 +63,7 @@ macro_rules! decode_by_key {
     };
 }
 
-ottla_common::for_each_api!(decode_by_key);
+ottla_protocol::for_each_api!(decode_by_key);
 
 macro_rules! decode_record_by_name {
     ($(($module:ident, $name:ident))*) => {
@@ -78,7 +79,7 @@ macro_rules! decode_record_by_name {
     };
 }
 
-ottla_common::for_each_record!(decode_record_by_name);
+ottla_protocol::for_each_record!(decode_record_by_name);
 
 /// A message that the other implementation decoded.
 pub enum Theirs {

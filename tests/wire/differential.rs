@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use ottla_common::kafka::ApiKey;
-use ottla_common::kafka::wire::WireError;
+use ottla_protocol::ApiKey;
+use ottla_protocol::wire::WireError;
 
 use crate::codec::{decode, decode_record, decode_theirs, their_versions};
 use crate::generate::Generator;

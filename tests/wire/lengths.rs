@@ -4,8 +4,8 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
-use ottla_common::kafka::ApiKey;
-use ottla_common::kafka::wire::DECODED_SIZE_FACTOR;
+use ottla_protocol::ApiKey;
+use ottla_protocol::wire::DECODED_SIZE_FACTOR;
 
 use crate::codec::decode;
 use crate::generate::{Count, Encoded, Form, Generator, varint};

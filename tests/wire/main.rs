@@ -16,10 +16,10 @@ mod mutations;
 mod schema_errors;
 // The schema parser is the one that the build uses; the messages are written by the generator here.
 #[allow(dead_code)]
-#[path = "../../common/codegen/model.rs"]
+#[path = "../../common/protocol/codegen/model.rs"]
 mod model;
 #[allow(dead_code)]
-#[path = "../../common/codegen/parse.rs"]
+#[path = "../../common/protocol/codegen/parse.rs"]
 mod parse;
 
 use std::env;
@@ -77,7 +77,7 @@ const CHECKS: [(&str, Check); 8] = [
 
 fn main() {
     let number = |name| env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../common/schema");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../common/protocol/schema");
     let wire = Wire {
         schema: parse::read_schema(&folder).unwrap(),
         seed: number("OTTLA_SEED").unwrap_or_else(|| fastrand::u64(..)),

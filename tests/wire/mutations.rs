@@ -2,7 +2,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use ottla_common::kafka::ApiKey;
+use ottla_protocol::ApiKey;
 
 use crate::codec::decode;
 use crate::generate::Generator;

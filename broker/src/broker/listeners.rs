@@ -5,28 +5,28 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_common::clock::monotonic_ms;
-use ottla_common::kafka::client::ClientOptions;
+use ottla_common::kafka_client::ClientOptions;
 use ottla_common::net::{BACKLOG_MIN, SocketOptions};
 use ottla_common::protected_mode::{self, GuardedListener, PeerGuard, ProtectedMode};
 use ottla_common::security_protocol::SecurityProtocol;
 use ottla_common::shutdown::Shutdown;
 use ottla_common::tls::{Acceptor, ClientAuth, TlsError};
+use ottla_metadata::config::broker::{BrokerConfig, TlsConfig};
+use ottla_metadata::config::listeners::protocol_of;
+use ottla_metadata::limits::FRAME_SIZE_MAX;
+use ottla_storage::formats::meta_properties;
 use tokio::net::TcpListener;
 
 use super::live::ListenerLimits;
-use crate::config::broker::{BrokerConfig, TlsConfig};
-use crate::config::listeners::protocol_of;
 use crate::error::Error;
 use crate::handlers::Handlers;
-use crate::handlers::context::Parts;
-use crate::limits::FRAME_SIZE_MAX;
+use crate::handlers::shared::context::Parts;
 use crate::network::connection::ConnectionRules;
 use crate::network::listener::{Gate, ListenerConfig, serve};
 use crate::network::memory::MemoryBudget;
 use crate::network::transport::ListenerTls;
 use crate::replication::peer::Dialler;
 use crate::security::inter_broker::Secret;
-use crate::storage::meta_properties;
 
 /// A listener whose socket is bound, but whose connections are not accepted until [`serve_all`].
 pub struct Bound {

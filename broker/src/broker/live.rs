@@ -14,18 +14,18 @@ use ottla_common::cluster_tree::{ConfigKind, ConfigOverrides, DEFAULT_ENTITY, En
 use ottla_common::coordination::client::{Client, CoordinationClientError};
 use ottla_common::net::{ConnectionLimits, LimitKeys, SharedLimits};
 use ottla_common::shutdown::Shutdown;
+use ottla_metadata::config::Overrides;
+use ottla_metadata::config::broker::{BrokerConfig, LogsConfig, NetworkConfig};
+use ottla_metadata::image::{Delta, MetadataImage};
+use ottla_metadata::limits::{CONNECTIONS_LOOPBACK_RESERVE, LIMITED_HOSTS_MAX};
+use ottla_storage::cleaner::CleanerConfig;
 use parking_lot::Mutex;
 use tracing::{error, warn};
 
-use crate::config::Overrides;
-use crate::config::broker::{BrokerConfig, LogsConfig, NetworkConfig};
-use crate::limits::{CONNECTIONS_LOOPBACK_RESERVE, LIMITED_HOSTS_MAX};
-use crate::metadata::image::{Delta, MetadataImage};
 use crate::network::accept_rate::CreationRate;
 use crate::network::unread_replies::UnreadReplies;
 use crate::quotas::Quotas;
 use crate::replication::replica_manager::ReplicaManager;
-use crate::storage::cleaner::CleanerConfig;
 
 /// Kafka's default for `max.connection.creation.rate`, which means no limit.
 const UNLIMITED: u32 = i32::MAX as u32;
@@ -248,7 +248,7 @@ pub async fn stored(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::describe::describe_broker;
+    use ottla_metadata::config::describe::describe_broker;
 
     #[test]
     fn connection_limits_match_the_described_configs() {

@@ -6,12 +6,12 @@ use std::time::Duration;
 use ottla_common::clock::wall_time_ms;
 use ottla_common::scram::{ScramCredential, ScramMechanism};
 use ottla_common::shutdown::Shutdown;
+use ottla_metadata::config::{InitialCredential, InitialUser};
 use tokio::time::sleep;
 use tracing::warn;
 
-use crate::config::{InitialCredential, InitialUser};
 use crate::error::Error;
-use crate::handlers::context::Parts;
+use crate::handlers::shared::context::Parts;
 
 /// How long a connection can outlive its user or its delegation token.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);

@@ -11,13 +11,13 @@ use ottla_common::acl::{AclEntry, AclFilter, ResourcePattern};
 use ottla_common::cluster_tree::ResourceAcls;
 use ottla_common::coordination::client::CoordinationClientError;
 use ottla_common::coordination::protocol::{NODE_DATA_SIZE_MAX, Op, Request, Stat};
-use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::types::Zxid;
+use ottla_metadata::limits::ACL_WRITES_IN_FLIGHT_MAX;
+use ottla_protocol::error_code::ErrorCode;
 use tracing::info;
 
 use super::admin::{AdminError, ClusterAdmin, create_node};
 use super::configs::is_lost_race;
-use crate::limits::ACL_WRITES_IN_FLIGHT_MAX;
 
 /// A change of the entries of one pattern.
 #[derive(Debug)]

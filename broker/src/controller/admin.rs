@@ -19,17 +19,17 @@ use ottla_common::cluster_tree::{
 use ottla_common::coordination::client::{Client, CoordinationClientError};
 use ottla_common::coordination::login::CoordinatorLogin;
 use ottla_common::coordination::protocol::{Acl, CoordinationError, CreateMode, Op, Stat};
-use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::types::{BrokerId, TopicId, Uuid, Zxid};
+use ottla_metadata::config::broker::BrokerConfig;
+use ottla_metadata::image::{MetadataImage, Overrides, TopicImage};
+use ottla_metadata::limits::{PARTITIONS_PER_TOPIC_MAX, REPLICATION_FACTOR_MAX};
+use ottla_metadata::watcher::ImageHandle;
+use ottla_protocol::error_code::ErrorCode;
 use tracing::{info, warn};
 
 use super::known_brokers::{KnownBrokers, Placed};
 use super::reassignment::target;
 use super::writes::topic_check;
-use crate::config::broker::BrokerConfig;
-use crate::limits::{PARTITIONS_PER_TOPIC_MAX, REPLICATION_FACTOR_MAX};
-use crate::metadata::image::{MetadataImage, Overrides, TopicImage};
-use crate::metadata::watcher::ImageHandle;
 
 pub use super::admin_error::AdminError;
 

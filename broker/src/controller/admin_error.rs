@@ -1,7 +1,7 @@
 //! The error of a change that a client asked for, with the code and message for its response.
 
 use ottla_common::coordination::client::CoordinationClientError;
-use ottla_common::kafka::error_code::ErrorCode;
+use ottla_protocol::error_code::ErrorCode;
 use tracing::warn;
 
 /// Why a request was rejected or its write failed.

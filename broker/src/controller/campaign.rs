@@ -14,6 +14,9 @@ use ottla_common::coordination::client::{Client, CoordinationClientError};
 use ottla_common::coordination::protocol::{Acl, CreateMode, Op, OpResult};
 use ottla_common::shutdown::Shutdown;
 use ottla_common::types::{BrokerId, Zxid};
+use ottla_metadata::config::BrokerConfig;
+use ottla_metadata::image::MetadataImage;
+use ottla_metadata::watcher::ImageHandle;
 use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{debug, info, warn};
 
@@ -22,9 +25,6 @@ use super::internal_topics::{InternalTopic, missing_replicas};
 use super::leaders::{Election, PartitionName, PartitionScan, rules_of};
 use super::returning_brokers::ReturningBrokers;
 use super::writes::{TreeChange, broker_epoch_check, topic_check, write};
-use crate::config::BrokerConfig;
-use crate::metadata::image::MetadataImage;
-use crate::metadata::watcher::ImageHandle;
 use crate::metrics::Metrics;
 
 /// How long to wait before retrying a failed step if no new image arrives.

@@ -7,18 +7,18 @@
 use ottla_common::cluster_tree::{ConfigKind, ConfigOverrides, DEFAULT_ENTITY};
 use ottla_common::coordination::client::CoordinationClientError;
 use ottla_common::coordination::protocol::{CoordinationError, Op};
-use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::types::BrokerId;
+use ottla_metadata::config::BrokerLayers;
+use ottla_metadata::config::dynamic::{
+    Alteration, BrokerScope, Refusal, alter_broker, alter_client_metrics, alter_group, alter_topic,
+    check_reconfiguration, replace_broker, replace_client_metrics, replace_group, replace_topic,
+};
+use ottla_metadata::image::Overrides;
+use ottla_protocol::error_code::ErrorCode;
 use tracing::info;
 
 use super::admin::{AdminError, ClusterAdmin, create_node, is_refused_first, unknown_topic};
 use super::writes::{newest_zxid, topic_check};
-use crate::config::BrokerLayers;
-use crate::config::dynamic::{
-    Alteration, BrokerScope, Refusal, alter_broker, alter_client_metrics, alter_group, alter_topic,
-    check_reconfiguration, replace_broker, replace_client_metrics, replace_group, replace_topic,
-};
-use crate::metadata::image::Overrides;
 
 #[derive(Clone, Debug)]
 pub enum ConfigChange {

@@ -10,13 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_common::types::BrokerId;
+use ottla_metadata::config::BrokerConfig;
+use ottla_metadata::image::MetadataImage;
+use ottla_metadata::registration::announce_shutdown;
 use tracing::{info, warn};
 
 use super::admin::ClusterAdmin;
 use super::leaders::{Election, PartitionScan, rules_of};
-use crate::config::BrokerConfig;
-use crate::metadata::image::MetadataImage;
-use crate::metadata::registration::announce_shutdown;
 
 impl ClusterAdmin {
     /// Announces the shutdown and waits up to `timeout` for the controller to move leaders and ISR
@@ -81,8 +81,8 @@ fn takes_from(image: &MetadataImage, election: &Election, broker: BrokerId) -> b
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::image::{BrokerImage, PartitionImage, TopicImage};
     use ottla_common::types::{Uuid, Zxid};
+    use ottla_metadata::image::{BrokerImage, PartitionImage, TopicImage};
 
     fn needs_it(live: &[i32], replicas: &[i32], isr: &[i32]) -> bool {
         let ids = |ids: &[i32]| ids.iter().copied().map(BrokerId).collect::<Vec<_>>();

@@ -6,8 +6,8 @@
 use ottla_common::cluster_tree::{ConfigKind, ConfigOverrides, DelegationToken};
 use ottla_common::coordination::client::CoordinationClientError;
 use ottla_common::coordination::protocol::{CoordinationError, Op, Request};
-use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::scram::{ScramCredential, ScramMechanism};
+use ottla_protocol::error_code::ErrorCode;
 use tracing::info;
 
 use super::admin::{AdminError, ClusterAdmin, create_node};

@@ -18,9 +18,8 @@
 
 use ottla_common::cluster_tree::PartitionState;
 use ottla_common::types::BrokerId;
-
-use crate::metadata::eligible::{InSyncAndEligible, eligible_after};
-use crate::metadata::image::{BrokerImage, PartitionImage};
+use ottla_metadata::eligible::{InSyncAndEligible, eligible_after};
+use ottla_metadata::image::{BrokerImage, PartitionImage};
 
 /// The topic configs that elections depend on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

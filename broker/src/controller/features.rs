@@ -5,12 +5,12 @@
 
 use ottla_common::cluster_tree::FinalizedFeatures;
 use ottla_common::coordination::protocol::CreateMode;
-use ottla_common::kafka::error_code::ErrorCode;
+use ottla_metadata::features::{FeatureUpdate, FinalizedLevels, check_update};
+use ottla_protocol::error_code::ErrorCode;
 use tracing::info;
 
 use super::admin::{AdminError, ClusterAdmin};
 use super::configs::is_lost_race;
-use crate::metadata::features::{FeatureUpdate, FinalizedLevels, check_update};
 
 impl ClusterAdmin {
     /// Sets the levels of features, all or none.

@@ -1,15 +1,15 @@
 //! Creates `__consumer_offsets` and `__transaction_state` when they are first needed, and adds
 //! replicas to them as the cluster grows.
 
-use ottla_common::kafka::error_code::ErrorCode;
+use ottla_metadata::config::BrokerConfig;
+use ottla_metadata::image::MetadataImage;
+use ottla_metadata::limits::REPLICATION_FACTOR_MAX;
+use ottla_protocol::error_code::ErrorCode;
 
 use super::admin::{AdminError, ClusterAdmin, TopicSpec};
 use super::placement::{ReplicaCandidate, extend};
 use super::reassignment::{assignment_op, is_reassigning, reassigned_to};
 use super::writes::{TreeChange, topic_check};
-use crate::config::BrokerConfig;
-use crate::limits::REPLICATION_FACTOR_MAX;
-use crate::metadata::image::MetadataImage;
 
 /// A topic that the brokers create for themselves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -141,7 +141,7 @@ mod tests {
     use ottla_common::types::{BrokerId, Uuid, Zxid};
 
     use super::*;
-    use crate::metadata::image::{BrokerImage, PartitionImage, TopicImage};
+    use ottla_metadata::image::{BrokerImage, PartitionImage, TopicImage};
 
     fn cluster(brokers: &[i32], partitions: Vec<PartitionImage>) -> MetadataImage {
         let mut image = MetadataImage::default();

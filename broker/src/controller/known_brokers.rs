@@ -3,12 +3,12 @@
 
 use std::collections::BTreeSet;
 
-use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::types::BrokerId;
+use ottla_metadata::image::MetadataImage;
+use ottla_protocol::error_code::ErrorCode;
 
 use super::admin_error::AdminError;
 use super::placement::{PlacementRequest, ReplicaCandidate, place};
-use crate::metadata::image::MetadataImage;
 
 pub struct KnownBrokers<'a> {
     pub image: &'a MetadataImage,
@@ -96,7 +96,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::metadata::image::{BrokerImage, Guarded, Overrides};
+    use ottla_metadata::image::{BrokerImage, Guarded, Overrides};
 
     fn ids(numbers: &[i32]) -> Vec<BrokerId> {
         numbers.iter().copied().map(BrokerId).collect()

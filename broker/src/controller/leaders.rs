@@ -13,12 +13,12 @@ use std::sync::Arc;
 
 use ottla_common::cluster_tree::PartitionState;
 use ottla_common::types::BrokerId;
+use ottla_metadata::config::{BrokerConfig, TopicConfig};
+use ottla_metadata::image::{MetadataImage, Overrides, TopicChange, TopicImage};
 
 use super::election::{ElectionDecision, ElectionKind, ElectionRules, PartitionElection, Presence};
 use super::reassignment::{assignment_op, finished, reassigned_state, state_op};
 use super::writes::{TreeChange, broker_epoch_check, topic_check};
-use crate::config::{BrokerConfig, TopicConfig};
-use crate::metadata::image::{MetadataImage, Overrides, TopicChange, TopicImage};
 
 pub type PartitionName = (Arc<str>, i32);
 

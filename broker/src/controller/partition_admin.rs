@@ -15,8 +15,9 @@ use std::time::Duration;
 
 use ottla_common::cluster_tree::{PartitionAssignment, PartitionState};
 use ottla_common::coordination::protocol::Op;
-use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::types::BrokerId;
+use ottla_metadata::image::{MetadataImage, PartitionImage, TopicImage};
+use ottla_protocol::error_code::ErrorCode;
 use tracing::{info, warn};
 
 use super::admin::{AdminError, ClusterAdmin};
@@ -27,7 +28,6 @@ use super::reassignment::{
     state_op, target,
 };
 use super::writes::{TreeChange, broker_epoch_check, topic_check, write};
-use crate::metadata::image::{MetadataImage, PartitionImage, TopicImage};
 
 /// Attempts per request; each lost race costs one.
 const ATTEMPTS: usize = 10;

@@ -8,12 +8,11 @@
 use ottla_common::cluster_tree::ProducerIdBlock;
 use ottla_common::coordination::client::Client;
 use ottla_common::coordination::protocol::{CoordinationError, CreateMode};
-use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::types::{BrokerId, ProducerId};
+use ottla_metadata::watcher::ImageHandle;
+use ottla_protocol::error_code::ErrorCode;
 use tokio::sync::Mutex;
 use tracing::warn;
-
-use crate::metadata::watcher::ImageHandle;
 
 /// The size of a block, as in Kafka.
 const BLOCK_SIZE: i64 = 1000;

@@ -6,13 +6,13 @@
 use ottla_common::cluster_tree::{ConfigOverrides, QuotaEntity};
 use ottla_common::coordination::client::CoordinationClientError;
 use ottla_common::coordination::protocol::{CoordinationError, CreateMode, Stat};
-use ottla_common::kafka::error_code::ErrorCode;
+use ottla_metadata::config::Overrides;
+use ottla_metadata::config::quotas::{QuotaOp, alter};
+use ottla_protocol::error_code::ErrorCode;
 use tracing::info;
 
 use super::admin::{AdminError, ClusterAdmin};
 use super::configs::is_lost_race;
-use crate::config::Overrides;
-use crate::config::quotas::{QuotaOp, alter};
 
 impl ClusterAdmin {
     /// Changes the quotas of one entity, all or none, and waits until the image shows them. Other

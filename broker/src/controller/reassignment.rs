@@ -8,9 +8,8 @@
 use ottla_common::cluster_tree::{PartitionAssignment, PartitionState, TopicAssignment};
 use ottla_common::coordination::protocol::Op;
 use ottla_common::types::BrokerId;
-
-use crate::metadata::eligible::{InSyncAndEligible, eligible_after};
-use crate::metadata::image::{PartitionImage, TopicImage};
+use ottla_metadata::eligible::{InSyncAndEligible, eligible_after};
+use ottla_metadata::image::{PartitionImage, TopicImage};
 
 /// Removing these replicas would leave none with all committed records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -28,15 +28,15 @@ use ottla_common::coordination::leader_election::LeaderElection;
 use ottla_common::coordination::protocol::{CoordinationError, CreateMode, Op};
 use ottla_common::coordination::subscription::{Subscription, SubscriptionEvent};
 use ottla_common::types::{BrokerId, Zxid};
+use ottla_metadata::config::Overrides;
+use ottla_metadata::image::MetadataImage;
+use ottla_metadata::watcher::RepairTree;
 use tracing::{error, info, warn};
 
 use self::plan::Plan;
 use super::admin::create_node;
 use super::configs::is_lost_race;
 use super::writes::write;
-use crate::config::Overrides;
-use crate::metadata::image::MetadataImage;
-use crate::metadata::watcher::RepairTree;
 
 /// The ephemeral lock node of the repairing broker.
 const REPAIR_LOCK: &str = "/cluster/repairing";

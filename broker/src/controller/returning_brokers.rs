@@ -9,10 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_common::types::BrokerId;
+use ottla_metadata::image::MetadataImage;
 use tokio::time::Instant;
 use tracing::warn;
-
-use crate::metadata::image::MetadataImage;
 
 #[derive(Debug)]
 pub struct ReturningBrokers {
@@ -58,7 +57,7 @@ impl ReturningBrokers {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::image::BrokerImage;
+    use ottla_metadata::image::BrokerImage;
 
     fn image(rewinds: u64, brokers: &[i32]) -> Arc<MetadataImage> {
         let registered = |id: &i32| (BrokerId(*id), BrokerImage::registered(BrokerId(*id)));

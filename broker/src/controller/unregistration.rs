@@ -5,8 +5,8 @@
 
 use ottla_common::cluster_tree::{BrokerDirectories, BrokerRegistration};
 use ottla_common::coordination::protocol::CoordinationError;
-use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::types::BrokerId;
+use ottla_protocol::error_code::ErrorCode;
 use tracing::info;
 
 use super::admin::{AdminError, ClusterAdmin};

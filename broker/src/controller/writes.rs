@@ -14,9 +14,8 @@ use ottla_common::cluster_tree::{BrokerRegistration, TopicAssignment};
 use ottla_common::coordination::client::{Client, CoordinationClientError};
 use ottla_common::coordination::protocol::{CoordinationError, Op, OpResult};
 use ottla_common::types::{BrokerId, Zxid};
-
-use crate::limits::{ELECTION_MULTIS_IN_FLIGHT_MAX, ELECTIONS_PER_MULTI_MAX};
-use crate::metadata::image::{MetadataImage, TopicImage};
+use ottla_metadata::image::{MetadataImage, TopicImage};
+use ottla_metadata::limits::{ELECTION_MULTIS_IN_FLIGHT_MAX, ELECTIONS_PER_MULTI_MAX};
 
 /// Races that one multi may lose before its changes are written one by one.
 const LOST_RACES_MAX: usize = 4;

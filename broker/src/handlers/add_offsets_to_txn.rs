@@ -9,19 +9,20 @@
 //!
 //! Missing: nothing.
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::add_offsets_to_txn::{
+use ottla_common::types::TopicPartition;
+use ottla_groups::machine::Producer;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::add_offsets_to_txn::{
     AddOffsetsToTxnRequest, AddOffsetsToTxnResponse,
 };
-use ottla_common::types::TopicPartition;
 
 use super::Served;
-use super::authorization::{Operation, Resource};
-use super::context::Context;
-use super::transactions::{WhileEnding, error_code, reply_when_committed};
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
+use super::shared::transactions::{WhileEnding, error_code, reply_when_committed};
 use crate::controller::internal_topics::InternalTopic;
 use crate::groups::partition_of;
-use crate::internal_topics::{CONSUMER_OFFSETS, Producer};
+use crate::internal_topics::CONSUMER_OFFSETS;
 use crate::network::{Close, Reply};
 use crate::transactions::TransactionalProducer;
 

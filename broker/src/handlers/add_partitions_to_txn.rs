@@ -16,21 +16,21 @@
 
 use std::future::ready;
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::add_partitions_to_txn::request::AddPartitionsToTxnTransaction;
-use ottla_common::kafka::messages::add_partitions_to_txn::response::{
+use ottla_common::types::TopicPartition;
+use ottla_groups::machine::Producer;
+use ottla_metadata::image::is_internal_name;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::add_partitions_to_txn::request::AddPartitionsToTxnTransaction;
+use ottla_protocol::messages::add_partitions_to_txn::response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
 };
-use ottla_common::kafka::messages::add_partitions_to_txn::{
+use ottla_protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
 };
-use ottla_common::types::TopicPartition;
 
-use super::authorization::{Operation, Resource};
-use super::context::Context;
-use super::transactions::{WhileEnding, error_code};
-use crate::internal_topics::Producer;
-use crate::metadata::image::is_internal_name;
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
+use super::shared::transactions::{WhileEnding, error_code};
 use crate::network::reply::BoxFuture;
 use crate::network::{Close, Reply};
 use crate::transactions::TransactionalProducer;
@@ -208,7 +208,7 @@ fn respond(
 
 #[cfg(test)]
 mod tests {
-    use ottla_common::kafka::messages::add_partitions_to_txn::request::AddPartitionsToTxnTopic;
+    use ottla_protocol::messages::add_partitions_to_txn::request::AddPartitionsToTxnTopic;
 
     use super::*;
 

@@ -13,16 +13,16 @@
 //! Missing: host names as addresses, and the name `<default>`, are INVALID_REQUEST.
 
 use ottla_common::cluster_tree::QuotaEntity;
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::alter_client_quotas::{
+use ottla_metadata::config::quotas::{QuotaOp, entity};
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::alter_client_quotas::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, request, response,
 };
 use serde_json::json;
 
-use super::authorization::{Operation, Resource};
-use super::context::Context;
-use super::dedup::keep_first;
-use crate::config::quotas::{QuotaOp, entity};
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
+use super::shared::dedup::keep_first;
 use crate::controller::admin::AdminError;
 
 pub async fn handle(

@@ -9,15 +9,15 @@
 //!
 //! Missing: nothing; log levels are INVALID_REQUEST, as in Kafka.
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::alter_configs::request::AlterConfigsResource;
-use ottla_common::kafka::messages::alter_configs::response::AlterConfigsResourceResponse;
-use ottla_common::kafka::messages::alter_configs::{AlterConfigsRequest, AlterConfigsResponse};
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::alter_configs::request::AlterConfigsResource;
+use ottla_protocol::messages::alter_configs::response::AlterConfigsResourceResponse;
+use ottla_protocol::messages::alter_configs::{AlterConfigsRequest, AlterConfigsResponse};
 
-use super::authorization::Operation;
-use super::config_resources::{NAMED_TWICE, authorize, change};
-use super::context::Context;
-use super::dedup::duplicates;
+use super::shared::authorization::Operation;
+use super::shared::config_resources::{NAMED_TWICE, authorize, change};
+use super::shared::context::Context;
+use super::shared::dedup::duplicates;
 use crate::controller::configs::ConfigChange;
 
 pub async fn handle(context: Context, request: AlterConfigsRequest) -> AlterConfigsResponse {

@@ -10,18 +10,18 @@
 //!
 //! Missing: the request's timeout is ignored, as in CreateTopics.
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::alter_partition_reassignments::response::{
+use ottla_common::types::BrokerId;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::alter_partition_reassignments::response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
 };
-use ottla_common::kafka::messages::alter_partition_reassignments::{
+use ottla_protocol::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
 };
-use ottla_common::types::BrokerId;
 use serde_json::json;
 
-use super::authorization::{Operation, Resource};
-use super::context::Context;
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
 use crate::controller::partition_admin::{Move, PerPartition};
 
 pub async fn handle(

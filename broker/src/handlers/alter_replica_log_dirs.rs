@@ -15,20 +15,20 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::alter_replica_log_dirs::response::{
-    AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
-};
-use ottla_common::kafka::messages::alter_replica_log_dirs::{
-    AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse,
-};
-use ottla_common::kafka::wire::KafkaString;
 use ottla_common::tasks;
 use ottla_common::types::TopicPartition;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::alter_replica_log_dirs::response::{
+    AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
+};
+use ottla_protocol::messages::alter_replica_log_dirs::{
+    AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse,
+};
+use ottla_protocol::wire::KafkaString;
 use serde_json::json;
 
-use super::authorization::{Operation, Resource};
-use super::context::Context;
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
 
 pub async fn handle(
     context: Context,

@@ -12,17 +12,18 @@
 //! coordinator's node `/config/users/<name>`, and that name holds the defaults for all users.
 
 use ottla_common::cluster_tree::DEFAULT_ENTITY;
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::alter_user_scram_credentials::{
-    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
-    request::ScramCredentialUpsertion, response::AlterUserScramCredentialsResult as UserResult,
-};
 use ottla_common::scram::{ITERATIONS, ScramCredential, ScramMechanism};
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::alter_user_scram_credentials::request::ScramCredentialUpsertion;
+use ottla_protocol::messages::alter_user_scram_credentials::response::AlterUserScramCredentialsResult as UserResult;
+use ottla_protocol::messages::alter_user_scram_credentials::{
+    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
+};
 use serde_json::json;
 
-use super::authorization::{Operation, Resource};
-use super::context::Context;
-use super::dedup::keep_first;
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
+use super::shared::dedup::keep_first;
 use crate::controller::admin::AdminError;
 
 /// The longest name and the longest salt, in bytes.

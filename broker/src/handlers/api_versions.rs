@@ -16,21 +16,21 @@
 //! (KAFKA-17011); 5 the cluster and node that the client expects (KIP-1242), REBOOTSTRAP_REQUIRED
 //! if it has reached another.
 //!
-//! Features: see [`crate::metadata::features`]; UpdateFeatures sets their levels.
+//! Features: see [`ottla_metadata::features`]; UpdateFeatures sets their levels.
 //!
 //! Missing: nothing.
 
-use ottla_common::kafka::messages::api_versions::response::{
+use ottla_metadata::features::FEATURES;
+use ottla_protocol::messages::api_versions::response::{
     ApiVersion, FinalizedFeatureKey, SupportedFeatureKey,
 };
-use ottla_common::kafka::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
-use ottla_common::kafka::request::RequestHeader;
-use ottla_common::kafka::response::encode_response;
-use ottla_common::kafka::{ApiKey, ErrorCode};
+use ottla_protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
+use ottla_protocol::request::RequestHeader;
+use ottla_protocol::response::encode_response;
+use ottla_protocol::{ApiKey, ErrorCode};
 
-use super::context::Context;
+use super::shared::context::Context;
 use super::{APIS, Api};
-use crate::metadata::features::FEATURES;
 use crate::network::{ClientSoftware, Close, Reply};
 
 /// The first version in which clients name their software (KIP-511).

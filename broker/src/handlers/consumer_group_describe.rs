@@ -10,19 +10,19 @@
 //!
 //! Missing: nothing.
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::consumer_group_describe::response::DescribedGroup;
-use ottla_common::kafka::messages::consumer_group_describe::{
+use ottla_groups::consumer::GroupError;
+use ottla_metadata::features::GROUP_VERSION;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::consumer_group_describe::response::DescribedGroup;
+use ottla_protocol::messages::consumer_group_describe::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse,
 };
-use ottla_common::kafka::wire::KafkaString;
+use ottla_protocol::wire::KafkaString;
 
-use super::authorization::{Operation, Resource};
-use super::context::Context;
-use super::dedup::keep_first;
-use super::groups::{Pending, reply_when_all};
-use crate::groups::consumer::GroupError;
-use crate::metadata::features::GROUP_VERSION;
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
+use super::shared::dedup::keep_first;
+use super::shared::groups::{Pending, reply_when_all};
 use crate::network::{Close, Reply};
 
 pub fn handle(context: Context, mut request: ConsumerGroupDescribeRequest) -> Result<Reply, Close> {

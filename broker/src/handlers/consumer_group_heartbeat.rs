@@ -11,22 +11,22 @@
 //!
 //! Missing: nothing.
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::consumer_group_heartbeat::response::{
+use ottla_groups::assignors::Assignment;
+use ottla_groups::consumer::GroupError;
+use ottla_groups::consumer::heartbeat::HeartbeatResult;
+use ottla_groups::decision::GroupClient;
+use ottla_metadata::features::GROUP_VERSION;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::consumer_group_heartbeat::response::{
     Assignment as AssignmentResponse, TopicPartitions,
 };
-use ottla_common::kafka::messages::consumer_group_heartbeat::{
+use ottla_protocol::messages::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
 };
 
-use super::authorization::{Operation, Resource};
-use super::context::Context;
-use super::groups::reply_when;
-use crate::groups::assignors::Assignment;
-use crate::groups::consumer::GroupError;
-use crate::groups::consumer::heartbeat::HeartbeatResult;
-use crate::groups::decision::GroupClient;
-use crate::metadata::features::GROUP_VERSION;
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
+use super::shared::groups::reply_when;
 use crate::network::{Close, Reply};
 
 pub fn handle(context: Context, request: ConsumerGroupHeartbeatRequest) -> Result<Reply, Close> {

@@ -16,17 +16,17 @@ use std::collections::BTreeMap;
 use ottla_common::acl::{
     AclBinding, AclEntry, HostPattern, PatternType, Permission, ResourcePattern, ResourceType,
 };
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::create_acls::request::AclCreation;
-use ottla_common::kafka::messages::create_acls::response::AclCreationResult;
-use ottla_common::kafka::messages::create_acls::{CreateAclsRequest, CreateAclsResponse};
+use ottla_metadata::limits::{ACL_CHANGES_MAX, ACL_FIELD_SIZE_MAX};
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::create_acls::request::AclCreation;
+use ottla_protocol::messages::create_acls::response::AclCreationResult;
+use ottla_protocol::messages::create_acls::{CreateAclsRequest, CreateAclsResponse};
 
-use super::acls::{audit, authorize, decoded};
-use super::authorization::Operation;
-use super::context::Context;
+use super::shared::acls::{audit, authorize, decoded};
+use super::shared::authorization::Operation;
+use super::shared::context::Context;
 use crate::controller::acls::AclChange;
 use crate::controller::admin::AdminError;
-use crate::limits::{ACL_CHANGES_MAX, ACL_FIELD_SIZE_MAX};
 
 pub async fn handle(context: Context, request: CreateAclsRequest) -> CreateAclsResponse {
     let results = match create(&context, &request.creations).await {

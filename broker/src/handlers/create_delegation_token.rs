@@ -14,16 +14,16 @@
 
 use ottla_common::clock::wall_time_ms;
 use ottla_common::cluster_tree::DelegationToken;
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::create_delegation_token::{
-    CreateDelegationTokenRequest, CreateDelegationTokenResponse,
-};
 use ottla_common::principal::{Principal, USER};
 use ottla_common::types::Uuid;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::create_delegation_token::{
+    CreateDelegationTokenRequest, CreateDelegationTokenResponse,
+};
 
-use super::authorization::{Operation, Resource};
-use super::context::Context;
-use super::delegation_tokens::{admit, audit, limited, shown_requester};
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
+use super::shared::delegation_tokens::{admit, audit, limited, shown_requester};
 
 /// Every user may create tokens, and every broker keeps them all in memory.
 const TOKEN_SIZE_MAX: usize = 16 * 1024;

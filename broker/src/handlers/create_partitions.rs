@@ -11,20 +11,20 @@
 //!
 //! Missing: the request's timeout is ignored, as in CreateTopics.
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::create_partitions::request::CreatePartitionsTopic;
-use ottla_common::kafka::messages::create_partitions::response::CreatePartitionsTopicResult;
-use ottla_common::kafka::messages::create_partitions::{
+use ottla_common::types::BrokerId;
+use ottla_metadata::image::is_internal_name;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::create_partitions::request::CreatePartitionsTopic;
+use ottla_protocol::messages::create_partitions::response::CreatePartitionsTopicResult;
+use ottla_protocol::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsResponse,
 };
-use ottla_common::types::BrokerId;
 use serde_json::json;
 
-use super::authorization::{Operation, Resource};
-use super::context::Context;
-use super::dedup::keep_first;
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
+use super::shared::dedup::keep_first;
 use crate::controller::admin::AdminError;
-use crate::metadata::image::is_internal_name;
 
 /// The first version that returns an error when the quota for creating and deleting partitions
 /// (KIP-599) is exceeded. Clients of older versions are only throttled.

@@ -14,23 +14,23 @@
 
 use std::collections::BTreeMap;
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::create_topics::request::CreatableTopic;
-use ottla_common::kafka::messages::create_topics::response::{
+use ottla_common::types::BrokerId;
+use ottla_metadata::config::Overrides;
+use ottla_metadata::config::describe::describe_topic;
+use ottla_metadata::limits::PARTITIONS_PER_TOPIC_MAX;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::create_topics::request::CreatableTopic;
+use ottla_protocol::messages::create_topics::response::{
     CreatableTopicConfigs, CreatableTopicResult,
 };
-use ottla_common::kafka::messages::create_topics::{CreateTopicsRequest, CreateTopicsResponse};
-use ottla_common::kafka::wire::KafkaString;
-use ottla_common::types::BrokerId;
+use ottla_protocol::messages::create_topics::{CreateTopicsRequest, CreateTopicsResponse};
+use ottla_protocol::wire::KafkaString;
 use serde_json::json;
 
-use super::authorization::{Operation, Resource};
-use super::context::Context;
-use super::dedup::keep_first;
-use crate::config::Overrides;
-use crate::config::describe::describe_topic;
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
+use super::shared::dedup::keep_first;
 use crate::controller::admin::{AdminError, CreatedTopic, TopicSpec};
-use crate::limits::PARTITIONS_PER_TOPIC_MAX;
 
 /// The topic of KRaft's log; clients must not create it.
 const CLUSTER_METADATA_TOPIC: &str = "__cluster_metadata";

@@ -14,19 +14,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_common::acl::{AclEntry, AclFilter, ResourcePattern};
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::delete_acls::request::DeleteAclsFilter;
-use ottla_common::kafka::messages::delete_acls::response::{
+use ottla_metadata::limits::ACL_CHANGES_MAX;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::delete_acls::request::DeleteAclsFilter;
+use ottla_protocol::messages::delete_acls::response::{
     DeleteAclsFilterResult, DeleteAclsMatchingAcl,
 };
-use ottla_common::kafka::messages::delete_acls::{DeleteAclsRequest, DeleteAclsResponse};
+use ottla_protocol::messages::delete_acls::{DeleteAclsRequest, DeleteAclsResponse};
 
-use super::acls::{WireFilter, audit, authorize};
-use super::authorization::Operation;
-use super::context::Context;
+use super::shared::acls::{WireFilter, audit, authorize};
+use super::shared::authorization::Operation;
+use super::shared::context::Context;
 use crate::controller::acls::{AclChange, ChangedAcls};
 use crate::controller::admin::AdminError;
-use crate::limits::ACL_CHANGES_MAX;
 
 pub async fn handle(context: Context, request: DeleteAclsRequest) -> DeleteAclsResponse {
     let filter_results = match delete(&context, &request.filters).await {

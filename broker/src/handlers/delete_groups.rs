@@ -7,15 +7,15 @@
 //!
 //! Missing: nothing.
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::delete_groups::response::DeletableGroupResult;
-use ottla_common::kafka::messages::delete_groups::{DeleteGroupsRequest, DeleteGroupsResponse};
-use ottla_common::kafka::wire::KafkaString;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::delete_groups::response::DeletableGroupResult;
+use ottla_protocol::messages::delete_groups::{DeleteGroupsRequest, DeleteGroupsResponse};
+use ottla_protocol::wire::KafkaString;
 use serde_json::Value;
 
-use super::authorization::{Operation, Resource};
-use super::context::Context;
-use super::groups::{Pending, reply_when_all};
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
+use super::shared::groups::{Pending, reply_when_all};
 use crate::network::{Close, Reply};
 
 pub fn handle(context: Context, request: DeleteGroupsRequest) -> Result<Reply, Close> {

@@ -14,18 +14,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::delete_records::request::DeleteRecordsPartition;
-use ottla_common::kafka::messages::delete_records::response::{
+use ottla_metadata::limits::TAIL_COMMIT_TIMEOUT;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::delete_records::request::DeleteRecordsPartition;
+use ottla_protocol::messages::delete_records::response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
-use ottla_common::kafka::messages::delete_records::{DeleteRecordsRequest, DeleteRecordsResponse};
+use ottla_protocol::messages::delete_records::{DeleteRecordsRequest, DeleteRecordsResponse};
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::authorization::{Operation, Resource};
-use super::context::Context;
-use crate::limits::TAIL_COMMIT_TIMEOUT;
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
 use crate::replication::partition::Partition;
 
 /// The offset that stands for the high watermark.

@@ -17,18 +17,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::delete_topics::request::DeleteTopicState;
-use ottla_common::kafka::messages::delete_topics::response::DeletableTopicResult;
-use ottla_common::kafka::messages::delete_topics::{DeleteTopicsRequest, DeleteTopicsResponse};
 use ottla_common::types::TopicId;
+use ottla_metadata::image::TopicImage;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::delete_topics::request::DeleteTopicState;
+use ottla_protocol::messages::delete_topics::response::DeletableTopicResult;
+use ottla_protocol::messages::delete_topics::{DeleteTopicsRequest, DeleteTopicsResponse};
 use serde_json::json;
 
-use super::authorization::{Operation, Resource};
-use super::context::Context;
-use super::topics::{UNKNOWN_TOPIC, UNKNOWN_TOPIC_ID};
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
+use super::shared::topics::{UNKNOWN_TOPIC, UNKNOWN_TOPIC_ID};
 use crate::controller::admin::AdminError;
-use crate::metadata::image::TopicImage;
 
 /// The first version that identifies topics by ID.
 const TOPIC_IDS_FROM: i16 = 6;

@@ -10,14 +10,12 @@
 //! Missing: nothing.
 
 use ottla_common::acl::AclFilter;
-use ottla_common::kafka::messages::describe_acls::response::{
-    AclDescription, DescribeAclsResource,
-};
-use ottla_common::kafka::messages::describe_acls::{DescribeAclsRequest, DescribeAclsResponse};
+use ottla_protocol::messages::describe_acls::response::{AclDescription, DescribeAclsResource};
+use ottla_protocol::messages::describe_acls::{DescribeAclsRequest, DescribeAclsResponse};
 
-use super::acls::{WireFilter, authorize};
-use super::authorization::Operation;
-use super::context::Context;
+use super::shared::acls::{WireFilter, authorize};
+use super::shared::authorization::Operation;
+use super::shared::context::Context;
 
 pub fn handle(context: &Context, request: DescribeAclsRequest) -> DescribeAclsResponse {
     let filter = WireFilter {

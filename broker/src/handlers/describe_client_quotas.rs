@@ -13,19 +13,19 @@
 use std::collections::BTreeMap;
 
 use ottla_common::cluster_tree::QuotaEntity;
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::describe_client_quotas::request::ComponentData;
-use ottla_common::kafka::messages::describe_client_quotas::response::{
+use ottla_metadata::config::Overrides;
+use ottla_metadata::config::quotas::QuotaKey;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::describe_client_quotas::request::ComponentData;
+use ottla_protocol::messages::describe_client_quotas::response::{
     EntityData, EntryData, ValueData,
 };
-use ottla_common::kafka::messages::describe_client_quotas::{
+use ottla_protocol::messages::describe_client_quotas::{
     DescribeClientQuotasRequest, DescribeClientQuotasResponse,
 };
 
-use super::authorization::{Operation, Resource};
-use super::context::Context;
-use crate::config::Overrides;
-use crate::config::quotas::QuotaKey;
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
 
 /// The match types of the protocol.
 const EXACT: i8 = 0;

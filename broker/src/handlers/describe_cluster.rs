@@ -14,16 +14,14 @@
 
 use std::time::Duration;
 
-use ottla_common::kafka::messages::describe_cluster::response::DescribeClusterBroker;
-use ottla_common::kafka::messages::describe_cluster::{
-    DescribeClusterRequest, DescribeClusterResponse,
-};
-use ottla_common::kafka::open_listeners;
-use ottla_common::kafka::{ErrorCode, metadata_age, traffic};
+use ottla_protocol::messages::describe_cluster::response::DescribeClusterBroker;
+use ottla_protocol::messages::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
+use ottla_protocol::open_listeners;
+use ottla_protocol::{ErrorCode, metadata_age, traffic};
 
 use super::Served;
-use super::authorization::{Operation, Resource};
-use super::context::Context;
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
 use crate::replication::peer_images;
 
 /// The endpoint types of KIP-919.

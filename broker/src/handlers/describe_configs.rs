@@ -15,26 +15,24 @@
 
 use std::collections::BTreeSet;
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::describe_configs::request::DescribeConfigsResource;
-use ottla_common::kafka::messages::describe_configs::response::{
-    DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
-};
-use ottla_common::kafka::messages::describe_configs::{
-    DescribeConfigsRequest, DescribeConfigsResponse,
-};
-use ottla_common::kafka::wire::KafkaString;
-
-use super::authorization::Operation;
-use super::config_resources::{
-    BROKER, BROKER_LOGGER, ConfigResource, authorize, log_levels, resource,
-};
-use super::context::Context;
-use super::dedup::keep_first;
-use crate::config::describe::{
+use ottla_metadata::config::describe::{
     ConfigEntry, describe_all_brokers, describe_broker, describe_group, describe_topic,
 };
-use crate::config::{client_metrics, loggers};
+use ottla_metadata::config::{client_metrics, loggers};
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::describe_configs::request::DescribeConfigsResource;
+use ottla_protocol::messages::describe_configs::response::{
+    DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
+};
+use ottla_protocol::messages::describe_configs::{DescribeConfigsRequest, DescribeConfigsResponse};
+use ottla_protocol::wire::KafkaString;
+
+use super::shared::authorization::Operation;
+use super::shared::config_resources::{
+    BROKER, BROKER_LOGGER, ConfigResource, authorize, log_levels, resource,
+};
+use super::shared::context::Context;
+use super::shared::dedup::keep_first;
 
 pub fn handle(context: &Context, mut request: DescribeConfigsRequest) -> DescribeConfigsResponse {
     keep_first(&mut request.resources, identity);
@@ -125,8 +123,8 @@ fn shown(request: &DescribeConfigsRequest, entry: ConfigEntry) -> DescribeConfig
 
 #[cfg(test)]
 mod tests {
-    use super::super::config_resources::GROUP;
     use super::*;
+    use crate::handlers::shared::config_resources::GROUP;
 
     #[test]
     fn a_broker_is_told_of_once_however_its_number_is_written() {

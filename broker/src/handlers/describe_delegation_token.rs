@@ -13,17 +13,17 @@
 use std::collections::BTreeSet;
 
 use ottla_common::cluster_tree::DelegationToken;
-use ottla_common::kafka::messages::describe_delegation_token::response::{
+use ottla_common::principal::Principal;
+use ottla_protocol::messages::describe_delegation_token::response::{
     DescribedDelegationToken, DescribedDelegationTokenRenewer,
 };
-use ottla_common::kafka::messages::describe_delegation_token::{
+use ottla_protocol::messages::describe_delegation_token::{
     DescribeDelegationTokenRequest, DescribeDelegationTokenResponse,
 };
-use ottla_common::principal::Principal;
 
-use super::authorization::{Operation, Resource};
-use super::context::Context;
-use super::delegation_tokens::{admit, shown_requester};
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
+use super::shared::delegation_tokens::{admit, shown_requester};
 use crate::security::delegation::TokenKey;
 
 pub fn handle(

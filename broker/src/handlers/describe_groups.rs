@@ -12,20 +12,18 @@
 //!
 //! Missing: nothing.
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::describe_groups::response::{
+use ottla_groups::shard::{DescribedGroup, DescribedMember};
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::describe_groups::response::{
     DescribedGroup as GroupResponse, DescribedGroupMember as MemberResponse,
 };
-use ottla_common::kafka::messages::describe_groups::{
-    DescribeGroupsRequest, DescribeGroupsResponse,
-};
-use ottla_common::kafka::wire::KafkaString;
+use ottla_protocol::messages::describe_groups::{DescribeGroupsRequest, DescribeGroupsResponse};
+use ottla_protocol::wire::KafkaString;
 
-use super::authorization::{Operation, Resource};
-use super::context::Context;
-use super::dedup::keep_first;
-use super::groups::{Pending, reply_when_all};
-use crate::groups::shard::{DescribedGroup, DescribedMember};
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
+use super::shared::dedup::keep_first;
+use super::shared::groups::{Pending, reply_when_all};
 use crate::network::{Close, Reply};
 
 /// The first version with an error for groups that do not exist.

@@ -15,19 +15,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::describe_log_dirs::request::DescribableLogDirTopic;
-use ottla_common::kafka::messages::describe_log_dirs::response::{
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::describe_log_dirs::request::DescribableLogDirTopic;
+use ottla_protocol::messages::describe_log_dirs::response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
-use ottla_common::kafka::messages::describe_log_dirs::{
+use ottla_protocol::messages::describe_log_dirs::{
     DescribeLogDirsRequest, DescribeLogDirsResponse,
 };
+use ottla_storage::dir::log_dirs::LogDir;
+use ottla_storage::log::Log;
 
-use super::authorization::{Operation, Resource};
-use super::context::Context;
-use crate::storage::log::Log;
-use crate::storage::log_dirs::LogDir;
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
 
 pub fn handle(context: &Context, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
     if !context.is_authorized(Operation::Describe, Resource::Cluster) {

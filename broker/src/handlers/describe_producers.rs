@@ -6,18 +6,18 @@
 //!
 //! Missing: nothing.
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::describe_producers::response::{
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::describe_producers::response::{
     PartitionResponse, ProducerState, TopicResponse,
 };
-use ottla_common::kafka::messages::describe_producers::{
+use ottla_protocol::messages::describe_producers::{
     DescribeProducersRequest, DescribeProducersResponse,
 };
 
-use super::authorization::{Operation, Resource};
-use super::context::Context;
-use super::dedup::keep_first_partitions;
-use super::topics::UNKNOWN_TOPIC;
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
+use super::shared::dedup::keep_first_partitions;
+use super::shared::topics::UNKNOWN_TOPIC;
 
 pub fn handle(
     context: &Context,

@@ -16,18 +16,16 @@ use std::time::Duration;
 
 use ottla_common::clock::wall_time_ms;
 use ottla_common::coordination::protocol::admin::MemberInfo;
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::describe_quorum::response::{
+use ottla_common::types::MemberId;
+use ottla_metadata::ensemble::{Ensemble, ask};
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::describe_quorum::response::{
     Listener, Node, PartitionData, ReplicaState, TopicData,
 };
-use ottla_common::kafka::messages::describe_quorum::{
-    DescribeQuorumRequest, DescribeQuorumResponse,
-};
-use ottla_common::types::MemberId;
+use ottla_protocol::messages::describe_quorum::{DescribeQuorumRequest, DescribeQuorumResponse};
 
-use super::authorization::{Operation, Resource};
-use super::context::Context;
-use crate::metadata::ensemble::{Ensemble, ask};
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
 
 /// Kafka's name for the metadata log.
 const METADATA_TOPIC: &str = "__cluster_metadata";

@@ -12,19 +12,19 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::describe_topic_partitions::request::Cursor as AskedCursor;
-use ottla_common::kafka::messages::describe_topic_partitions::response::{
+use ottla_metadata::image::{PartitionImage, TopicImage};
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::describe_topic_partitions::request::Cursor as AskedCursor;
+use ottla_protocol::messages::describe_topic_partitions::response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
 };
-use ottla_common::kafka::messages::describe_topic_partitions::{
+use ottla_protocol::messages::describe_topic_partitions::{
     DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
 };
 
-use super::authorization::{Operation, Resource};
-use super::context::Context;
-use super::topics::{PartitionView, is_valid_name, numbers};
-use crate::metadata::image::{PartitionImage, TopicImage};
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
+use super::shared::topics::{PartitionView, is_valid_name, numbers};
 
 pub fn handle(
     context: &Context,

@@ -8,19 +8,19 @@
 //!
 //! Missing: nothing.
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::describe_transactions::response::{
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::describe_transactions::response::{
     TopicData, TransactionState as TransactionResponse,
 };
-use ottla_common::kafka::messages::describe_transactions::{
+use ottla_protocol::messages::describe_transactions::{
     DescribeTransactionsRequest, DescribeTransactionsResponse,
 };
-use ottla_common::kafka::wire::KafkaString;
+use ottla_protocol::wire::KafkaString;
 
-use super::authorization::{Operation, Resource};
-use super::context::Context;
-use super::dedup::keep_first;
-use super::groups::{Pending, reply_when_all};
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
+use super::shared::dedup::keep_first;
+use super::shared::groups::{Pending, reply_when_all};
 use crate::network::{Close, Reply};
 use crate::transactions::{DescribedTransaction, TransactionState};
 
@@ -93,7 +93,7 @@ mod tests {
     use ottla_common::types::TopicPartition;
 
     use super::*;
-    use crate::internal_topics::Producer;
+    use ottla_groups::machine::Producer;
 
     #[test]
     fn partitions_are_grouped_by_topic_and_hidden_topics_left_out() {

@@ -7,18 +7,18 @@
 //!
 //! Missing: nothing.
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::describe_user_scram_credentials::response::{
+use ottla_common::scram::ScramMechanism;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::describe_user_scram_credentials::response::{
     CredentialInfo, DescribeUserScramCredentialsResult as UserResult,
 };
-use ottla_common::kafka::messages::describe_user_scram_credentials::{
+use ottla_protocol::messages::describe_user_scram_credentials::{
     DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
 };
-use ottla_common::scram::ScramMechanism;
 
-use super::authorization::{Operation, Resource};
-use super::context::Context;
-use super::dedup::keep_first;
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
+use super::shared::dedup::keep_first;
 
 pub fn handle(
     context: &Context,

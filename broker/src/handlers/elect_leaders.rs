@@ -14,17 +14,15 @@
 
 use std::collections::BTreeMap;
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::elect_leaders::response::{
-    PartitionResult, ReplicaElectionResult,
-};
-use ottla_common::kafka::messages::elect_leaders::{ElectLeadersRequest, ElectLeadersResponse};
+use ottla_metadata::image::MetadataImage;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::elect_leaders::response::{PartitionResult, ReplicaElectionResult};
+use ottla_protocol::messages::elect_leaders::{ElectLeadersRequest, ElectLeadersResponse};
 use serde_json::json;
 
-use super::authorization::{Operation, Resource};
-use super::context::Context;
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
 use crate::controller::partition_admin::{ElectionType, PerPartition};
-use crate::metadata::image::MetadataImage;
 
 /// The election types of the protocol.
 const PREFERRED: i8 = 0;

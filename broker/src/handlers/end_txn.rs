@@ -12,13 +12,13 @@
 //!
 //! Missing: nothing.
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::end_txn::{EndTxnRequest, EndTxnResponse};
+use ottla_groups::machine::Producer;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::end_txn::{EndTxnRequest, EndTxnResponse};
 
-use super::authorization::{Operation, Resource};
-use super::context::Context;
-use super::transactions::{WhileEnding, error_code, reply_when_committed};
-use crate::internal_topics::Producer;
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
+use super::shared::transactions::{WhileEnding, error_code, reply_when_committed};
 use crate::network::{Close, Reply};
 use crate::transactions::{EndOfTransaction, TransactionalProducer};
 

@@ -10,14 +10,14 @@
 //! Missing: nothing.
 
 use ottla_common::clock::wall_time_ms;
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::expire_delegation_token::{
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::expire_delegation_token::{
     ExpireDelegationTokenRequest, ExpireDelegationTokenResponse,
 };
 
-use super::authorization::Operation;
-use super::context::Context;
-use super::delegation_tokens::{audit, expire_after, managed};
+use super::shared::authorization::Operation;
+use super::shared::context::Context;
+use super::shared::delegation_tokens::{audit, expire_after, managed};
 
 pub async fn handle(
     context: Context,

@@ -33,17 +33,17 @@ mod read;
 use std::time::Duration;
 
 use ottla_common::clock::monotonic_ms;
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::frame::EncodedFrame;
-use ottla_common::kafka::messages::fetch::request::{FetchPartition, FetchTopic};
-use ottla_common::kafka::messages::fetch::response::{FetchableTopicResponse, PartitionData};
-use ottla_common::kafka::messages::fetch::{FetchRequest, FetchResponse};
-use ottla_common::kafka::wire::{KafkaString, Records};
 use ottla_common::types::TopicId;
+use ottla_metadata::limits::PARKED_FETCH_PARTITIONS_MAX;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::frame::EncodedFrame;
+use ottla_protocol::messages::fetch::request::{FetchPartition, FetchTopic};
+use ottla_protocol::messages::fetch::response::{FetchableTopicResponse, PartitionData};
+use ottla_protocol::messages::fetch::{FetchRequest, FetchResponse};
+use ottla_protocol::wire::{KafkaString, Records};
 use tokio::time::Instant;
 
-use super::context::{Answer, Context};
-use crate::limits::PARKED_FETCH_PARTITIONS_MAX;
+use super::shared::context::{Answer, Context};
 use crate::network::{Close, Reply};
 use crate::replication::fetch_sessions::{SessionRequest, TopicKey, WantedPartition};
 use crate::replication::partition::Isolation;

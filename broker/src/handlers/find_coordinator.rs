@@ -11,16 +11,14 @@
 //!
 //! Missing: share groups (INVALID_REQUEST, as from a Kafka broker without them).
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::find_coordinator::response::Coordinator;
-use ottla_common::kafka::messages::find_coordinator::{
-    FindCoordinatorRequest, FindCoordinatorResponse,
-};
-use ottla_common::kafka::wire::KafkaString;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::find_coordinator::response::Coordinator;
+use ottla_protocol::messages::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse};
+use ottla_protocol::wire::KafkaString;
 
 use super::Served;
-use super::authorization::{Operation, Resource};
-use super::context::Context;
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
 use crate::controller::internal_topics::InternalTopic;
 use crate::internal_topics::partition_for;
 

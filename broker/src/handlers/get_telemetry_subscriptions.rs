@@ -10,12 +10,12 @@
 //!
 //! Missing: nothing.
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::get_telemetry_subscriptions::{
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::get_telemetry_subscriptions::{
     GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse,
 };
 
-use super::context::Context;
+use super::shared::context::Context;
 use crate::network::ConnectionInfo;
 use crate::telemetry::ACCEPTED_COMPRESSION_TYPES;
 use crate::telemetry::clients::ClientMetadata;

@@ -9,11 +9,11 @@
 //!
 //! Missing: nothing.
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 
-use super::authorization::{Operation, Resource};
-use super::context::Context;
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
 use crate::internal_topics::UncommittedReply;
 use crate::network::{Close, Reply};
 

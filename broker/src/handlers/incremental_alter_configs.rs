@@ -9,18 +9,20 @@
 //!
 //! Version notes: 1 flexible.
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::incremental_alter_configs::{
+use ottla_metadata::config::dynamic::{AlterOp, Alteration};
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::incremental_alter_configs::request::{
+    AlterConfigsResource, AlterableConfig,
+};
+use ottla_protocol::messages::incremental_alter_configs::response::AlterConfigsResourceResponse;
+use ottla_protocol::messages::incremental_alter_configs::{
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
-    request::{AlterConfigsResource, AlterableConfig},
-    response::AlterConfigsResourceResponse,
 };
 
-use super::authorization::Operation;
-use super::config_resources::{ApiError, NAMED_TWICE, authorize, change};
-use super::context::Context;
-use super::dedup::duplicates;
-use crate::config::dynamic::{AlterOp, Alteration};
+use super::shared::authorization::Operation;
+use super::shared::config_resources::{ApiError, NAMED_TWICE, authorize, change};
+use super::shared::context::Context;
+use super::shared::dedup::duplicates;
 use crate::controller::configs::ConfigChange;
 
 pub async fn handle(

@@ -15,16 +15,14 @@
 //!
 //! Missing: two-phase commits, which need version 6.
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::init_producer_id::{
-    InitProducerIdRequest, InitProducerIdResponse,
-};
+use ottla_groups::machine::Producer;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 
 use super::Served;
-use super::authorization::{Operation, Resource};
-use super::context::Context;
-use super::transactions::{WhileEnding, error_code, reply_when_committed};
-use crate::internal_topics::Producer;
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
+use super::shared::transactions::{WhileEnding, error_code, reply_when_committed};
 use crate::network::{Close, Reply};
 use crate::transactions::InitTransactions;
 

@@ -11,14 +11,14 @@
 //!
 //! Missing: nothing.
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::join_group::JoinGroupRequest;
+use ottla_groups::classic::{JoinRequest, join_error};
+use ottla_groups::decision::GroupResponse;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::join_group::JoinGroupRequest;
 
-use super::authorization::{Operation, Resource};
-use super::context::Context;
-use super::groups::reply_when_answered;
-use crate::groups::classic::{JoinRequest, join_error};
-use crate::groups::decision::GroupResponse;
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
+use super::shared::groups::reply_when_answered;
 use crate::network::{Close, Reply};
 
 /// The first version in which the reply's protocol may be null.

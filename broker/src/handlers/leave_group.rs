@@ -8,13 +8,13 @@
 //!
 //! Missing: nothing.
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::leave_group::request::MemberIdentity;
-use ottla_common::kafka::messages::leave_group::{LeaveGroupRequest, LeaveGroupResponse};
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::leave_group::request::MemberIdentity;
+use ottla_protocol::messages::leave_group::{LeaveGroupRequest, LeaveGroupResponse};
 
-use super::authorization::{Operation, Resource};
-use super::context::Context;
-use super::groups::reply_when;
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
+use super::shared::groups::reply_when;
 use crate::network::{Close, Reply};
 
 /// The first version that can name several members.

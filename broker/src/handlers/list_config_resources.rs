@@ -11,16 +11,16 @@
 use std::collections::BTreeSet;
 
 use ottla_common::cluster_tree::ConfigKind;
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::list_config_resources::response::ConfigResource;
-use ottla_common::kafka::messages::list_config_resources::{
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::list_config_resources::response::ConfigResource;
+use ottla_protocol::messages::list_config_resources::{
     ListConfigResourcesRequest, ListConfigResourcesResponse,
 };
-use ottla_common::kafka::wire::KafkaString;
+use ottla_protocol::wire::KafkaString;
 
-use super::authorization::{Operation, Resource};
-use super::config_resources::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
-use super::context::Context;
+use super::shared::authorization::{Operation, Resource};
+use super::shared::config_resources::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
+use super::shared::context::Context;
 
 pub fn handle(
     context: &Context,

@@ -13,15 +13,15 @@
 
 use std::collections::BTreeSet;
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::list_groups::response::ListedGroup as GroupResponse;
-use ottla_common::kafka::messages::list_groups::{ListGroupsRequest, ListGroupsResponse};
-use ottla_common::kafka::wire::KafkaString;
+use ottla_groups::shard::ListedGroup;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::list_groups::response::ListedGroup as GroupResponse;
+use ottla_protocol::messages::list_groups::{ListGroupsRequest, ListGroupsResponse};
+use ottla_protocol::wire::KafkaString;
 
-use super::authorization::{Operation, Resource};
-use super::context::Context;
-use super::groups::{Pending, reply_when_all};
-use crate::groups::shard::ListedGroup;
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
+use super::shared::groups::{Pending, reply_when_all};
 use crate::network::{Close, Reply};
 
 pub fn handle(context: Context, request: ListGroupsRequest) -> Result<Reply, Close> {

@@ -18,19 +18,17 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::list_offsets::request::{
-    ListOffsetsPartition, ListOffsetsTopic,
-};
-use ottla_common::kafka::messages::list_offsets::response::{
+use ottla_metadata::limits::TAIL_COMMIT_TIMEOUT;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::list_offsets::request::{ListOffsetsPartition, ListOffsetsTopic};
+use ottla_protocol::messages::list_offsets::response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
-use ottla_common::kafka::messages::list_offsets::{ListOffsetsRequest, ListOffsetsResponse};
+use ottla_protocol::messages::list_offsets::{ListOffsetsRequest, ListOffsetsResponse};
 use tokio::time::Instant;
 
-use super::authorization::{Operation, Resource};
-use super::context::Context;
-use crate::limits::TAIL_COMMIT_TIMEOUT;
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
 use crate::network::{Close, Reply};
 use crate::replication::outcome::{EARLIEST, EARLIEST_LOCAL};
 use crate::replication::partition::{FoundOffset, Isolation, Partition};

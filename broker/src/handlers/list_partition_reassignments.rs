@@ -10,19 +10,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::list_partition_reassignments::response::{
+use ottla_common::types::BrokerId;
+use ottla_metadata::image::TopicImage;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::list_partition_reassignments::response::{
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
-use ottla_common::kafka::messages::list_partition_reassignments::{
+use ottla_protocol::messages::list_partition_reassignments::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
 };
-use ottla_common::types::BrokerId;
 
-use super::authorization::{Operation, Resource};
-use super::context::Context;
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
 use crate::controller::reassignment::is_reassigning;
-use crate::metadata::image::TopicImage;
 
 pub fn handle(
     context: &Context,

@@ -13,17 +13,17 @@
 
 use std::collections::BTreeSet;
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::list_transactions::{
+use ottla_groups::consumer::subscription::compile;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::list_transactions::{
     ListTransactionsRequest, ListTransactionsResponse, response,
 };
 use regex::Regex;
 
-use super::authorization::{Operation, Resource};
-use super::context::Context;
-use super::dedup::keep_first;
-use super::groups::{Pending, reply_when_all};
-use crate::groups::consumer::subscription::compile;
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
+use super::shared::dedup::keep_first;
+use super::shared::groups::{Pending, reply_when_all};
 use crate::network::{Close, Reply};
 use crate::transactions::{ListedTransaction, TransactionState};
 

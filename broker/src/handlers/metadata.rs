@@ -22,23 +22,23 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::metadata::request::MetadataRequestTopic;
-use ottla_common::kafka::messages::metadata::response::{
+use ottla_common::types::TopicId;
+use ottla_metadata::image::{PartitionImage, TopicImage, is_internal_name};
+use ottla_metadata::limits;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::metadata::request::MetadataRequestTopic;
+use ottla_protocol::messages::metadata::response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
-use ottla_common::kafka::messages::metadata::{MetadataRequest, MetadataResponse};
-use ottla_common::kafka::wire::KafkaString;
-use ottla_common::types::TopicId;
+use ottla_protocol::messages::metadata::{MetadataRequest, MetadataResponse};
+use ottla_protocol::wire::KafkaString;
 use serde_json::Value;
 
 use super::Served;
-use super::authorization::{Operation, Resource};
-use super::context::Context;
-use super::dedup::keep_first;
-use super::topics::{PartitionView, is_valid_name};
-use crate::limits;
-use crate::metadata::image::{PartitionImage, TopicImage, is_internal_name};
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
+use super::shared::dedup::keep_first;
+use super::shared::topics::{PartitionView, is_valid_name};
 
 /// The first version that can request topics by ID.
 const TOPIC_IDS_FROM: i16 = 12;

@@ -11,17 +11,17 @@
 //!
 //! Missing: nothing.
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::offset_commit::response::{
+use ottla_groups::shard::{Commit, OffsetToCommit};
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::offset_commit::response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
-use ottla_common::kafka::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
+use ottla_protocol::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
 
-use super::authorization::{Operation, Resource};
-use super::context::Context;
-use super::groups::{offset_results, reply_when};
-use super::topics::readable_topic;
-use crate::groups::shard::{Commit, OffsetToCommit};
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
+use super::shared::groups::{offset_results, reply_when};
+use super::shared::topics::readable_topic;
 use crate::network::{Close, Reply};
 
 /// The first version that identifies topics by ID.

@@ -6,16 +6,16 @@
 //!
 //! Missing: nothing.
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::offset_delete::response::{
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::offset_delete::response::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
-use ottla_common::kafka::messages::offset_delete::{OffsetDeleteRequest, OffsetDeleteResponse};
+use ottla_protocol::messages::offset_delete::{OffsetDeleteRequest, OffsetDeleteResponse};
 use serde_json::json;
 
-use super::authorization::{Operation, Resource};
-use super::context::Context;
-use super::groups::reply_when;
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
+use super::shared::groups::reply_when;
 use crate::network::{Close, Reply};
 
 pub fn handle(context: Context, request: OffsetDeleteRequest) -> Result<Reply, Close> {

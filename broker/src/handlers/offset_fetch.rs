@@ -18,21 +18,21 @@
 
 use std::sync::Arc;
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::offset_fetch::request::{
+use ottla_groups::shard::{FetchedOffset, GroupShard};
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::offset_fetch::request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
-use ottla_common::kafka::messages::offset_fetch::response::{
+use ottla_protocol::messages::offset_fetch::response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
     OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
-use ottla_common::kafka::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchResponse};
+use ottla_protocol::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchResponse};
 
-use super::authorization::{Operation, Resource};
-use super::context::Context;
-use super::dedup::{keep_first, keep_first_partitions};
-use super::groups::{Pending, reply_when_all};
-use crate::groups::shard::{FetchedOffset, GroupShard};
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
+use super::shared::dedup::{keep_first, keep_first_partitions};
+use super::shared::groups::{Pending, reply_when_all};
 use crate::network::{Close, Reply};
 
 /// The first version with an error for the whole group, in the format for a single group.

@@ -9,19 +9,19 @@
 //!
 //! Missing: nothing that clients use.
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::offset_for_leader_epoch::request::{
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::offset_for_leader_epoch::request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
-use ottla_common::kafka::messages::offset_for_leader_epoch::response::{
+use ottla_protocol::messages::offset_for_leader_epoch::response::{
     EpochEndOffset, OffsetForLeaderTopicResult,
 };
-use ottla_common::kafka::messages::offset_for_leader_epoch::{
+use ottla_protocol::messages::offset_for_leader_epoch::{
     OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
 };
 
-use super::authorization::{Operation, Resource};
-use super::context::Context;
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
 
 pub fn handle(
     context: &Context,

@@ -26,25 +26,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::compression::Compression;
-use ottla_common::kafka::messages::produce::request::{PartitionProduceData, TopicProduceData};
-use ottla_common::kafka::messages::produce::response::{
+use ottla_common::types::BrokerId;
+use ottla_metadata::image::TopicImage;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::compression::Compression;
+use ottla_protocol::messages::produce::request::{PartitionProduceData, TopicProduceData};
+use ottla_protocol::messages::produce::response::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
     TopicProduceResponse,
 };
-use ottla_common::kafka::messages::produce::{ProduceRequest, ProduceResponse};
-use ottla_common::kafka::record_batch::BatchHeader;
-use ottla_common::kafka::traffic::Traffic;
-use ottla_common::kafka::wire::Records;
-use ottla_common::types::BrokerId;
+use ottla_protocol::messages::produce::{ProduceRequest, ProduceResponse};
+use ottla_protocol::record_batch::BatchHeader;
+use ottla_protocol::traffic::Traffic;
+use ottla_protocol::wire::Records;
 use tokio::time::Instant;
 
 use super::Served;
-use super::authorization::Operation;
-use super::context::Context;
-use super::topics::AskedTopic;
-use crate::metadata::image::TopicImage;
+use super::shared::authorization::Operation;
+use super::shared::context::Context;
+use super::shared::topics::AskedTopic;
 use crate::network::{Close, Reply};
 use crate::replication::partition::{
     ACKS_ALL, AppendRefused, AppendRequest, Appended, Partition, Verification,

@@ -11,10 +11,10 @@
 //!
 //! Missing: histograms are ignored.
 
-use ottla_common::kafka::messages::push_telemetry::{PushTelemetryRequest, PushTelemetryResponse};
+use ottla_protocol::messages::push_telemetry::{PushTelemetryRequest, PushTelemetryResponse};
 
-use super::context::Context;
 use super::get_telemetry_subscriptions::metadata_of;
+use super::shared::context::Context;
 use crate::telemetry::Push;
 
 pub fn handle(context: &Context, request: PushTelemetryRequest) -> PushTelemetryResponse {

@@ -11,13 +11,13 @@
 //! Missing: nothing.
 
 use ottla_common::clock::wall_time_ms;
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::renew_delegation_token::{
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::renew_delegation_token::{
     RenewDelegationTokenRequest, RenewDelegationTokenResponse,
 };
 
-use super::context::Context;
-use super::delegation_tokens::{expire_after, limited, managed};
+use super::shared::context::Context;
+use super::shared::delegation_tokens::{expire_after, limited, managed};
 
 pub async fn handle(
     context: Context,

@@ -4,20 +4,20 @@
 //! - Carries the messages with which two brokers authenticate each other, see
 //!   [`inter_broker`](crate::security::inter_broker). A wrong proof is SASL_AUTHENTICATION_FAILED,
 //!   and the handshake has to start again.
-//! - The logins of clients on SASL listeners are served by [`login`](super::login).
+//! - The logins of clients on SASL listeners are served by [`login`](super::shared::login).
 //! - Without a preceding SaslHandshake: ILLEGAL_SASL_STATE.
 //!
 //! Version notes: 1 session lifetime (a broker's has none); 2 flexible.
 //!
 //! Missing: GSSAPI.
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::sasl_authenticate::{
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::sasl_authenticate::{
     SaslAuthenticateRequest, SaslAuthenticateResponse,
 };
 use tracing::warn;
 
-use super::context::Context;
+use super::shared::context::Context;
 use crate::network::PeerHandshake;
 use crate::security::inter_broker::{HandshakeError, Nonce, PendingHandshake};
 

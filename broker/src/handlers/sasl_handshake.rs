@@ -3,16 +3,16 @@
 //! Behaviour:
 //! - Brokers announce the mechanism with which they authenticate each other.
 //! - On a listener without SASL, any other mechanism is ILLEGAL_SASL_STATE, as in Kafka. On SASL
-//!   listeners, [`login`](super::login) serves the other mechanisms.
+//!   listeners, [`login`](super::shared::login) serves the other mechanisms.
 //!
 //! Version notes: 1 the messages of the mechanism are SaslAuthenticate requests.
 //!
 //! Missing: GSSAPI.
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
 
-use super::context::Context;
+use super::shared::context::Context;
 use crate::network::PeerHandshake;
 use crate::security::inter_broker::MECHANISM;
 

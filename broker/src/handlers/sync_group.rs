@@ -11,14 +11,14 @@
 //!
 //! Missing: nothing.
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
+use ottla_groups::classic::sync_error;
+use ottla_groups::decision::GroupResponse;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
 
-use super::authorization::{Operation, Resource};
-use super::context::Context;
-use super::groups::reply_when_answered;
-use crate::groups::classic::sync_error;
-use crate::groups::decision::GroupResponse;
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
+use super::shared::groups::reply_when_answered;
 use crate::network::{Close, Reply};
 
 /// The first version in which protocol type and name are mandatory.

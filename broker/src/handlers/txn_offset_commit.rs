@@ -14,23 +14,24 @@
 //!
 //! Missing: nothing.
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::txn_offset_commit::response::{
+use ottla_common::types::TopicPartition;
+use ottla_groups::machine::Producer;
+use ottla_groups::shard::{Commit, OffsetToCommit};
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::txn_offset_commit::response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
-use ottla_common::kafka::messages::txn_offset_commit::{
+use ottla_protocol::messages::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitResponse,
 };
-use ottla_common::types::TopicPartition;
 
 use super::Served;
-use super::authorization::{Operation, Resource};
-use super::context::Context;
-use super::groups::{offset_results, reply_when};
-use super::topics::readable_topic;
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
+use super::shared::groups::{offset_results, reply_when};
+use super::shared::topics::readable_topic;
 use crate::groups::partition_of;
-use crate::groups::shard::{Commit, OffsetToCommit};
-use crate::internal_topics::{CONSUMER_OFFSETS, Producer};
+use crate::internal_topics::CONSUMER_OFFSETS;
 use crate::network::{Close, Reply};
 use crate::replication::partition::{FirstWrite, Verification};
 use crate::transactions::verification::{VerificationRequest, offset_commit_error};
@@ -260,8 +261,8 @@ fn known_error(error: ErrorCode, version: i16) -> ErrorCode {
 
 #[cfg(test)]
 mod tests {
-    use ottla_common::kafka::messages::txn_offset_commit::request::TxnOffsetCommitRequestPartition;
-    use ottla_common::kafka::messages::txn_offset_commit::request::TxnOffsetCommitRequestTopic;
+    use ottla_protocol::messages::txn_offset_commit::request::TxnOffsetCommitRequestPartition;
+    use ottla_protocol::messages::txn_offset_commit::request::TxnOffsetCommitRequestTopic;
 
     use super::*;
 

@@ -11,15 +11,15 @@
 //!
 //! Missing: nothing.
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::unregister_broker::{
+use ottla_common::types::BrokerId;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::unregister_broker::{
     UnregisterBrokerRequest, UnregisterBrokerResponse,
 };
-use ottla_common::types::BrokerId;
 use serde_json::json;
 
-use super::authorization::{Operation, Resource};
-use super::context::Context;
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
 
 pub async fn handle(
     context: Context,

@@ -13,16 +13,14 @@
 
 use std::collections::BTreeSet;
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::update_features::response::UpdatableFeatureResult;
-use ottla_common::kafka::messages::update_features::{
-    UpdateFeaturesRequest, UpdateFeaturesResponse,
-};
+use ottla_metadata::features::{FeatureUpdate, UpgradeType};
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::update_features::response::UpdatableFeatureResult;
+use ottla_protocol::messages::update_features::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use serde_json::json;
 
-use super::authorization::{Operation, Resource};
-use super::context::Context;
-use crate::metadata::features::{FeatureUpdate, UpgradeType};
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
 
 /// The prefix of Kafka's error message.
 const FAILED: &str = "The update failed for all features since the following feature had an error:";

@@ -15,19 +15,19 @@
 use std::iter::repeat;
 use std::sync::Arc;
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::write_txn_markers::request::WritableTxnMarker;
-use ottla_common::kafka::messages::write_txn_markers::response::{
+use ottla_common::types::TopicPartition;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::write_txn_markers::request::WritableTxnMarker;
+use ottla_protocol::messages::write_txn_markers::response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
-use ottla_common::kafka::messages::write_txn_markers::{
+use ottla_protocol::messages::write_txn_markers::{
     WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
-use ottla_common::types::TopicPartition;
 
-use super::authorization::{Operation, Resource};
-use super::context::Context;
-use super::dedup::keep_first_partitions;
+use super::shared::authorization::{Operation, Resource};
+use super::shared::context::Context;
+use super::shared::dedup::keep_first_partitions;
 use crate::network::{Close, Reply};
 use crate::replication::partition::TransactionMarker;
 use crate::transactions::marker_sender::{UncommittedMarker, append_markers};
@@ -106,7 +106,7 @@ fn respond(markers: Vec<WritableTxnMarkerResult>) -> WriteTxnMarkersResponse {
 
 #[cfg(test)]
 mod tests {
-    use ottla_common::kafka::messages::write_txn_markers::request::WritableTxnMarkerTopic;
+    use ottla_protocol::messages::write_txn_markers::request::WritableTxnMarkerTopic;
 
     use super::*;
 

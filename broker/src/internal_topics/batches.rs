@@ -3,10 +3,9 @@
 //! A turn is one call of a state machine; `shard` appends its records as one write.
 
 use bytes::{Bytes, BytesMut};
-use ottla_common::kafka::record_batch::BatchError;
-use ottla_common::kafka::records::{BatchBuilder, BatchOptions};
-
-use super::machine::{Producer, Record};
+use ottla_groups::machine::{Producer, Record};
+use ottla_protocol::record_batch::BatchError;
+use ottla_protocol::records::{BatchBuilder, BatchOptions};
 
 /// The options of a batch whose records belong to the transaction of `producer`, if there is one.
 /// The broker's own batches have no sequence number.
@@ -54,7 +53,7 @@ pub fn encode(
 
 #[cfg(test)]
 mod tests {
-    use ottla_common::kafka::record_batch::batches;
+    use ottla_protocol::record_batch::batches;
 
     use super::*;
 

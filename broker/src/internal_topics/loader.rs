@@ -7,12 +7,11 @@
 use std::io;
 
 use bytes::Bytes;
-use ottla_common::kafka::record_batch::{BatchError, RecordBatch, batches};
-use ottla_common::kafka::records::{EndTransactionMarker, RecordLimits};
-
-use super::machine::{LogPosition, Producer, Record, StateMachine};
-use crate::storage::log::Log;
-use crate::storage::log_reader::{LogReadError, LogReadRequest, read_region};
+use ottla_groups::machine::{LogPosition, Producer, Record, StateMachine};
+use ottla_protocol::record_batch::{BatchError, RecordBatch, batches};
+use ottla_protocol::records::{EndTransactionMarker, RecordLimits};
+use ottla_storage::log::Log;
+use ottla_storage::log::reader::{LogReadError, LogReadRequest, read_region};
 
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_common::kafka::error_code::ErrorCode;
+use ottla_protocol::error_code::ErrorCode;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 

@@ -9,24 +9,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_common::clock::Clock;
-use ottla_common::kafka::compression::Compression;
-use ottla_common::kafka::error_code::ErrorCode;
-use ottla_common::kafka::records::BatchOptions;
 use ottla_common::shutdown::Shutdown;
 use ottla_common::tasks;
+use ottla_groups::machine::{Now, Producer, StateMachine, Ticket, TopicChanges, TurnOf};
+use ottla_metadata::image::{MetadataImage, TopicChange};
+use ottla_metadata::watcher::ImageHandle;
+use ottla_protocol::compression::Compression;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::records::BatchOptions;
+use ottla_storage::log::producers::verification::FirstWrite;
 use parking_lot::RwLock;
 use tokio::sync::Semaphore;
 use tracing::{error, info};
 
 use super::loader::{LoadError, load};
-use super::machine::{Now, Producer, StateMachine, Ticket, TopicChanges, TurnOf};
 use super::replies::{DelayedReply, UncommittedReply};
 use super::shard::{Shard, TurnContext};
-use crate::metadata::image::{MetadataImage, TopicChange};
-use crate::metadata::watcher::ImageHandle;
 use crate::replication::partition::TransactionMarker;
 use crate::replication::replica_manager::ReplicaManager;
-use crate::storage::producers::verification::FirstWrite;
 
 /// Delay before a failed load is repeated.
 const LOAD_RETRY: Duration = Duration::from_secs(1);
@@ -131,7 +131,7 @@ impl<M: StateMachine> Runtime<M> {
     }
 
     /// Checks, before a turn in a transaction, whether the transaction's coordinator has to confirm
-    /// it first. The result goes to [`Turn::verified_by`](super::Turn::verified_by).
+    /// it first. The result goes to [`Turn::verified_by`](ottla_groups::machine::Turn::verified_by).
     ///
     /// # Errors
     /// NOT_COORDINATOR, COORDINATOR_LOAD_IN_PROGRESS; INVALID_PRODUCER_EPOCH if the producer was

@@ -8,22 +8,23 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_common::kafka::error_code::ErrorCode;
-use ottla_common::kafka::records::BatchOptions;
+use ottla_common::verification::Verification;
+use ottla_groups::machine::{
+    Effects, Ids, LogPosition, Now, Producer, Record, StateMachine, Ticket, TimerChange, Turn,
+    TurnOf, TurnTransaction,
+};
+use ottla_metadata::limits::{RECORDS_PER_TURN_SIZE_MAX, WAITING_REQUESTS_PER_SHARD_MAX};
+use ottla_metadata::watcher::ImageHandle;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::records::BatchOptions;
+use ottla_storage::log::producers::verification::FirstWrite;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
 use super::batches;
-use super::machine::{
-    Effects, Ids, LogPosition, Now, Producer, Record, StateMachine, Ticket, TimerChange, Turn,
-    TurnOf, TurnTransaction,
-};
 use super::replies::{Answer, Commit, DelayedReply, UncommittedReply, reply_error};
 use super::timers::Timers;
-use crate::limits::{RECORDS_PER_TURN_SIZE_MAX, WAITING_REQUESTS_PER_SHARD_MAX};
-use crate::metadata::watcher::ImageHandle;
 use crate::replication::partition::{AppendRefused, Partition, TransactionMarker};
-use crate::storage::producers::verification::{FirstWrite, Verification};
 
 /// Delay after which a timer fires again if its turn could not be appended.
 const TIMER_RETRY_MS: u64 = 500;

@@ -10,19 +10,22 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_common::clock::{Clock, ManualTime};
-use ottla_common::kafka::compression::Compression;
-use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::shutdown::Shutdown;
 use ottla_common::types::{BrokerId, Uuid, Zxid};
+use ottla_groups::machine::{
+    Ids, LogPosition, Now, Producer, Record, StateMachine, Ticket, TopicChanges, Turn, TurnOf,
+};
+use ottla_metadata::config::topic::TopicConfig;
+use ottla_metadata::image::{BrokerImage, Delta, MetadataImage, PartitionImage, TopicImage};
+use ottla_metadata::watcher::{ImagePublisher, image_channel};
+use ottla_protocol::compression::Compression;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_storage::log_manager::{LogManager, LogManagerConfig};
 
 use super::runtime::LEASE_LOOK_INTERVAL;
 use super::*;
-use crate::config::topic::TopicConfig;
-use crate::metadata::image::{BrokerImage, Delta, MetadataImage, PartitionImage, TopicImage};
-use crate::metadata::watcher::{ImagePublisher, image_channel};
 use crate::replication::replica_manager::{ReplicaManager, ReplicaManagerParts};
 use crate::replication::throttle::Throttles;
-use crate::storage::log_manager::{LogManager, LogManagerConfig};
 
 #[test]
 fn groups_map_to_the_same_partitions_as_in_kafka() {

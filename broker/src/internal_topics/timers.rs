@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::machine::TimerChange;
+use ottla_groups::machine::TimerChange;
 
 #[derive(Debug)]
 pub struct Timers<T> {

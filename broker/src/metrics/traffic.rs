@@ -4,9 +4,8 @@
 use std::collections::BTreeMap;
 
 use dashmap::DashMap;
-use ottla_common::kafka::traffic::Traffic;
-
-use crate::limits::{METRICS_NAME_SIZE_MAX, METRICS_NAMES_MAX};
+use ottla_metadata::limits::{METRICS_NAME_SIZE_MAX, METRICS_NAMES_MAX};
+use ottla_protocol::traffic::Traffic;
 
 /// Takes the traffic of names that do not fit into the table. No topic can have this name.
 const OTHERS: &str = "(others)";

@@ -4,7 +4,7 @@
 use ottla_common::clock::wall_time_ms;
 
 use super::GaugeFigure;
-use crate::handlers::context::Parts;
+use crate::handlers::shared::context::Parts;
 
 /// How long a transaction may stay open beyond the longest timeout before it counts as late. The
 /// commit or abort marker of a late transaction was probably lost.

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use ottla_common::kafka::traffic::Traffic;
+use ottla_protocol::traffic::Traffic;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 
-use crate::handlers::context::Parts;
+use crate::handlers::shared::context::Parts;
 use crate::metrics::ErrorCount;
 
 #[derive(Debug)]

@@ -11,12 +11,13 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use ottla_common::held_memory::HeldMemory;
-use ottla_common::kafka::ApiKey;
-use ottla_common::kafka::frame::EncodedFrame;
-use ottla_common::kafka::request::RequestHeader;
-use ottla_common::kafka::wire::{KafkaString, Reader};
+use ottla_common::process::held_memory::HeldMemory;
 use ottla_common::shutdown::Shutdown;
+use ottla_metadata::limits;
+use ottla_protocol::ApiKey;
+use ottla_protocol::frame::EncodedFrame;
+use ottla_protocol::request::RequestHeader;
+use ottla_protocol::wire::{KafkaString, Reader};
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::frame_reader::FrameReader;
@@ -28,7 +29,6 @@ use super::reply_queue::ReplyQueue;
 use super::transport::Transport;
 use super::unread_replies::{Supply, UnreadReplies};
 use super::{ConnectionInfo, Dispatch};
-use crate::limits;
 
 /// The limits of a connection.
 #[derive(Clone, Debug)]

@@ -15,14 +15,14 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use ottla_common::kafka::ApiKey;
+use ottla_metadata::limits;
+use ottla_protocol::ApiKey;
 use tokio::io::AsyncRead;
 use tokio::time::Instant;
 use tokio_util::io::poll_read_buf;
 
 use super::memory::{MemoryAccount, Reservation};
 use super::reply::Close;
-use crate::limits;
 
 /// The 4-byte size that precedes each request.
 const SIZE_SIZE: usize = 4;

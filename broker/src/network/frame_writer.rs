@@ -10,9 +10,10 @@ use std::os::unix::fs::FileExt;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes};
-use ottla_common::kafka::frame::EncodedFrame;
-use ottla_common::kafka::wire::{FileRegion, Segment};
 use ottla_common::tls::TlsSession;
+use ottla_metadata::limits;
+use ottla_protocol::frame::EncodedFrame;
+use ottla_protocol::wire::{FileRegion, Segment};
 use rustix::net::{SendAncillaryBuffer, SendFlags};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
@@ -20,7 +21,6 @@ use tokio::time::Instant;
 
 use super::reply::Close;
 use super::transport::Transport;
-use crate::limits;
 
 const PAGE_SIZE: usize = 4096;
 

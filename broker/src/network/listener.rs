@@ -13,6 +13,7 @@ use ottla_common::net::{ConnectionLimits, ConnectionPermit, LimitKeys, Listener,
 use ottla_common::protected_mode::PeerGuard;
 use ottla_common::security_protocol::SecurityProtocol;
 use ottla_common::shutdown::Shutdown;
+use ottla_metadata::limits;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::Instant;
 
@@ -22,7 +23,6 @@ use super::memory::MemoryBudget;
 use super::transport::{ListenerTls, Transport};
 use super::unread_replies::UnreadReplies;
 use super::{Close, ConnectionInfo, Dispatch};
-use crate::limits;
 
 /// How often rejected, delayed and failed connections are logged.
 const LOGGED_EVERY: Duration = Duration::from_secs(10);

@@ -7,13 +7,13 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
-use ottla_common::kafka::ApiKey;
-use ottla_common::kafka::request::{RequestHeader, decode_header};
-use ottla_common::kafka::wire::{Reader, WireError};
+use ottla_metadata::limits;
+use ottla_protocol::ApiKey;
+use ottla_protocol::request::{RequestHeader, decode_header};
+use ottla_protocol::wire::{Reader, WireError};
 use parking_lot::Mutex;
 
 use super::reply::Close;
-use crate::limits;
 
 /// How the next frame of a connection is read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

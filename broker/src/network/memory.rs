@@ -4,11 +4,10 @@
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use ottla_common::machine_memory::machine_memory;
+use ottla_common::process::machine_memory::machine_memory;
+use ottla_metadata::limits;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::PollSemaphore;
-
-use crate::limits;
 
 /// The bytes per semaphore permit.
 const UNIT_SIZE: usize = 1024;

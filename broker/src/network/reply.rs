@@ -5,8 +5,8 @@ use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
 
-use ottla_common::kafka::frame::EncodedFrame;
-use ottla_common::kafka::wire::WireError;
+use ottla_protocol::frame::EncodedFrame;
+use ottla_protocol::wire::WireError;
 
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send + 'static>>;
 

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::task::{Context, Poll};
 
-use ottla_common::kafka::frame::EncodedFrame;
+use ottla_protocol::frame::EncodedFrame;
 
 use super::frame_writer::memory_size;
 use super::memory::Reservation;

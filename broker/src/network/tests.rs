@@ -10,11 +10,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use ottla_common::kafka::frame::EncodedFrame;
-use ottla_common::kafka::request::RequestHeader;
-use ottla_common::kafka::wire::{FileRegion, Reader, Segment};
 use ottla_common::net::SharedLimits;
 use ottla_common::shutdown::Shutdown;
+use ottla_metadata::limits;
+use ottla_protocol::frame::EncodedFrame;
+use ottla_protocol::request::RequestHeader;
+use ottla_protocol::wire::{FileRegion, Reader, Segment};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -25,7 +26,6 @@ use super::listener::{ListenerConfig, serve};
 use super::memory::MemoryBudget;
 use super::unread_replies::UnreadReplies;
 use super::{Close, ConnectionInfo, Dispatch, Reply};
-use crate::limits;
 
 /// The first byte of a request's body selects the fake broker's behaviour.
 const ECHO: u8 = b'e';

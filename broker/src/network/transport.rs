@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use ottla_common::principal::Principal;
 use ottla_common::tls::{Acceptor, HandshakeError, TlsSession};
+use ottla_metadata::config::principal_mapping::PrincipalMapping;
 use rustix::net::sockopt::set_socket_linger;
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::TcpStream;
 
 use super::{Close, ConnectionInfo, Identity};
-use crate::config::principal_mapping::PrincipalMapping;
 
 #[derive(Debug)]
 pub enum Transport {
@@ -113,8 +113,8 @@ impl ListenerTls {
 #[cfg(target_os = "linux")]
 fn limit_unsent(socket: &TcpStream) {
     // Only saves time and memory, so a failure does not matter.
-    let _ =
-        socket2::SockRef::from(socket).set_tcp_notsent_lowat(crate::limits::TLS_UNSENT_SIZE_MAX);
+    let _ = socket2::SockRef::from(socket)
+        .set_tcp_notsent_lowat(ottla_metadata::limits::TLS_UNSENT_SIZE_MAX);
 }
 
 #[cfg(not(target_os = "linux"))]

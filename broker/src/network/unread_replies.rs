@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use ottla_common::held_memory::{HeldMemory, MemoryTotal};
 use ottla_common::log_throttle::LogThrottle;
-use ottla_common::machine_memory::machine_memory;
+use ottla_common::process::held_memory::{HeldMemory, MemoryTotal};
+use ottla_common::process::machine_memory::machine_memory;
+use ottla_metadata::limits;
 
 use super::{Close, ConnectionInfo};
-use crate::limits;
 
 /// How often clients that do not read are logged.
 const LOGGED_EVERY: Duration = Duration::from_secs(10);

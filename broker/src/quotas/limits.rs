@@ -19,10 +19,10 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 
 use ottla_common::cluster_tree::QuotaEntity;
+use ottla_metadata::config::Overrides;
+use ottla_metadata::config::quotas::QuotaKey;
 
 use super::QuotaClient;
-use crate::config::Overrides;
-use crate::config::quotas::QuotaKey;
 
 /// The clients that share a quota and are measured together: those of a user, those with a client
 /// ID, or those with both.

@@ -3,9 +3,9 @@
 use std::fmt::Write as _;
 
 use ottla_common::cluster_tree::QuotaEntity;
+use ottla_metadata::config::Overrides;
 
 use super::*;
-use crate::config::Overrides;
 
 const CONFIG: QuotasConfig = QuotasConfig {
     window_count: 11,

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_common::kafka::messages::fetch::request::{FetchPartition, FetchTopic, ForgottenTopic};
+use ottla_protocol::messages::fetch::request::{FetchPartition, FetchTopic, ForgottenTopic};
 use tokio::time::Instant;
 
 use super::fetch_fields::{forget, set_flushed_offset};

@@ -1,5 +1,5 @@
 //! The task that drives the commits of one log directory's journal; see
-//! [`journal_committer`](crate::storage::journal_committer).
+//! [`journal_committer`](ottla_storage::flush::journal_committer).
 //!
 //! It commits on a runtime worker while the disk is fast, which saves waking the committer's
 //! thread.
@@ -8,11 +8,10 @@ use std::sync::Arc;
 
 use ottla_common::shutdown::Shutdown;
 use ottla_common::tasks;
+use ottla_storage::flush::journal_committer::{CommitDriver, JournalCommitter};
+use ottla_storage::log_manager::LogManager;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
-
-use crate::storage::journal_committer::{CommitDriver, JournalCommitter};
-use crate::storage::log_manager::LogManager;
 
 struct TaskDriver {
     due: Notify,
@@ -66,15 +65,15 @@ mod tests {
     use std::sync::mpsc;
     use std::time::Duration;
 
-    use ottla_common::kafka::records::{BatchBuilder, BatchOptions};
     use ottla_common::types::{BrokerId, TopicId, TopicPartition};
+    use ottla_protocol::records::{BatchBuilder, BatchOptions};
     use parking_lot::Mutex;
 
     use super::*;
-    use crate::storage::files::{FaultHook, FileOperation, FileSystem, Verdict};
-    use crate::storage::log::{AppendOrigin, LeaderAppend};
-    use crate::storage::log_manager::LogManagerConfig;
-    use crate::storage::producers::verification::Verification;
+    use ottla_common::verification::Verification;
+    use ottla_storage::disk::files::{FaultHook, FileOperation, FileSystem, Verdict};
+    use ottla_storage::log::{AppendOrigin, LeaderAppend};
+    use ottla_storage::log_manager::LogManagerConfig;
 
     /// Blocks the first sync on a worker of the runtime until one of the runtime's timers fires.
     #[derive(Debug)]

@@ -14,9 +14,8 @@ use ottla_common::coordination::client::{Client, CoordinationClientError};
 use ottla_common::coordination::protocol::CreateMode;
 use ottla_common::shutdown::Shutdown;
 use ottla_common::types::{BrokerId, Uuid};
+use ottla_storage::log_manager::LogManager;
 use tracing::debug;
-
-use crate::storage::log_manager::LogManager;
 
 /// How often generations advance. Copies of a running broker's directory are detected if they are
 /// older than this. Each round costs a small write to every directory, and a write to the tree of

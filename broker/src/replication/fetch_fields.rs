@@ -14,10 +14,10 @@
 //! Each place has one tag only, so the setters replace all unknown tagged fields there.
 
 use bytes::Bytes;
-use ottla_common::kafka::messages::fetch::request::{FetchPartition, ForgottenTopic};
-use ottla_common::kafka::messages::fetch::{FetchRequest, FetchResponse};
-use ottla_common::kafka::wire::UnknownTaggedField;
 use ottla_common::types::BrokerId;
+use ottla_protocol::messages::fetch::request::{FetchPartition, ForgottenTopic};
+use ottla_protocol::messages::fetch::{FetchRequest, FetchResponse};
+use ottla_protocol::wire::UnknownTaggedField;
 
 use super::leadership::succession::Successor;
 

@@ -16,11 +16,10 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::types::TopicId;
+use ottla_metadata::limits;
+use ottla_protocol::error_code::ErrorCode;
 use parking_lot::Mutex;
-
-use crate::limits;
 
 /// The session ID of a fetch without a session.
 pub const NO_SESSION: i32 = 0;

@@ -13,15 +13,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_common::kafka::client::{ClientError, Connection, Pending};
-use ottla_common::kafka::error_code::ErrorCode;
-use ottla_common::kafka::messages::fetch::request::ReplicaState;
-use ottla_common::kafka::messages::fetch::response::PartitionData;
-use ottla_common::kafka::messages::fetch::{FetchRequest, FetchResponse};
-use ottla_common::kafka::wire::Records;
+use ottla_common::kafka_client::{ClientError, Connection, Pending};
 use ottla_common::shutdown::Shutdown;
 use ottla_common::tasks;
 use ottla_common::types::BrokerId;
+use ottla_metadata::watcher::ImageHandle;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::messages::fetch::request::ReplicaState;
+use ottla_protocol::messages::fetch::response::PartitionData;
+use ottla_protocol::messages::fetch::{FetchRequest, FetchResponse};
+use ottla_protocol::wire::Records;
+use ottla_storage::error::AppendError;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -37,8 +39,6 @@ use super::partition::following::Fetched;
 use super::partition::{FollowError, Partition};
 use super::peer::{Dialler, PeerError};
 use super::throttle::Throttles;
-use crate::metadata::watcher::ImageHandle;
-use crate::storage::error::AppendError;
 
 /// The pause before reconnecting to a leader.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(50);

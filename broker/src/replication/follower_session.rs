@@ -15,8 +15,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::types::{BrokerId, TopicId};
+use ottla_protocol::error_code::ErrorCode;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 

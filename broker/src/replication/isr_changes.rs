@@ -20,6 +20,8 @@ use ottla_common::coordination::client::{Client, CoordinationClientError};
 use ottla_common::coordination::protocol::Op;
 use ottla_common::shutdown::Shutdown;
 use ottla_common::types::{BrokerId, Zxid};
+use ottla_metadata::limits::ISR_CHANGES_PER_MULTI_MAX;
+use ottla_metadata::watcher::ImageHandle;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
@@ -27,8 +29,6 @@ use super::leadership::{IsrRound, Outcome, Proposal};
 use super::partition::Partition;
 use super::replica_manager::ReplicaManager;
 use super::resignation::{LastMember, Resignation};
-use crate::limits::ISR_CHANGES_PER_MULTI_MAX;
-use crate::metadata::watcher::ImageHandle;
 use crate::metrics::Metrics;
 
 /// The number of checks for lagging replicas in each `replica.lag.time.max.ms`.

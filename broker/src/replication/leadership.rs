@@ -35,11 +35,11 @@ use std::collections::BTreeMap;
 
 use ottla_common::cluster_tree::PartitionState;
 use ottla_common::types::BrokerId;
+use ottla_metadata::eligible::{InSyncAndEligible, eligible_after};
+use ottla_metadata::image::PartitionImage;
 
 use super::high_watermark::{HighWatermark, ReplicaEnds};
 use super::settings::{Durability, PartitionSettings};
-use crate::metadata::eligible::{InSyncAndEligible, eligible_after};
-use crate::metadata::image::PartitionImage;
 use succession::Successor;
 
 /// The end of a replica's log.

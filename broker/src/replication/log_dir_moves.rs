@@ -6,12 +6,12 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use ottla_common::clock::Clock;
+use ottla_storage::cleaner::pace::Allowance;
+use ottla_storage::log_manager::LogManager;
 use parking_lot::{Condvar, Mutex};
 use tracing::{error, warn};
 
 use super::partition::{MoveStep, Partition};
-use crate::storage::cleaner::pace::Allowance;
-use crate::storage::log_manager::LogManager;
 
 /// The maximum copy rate in bytes per second (`replica.alter.log.dirs.io.max.bytes.per.second`).
 pub type RateSource = Arc<dyn Fn() -> u64 + Send + Sync>;

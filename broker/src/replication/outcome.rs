@@ -1,13 +1,13 @@
 //! Requests to a partition and their results.
 
 use bytes::Bytes;
-use ottla_common::kafka::error_code::ErrorCode;
-use ottla_common::kafka::wire::Records;
+use ottla_common::verification::Verification;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::wire::Records;
+use ottla_storage::error::{AppendError, RecordError};
 
 use crate::error::append_error_code;
 use crate::replication::divergence::DivergingEpoch;
-use crate::storage::error::{AppendError, RecordError};
-use crate::storage::producers::verification::Verification;
 
 /// ListOffsets timestamp for the end offset: the high watermark or last stable offset.
 pub const LATEST: i64 = -1;

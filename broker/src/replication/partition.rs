@@ -22,26 +22,27 @@ use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicUsize, Ordering}
 use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwap;
-use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::types::{BrokerId, TopicId, TopicPartition, Zxid};
+use ottla_metadata::image::PartitionImage;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_storage::error::StorageError;
+use ottla_storage::log::Log;
+use ottla_storage::log_manager::LogManager;
 use parking_lot::{Mutex, RwLock};
 
 use super::follower_session::{FollowerNews, FollowerSession, Key};
 use super::leadership::{Beginning, Ends, Leadership};
 use super::settings::{Durability, PartitionSettings};
 use super::waiting::Waiters;
-use crate::metadata::image::PartitionImage;
-use crate::storage::error::StorageError;
-use crate::storage::log::Log;
-use crate::storage::log_manager::LogManager;
 
 pub use super::outcome::{
     AppendRefused, AppendRequest, Appended, FoundOffset, Isolation, PartitionRead, ReadRefused,
     ReadRequest, Reader, TransactionMarker,
 };
-pub use crate::storage::producers::verification::{FirstWrite, Verification, VerificationGuard};
 pub use following::FollowError;
 pub use moving::MoveStep;
+pub use ottla_common::verification::{Verification, VerificationGuard};
+pub use ottla_storage::log::producers::verification::FirstWrite;
 
 /// The `acks` value of a produce that waits for all in-sync replicas.
 pub const ACKS_ALL: i16 = -1;

@@ -1,15 +1,15 @@
 //! Connections to other brokers, authenticated on both sides with the cluster's secret.
 
 use ottla_common::cluster_tree::Endpoint;
-use ottla_common::kafka::client::{ClientError, ClientOptions, Connection};
-use ottla_common::kafka::error_code::ErrorCode;
-use ottla_common::kafka::messages::sasl_authenticate::{
+use ottla_common::kafka_client::{ClientError, ClientOptions, Connection};
+use ottla_common::types::BrokerId;
+use ottla_metadata::image::MetadataImage;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::messages::sasl_authenticate::{
     SaslAuthenticateRequest, SaslAuthenticateResponse,
 };
-use ottla_common::kafka::messages::sasl_handshake::SaslHandshakeRequest;
-use ottla_common::types::BrokerId;
+use ottla_protocol::messages::sasl_handshake::SaslHandshakeRequest;
 
-use crate::metadata::image::MetadataImage;
 use crate::security::inter_broker::{HandshakeError, MECHANISM, Nonce, Secret, hello};
 
 #[derive(Debug, thiserror::Error)]

@@ -14,16 +14,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use ottla_common::kafka::client::Connection;
-use ottla_common::kafka::messages::describe_cluster::DescribeClusterRequest;
-use ottla_common::kafka::wire::UnknownTaggedField;
+use ottla_common::kafka_client::Connection;
 use ottla_common::types::{BrokerId, Zxid};
+use ottla_metadata::image::MetadataImage;
+use ottla_protocol::messages::describe_cluster::DescribeClusterRequest;
+use ottla_protocol::wire::UnknownTaggedField;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 use tracing::debug;
 
 use super::peer::{Dialler, PeerError};
-use crate::metadata::image::MetadataImage;
 
 const ZXID_TAG: u32 = 10_003;
 

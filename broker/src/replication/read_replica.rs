@@ -1,8 +1,7 @@
 //! Selects the replica from which a consumer should read (KIP-392): one in its own rack. Pure.
 
 use ottla_common::types::BrokerId;
-
-use crate::metadata::image::MetadataImage;
+use ottla_metadata::image::MetadataImage;
 
 /// An in-sync follower and its log end offset.
 pub type Candidate = (BrokerId, i64);
@@ -34,7 +33,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::metadata::image::BrokerImage;
+    use ottla_metadata::image::BrokerImage;
 
     /// Broker 1 leads and is in rack a; 2 and 3 are in b, 4 in c.
     fn image() -> MetadataImage {

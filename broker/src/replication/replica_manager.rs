@@ -12,8 +12,17 @@ use std::sync::{Arc, OnceLock};
 
 use dashmap::DashMap;
 use ottla_common::clock::wall_time_ms;
-use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::types::{BrokerId, TopicId, TopicPartition, Zxid};
+use ottla_metadata::config::topic::TopicConfig;
+use ottla_metadata::image::{Delta, MetadataImage, Overrides, PartitionImage, TopicImage};
+use ottla_metadata::watcher::ImageHandle;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_storage::error::StorageError;
+use ottla_storage::log::Log;
+use ottla_storage::log_config::LogConfig;
+use ottla_storage::log_manager::LogManager;
+use ottla_storage::log_manager::lifecycle::NewLogs;
+use ottla_storage::log_manager::movements::can_be_moved;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tracing::{error, info, warn};
@@ -25,15 +34,6 @@ use super::log_dir_moves::{LogDirMoves, RateSource};
 use super::partition::{Lease, Partition, PartitionParts, Shared};
 use super::settings::{PartitionSettings, log_config};
 use super::throttle::{self, Throttles};
-use crate::config::topic::TopicConfig;
-use crate::metadata::image::{Delta, MetadataImage, Overrides, PartitionImage, TopicImage};
-use crate::metadata::watcher::ImageHandle;
-use crate::storage::error::StorageError;
-use crate::storage::log::Log;
-use crate::storage::log_config::LogConfig;
-use crate::storage::log_manager::LogManager;
-use crate::storage::log_manager::lifecycle::NewLogs;
-use crate::storage::log_manager::movements::can_be_moved;
 
 /// Computes a topic's effective configs from its overrides in an image.
 pub type TopicConfigSource = Arc<dyn Fn(&MetadataImage, &str) -> TopicConfig + Send + Sync>;

@@ -19,12 +19,11 @@ use ottla_common::cluster_tree::{BrokerDirectories, BrokerRegistration, Partitio
 use ottla_common::coordination::client::{Client, CoordinationClientError};
 use ottla_common::coordination::protocol::{CoordinationError, Op};
 use ottla_common::types::{BrokerId, TopicId, TopicPartition, Uuid, Zxid};
+use ottla_metadata::image::MetadataImage;
+use ottla_storage::dir::log_dirs::LogDir;
+use ottla_storage::log::Log;
+use ottla_storage::log_manager::LogManager;
 use tracing::{error, warn};
-
-use crate::metadata::image::MetadataImage;
-use crate::storage::log::Log;
-use crate::storage::log_dirs::LogDir;
-use crate::storage::log_manager::LogManager;
 
 /// The maximum number of concurrent writes of partition states.
 const WRITES_UNDER_WAY_MAX: usize = 64;
@@ -397,8 +396,8 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::storage::files::{FaultHook, FileOperation, FileSystem, Verdict};
-    use crate::storage::log_manager::LogManagerConfig;
+    use ottla_storage::disk::files::{FaultHook, FileOperation, FileSystem, Verdict};
+    use ottla_storage::log_manager::LogManagerConfig;
 
     /// A disk that fails to read the files of one partition.
     #[derive(Debug)]

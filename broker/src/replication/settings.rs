@@ -1,7 +1,7 @@
 //! Converts a topic's configs into the settings of its partitions and logs.
 
-use crate::config::topic::{AcksAllDurability, CompressionType, TopicConfig};
-use crate::storage::log_config::{LogConfig, TargetCompression};
+use ottla_metadata::config::topic::{AcksAllDurability, CompressionType, TopicConfig};
+use ottla_storage::log_config::{LogConfig, TargetCompression};
 
 /// What `acks=all` guarantees.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -8,9 +8,18 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use ottla_common::kafka::error_code::ErrorCode;
-use ottla_common::kafka::records::{BatchBuilder, BatchOptions};
 use ottla_common::types::{BrokerId, TopicId, TopicPartition, Zxid};
+use ottla_common::verification::Verification;
+use ottla_metadata::config::topic::TopicConfig;
+use ottla_metadata::image::{Delta, Guarded, MetadataImage, Overrides, PartitionImage, TopicImage};
+use ottla_metadata::watcher::image_channel;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::records::{BatchBuilder, BatchOptions};
+use ottla_storage::disk::files::{FaultHook, FileOperation, FileSystem, Verdict};
+use ottla_storage::error::StorageError;
+use ottla_storage::log::{AppendOrigin, LeaderAppend, Log};
+use ottla_storage::log_config::LogConfig;
+use ottla_storage::log_manager::{LogManager, LogManagerConfig};
 use tokio::time::Instant;
 
 use super::assignments::Assignments;
@@ -26,17 +35,6 @@ use super::partition::{FollowError, Isolation, Lease, Partition, PartitionParts,
 use super::replica_manager::{ReplicaManager, ReplicaManagerParts};
 use super::settings::{Durability, PartitionSettings};
 use super::throttle::Throttles;
-use crate::config::topic::TopicConfig;
-use crate::metadata::image::{
-    Delta, Guarded, MetadataImage, Overrides, PartitionImage, TopicImage,
-};
-use crate::metadata::watcher::image_channel;
-use crate::storage::error::StorageError;
-use crate::storage::files::{FaultHook, FileOperation, FileSystem, Verdict};
-use crate::storage::log::{AppendOrigin, LeaderAppend, Log};
-use crate::storage::log_config::LogConfig;
-use crate::storage::log_manager::{LogManager, LogManagerConfig};
-use crate::storage::producers::verification::Verification;
 
 const BROKER: BrokerId = BrokerId(1);
 

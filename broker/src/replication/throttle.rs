@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use ottla_common::clock::Clock;
 use ottla_common::types::BrokerId;
+use ottla_storage::cleaner::pace::Allowance;
 use parking_lot::Mutex;
 
 use super::log_dir_moves::RateSource;
-use crate::storage::cleaner::pace::Allowance;
 
 /// The topic config that lists the replicas to throttle on their leaders.
 pub const LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";

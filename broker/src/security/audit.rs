@@ -17,13 +17,13 @@ use std::time::Duration;
 
 use ottla_common::clock::wall_time_ms;
 use ottla_common::log_throttle::LogThrottle;
+use ottla_metadata::config::BrokerConfig;
+use ottla_metadata::limits::AUDIT_QUEUE_SIZE_MAX;
 use serde::Serialize;
 use serde_json::{Value, json};
 use tracing::error;
 
-use crate::config::BrokerConfig;
 use crate::error::Error;
-use crate::limits::AUDIT_QUEUE_SIZE_MAX;
 use crate::metrics::Metrics;
 
 const ERROR_LOG_INTERVAL: Duration = Duration::from_secs(60);

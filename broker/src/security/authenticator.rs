@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_common::scram::{ScramMechanism, random_nonce};
+use ottla_metadata::config::{MechanismKind, SaslConfig, SaslListenerConfig};
+use ottla_metadata::image::MetadataImage;
 
 use super::delegation::TokenKey;
 use super::inter_broker::Secret;
@@ -14,8 +16,6 @@ use super::oauthbearer::{BearerMessage, INVALID_TOKEN};
 use super::plain;
 use super::scram::{ClientFirst, ScramChallenge};
 use super::scram_accounts::ScramAccounts;
-use crate::config::{MechanismKind, SaslConfig, SaslListenerConfig};
-use crate::metadata::image::MetadataImage;
 
 pub struct Authenticator {
     /// By listener name.

@@ -5,11 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_common::acl::{Access, AclPolicy, Requester, Verdict};
-use ottla_common::kafka::ApiKey;
 use ottla_common::log_throttle::LogThrottle;
+use ottla_metadata::config::broker::AuthorizationConfig;
+use ottla_protocol::ApiKey;
 use tracing::{debug, info, warn};
-
-use crate::config::broker::AuthorizationConfig;
 
 /// A denied client usually retries without end. The audit log has every denial.
 const DENIAL_LOG_INTERVAL: Duration = Duration::from_secs(1);

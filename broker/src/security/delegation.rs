@@ -9,9 +9,8 @@ use base64::engine::general_purpose::STANDARD;
 use ottla_common::cluster_tree::DelegationToken;
 use ottla_common::config::Secret;
 use ottla_common::scram::{ScramMechanism, secrets_equal};
-
-use crate::config::TokenConfig;
-use crate::metadata::image::MetadataImage;
+use ottla_metadata::config::TokenConfig;
+use ottla_metadata::image::MetadataImage;
 
 #[derive(Clone, Debug)]
 pub struct TokenKey(Secret);

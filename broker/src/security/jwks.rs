@@ -16,6 +16,7 @@ use hyper_util::rt::TokioIo;
 use ottla_common::shutdown::Shutdown;
 use ottla_common::tls::properties::SslProperties;
 use ottla_common::tls::{Connector, Stream};
+use ottla_metadata::config::OauthConfig;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
@@ -23,7 +24,6 @@ use tracing::warn;
 
 use super::jwt::{JwtError, KeySet};
 use super::mechanism::Login;
-use crate::config::OauthConfig;
 
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 

@@ -7,11 +7,11 @@
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ottla_common::principal::Principal;
+use ottla_metadata::config::OauthConfig;
 use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
 use serde_json::Value;
 
 use super::mechanism::{Login, LoginSource};
-use crate::config::OauthConfig;
 
 /// The longest header. It is parsed before anything is verified.
 const HEADER_SIZE_MAX: usize = 16 * 1024;

@@ -10,10 +10,11 @@
 //! principal (KIP-368). Every failure except `HandshakeRefusal::NotNow` is final: the state is then
 //! `Ended`. Another broker may reach `Ready` through `ProvingBroker` instead of `Exchanging`.
 
+use ottla_metadata::image::MetadataImage;
+use ottla_metadata::limits;
+
 use super::authenticator::{Exchange, SaslListener};
 use super::mechanism::{Login, LoginFailure, LoginSource, Step, shown};
-use crate::limits;
-use crate::metadata::image::MetadataImage;
 
 /// The shortest time between two re-authentications.
 const REAUTHENTICATION_INTERVAL_MS: u64 = 1000;

@@ -6,11 +6,11 @@ use dashmap::DashMap;
 use ottla_common::principal::Principal;
 use ottla_common::scram::{ITERATIONS, ITERATIONS_DEFAULT, SALT_SIZE};
 use ottla_common::scram::{ScramCredential, ScramMechanism};
+use ottla_metadata::image::MetadataImage;
 
 use super::delegation::TokenKey;
 use super::mechanism::{Login, LoginSource};
 use super::scram::ScramAccount;
-use crate::metadata::image::MetadataImage;
 
 /// A decoy imitates the credential of a real user, its model. The model is one of the first this
 /// many users, by name, that have a credential of the mechanism.

@@ -5,14 +5,16 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 
-use ottla_common::kafka::compression::Compression;
-use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::types::Uuid;
+use ottla_metadata::limits::{
+    TELEMETRY_CLIENTS_MAX, TELEMETRY_SERIES_MAX, TELEMETRY_SERIES_PER_CLIENT_MAX,
+};
+use ottla_protocol::compression::Compression;
+use ottla_protocol::error_code::ErrorCode;
 
 use super::Push;
 use super::otlp::{MetricKind, Point};
 use super::subscriptions::{RequestedMetrics, Subscriptions};
-use crate::limits::{TELEMETRY_CLIENTS_MAX, TELEMETRY_SERIES_MAX, TELEMETRY_SERIES_PER_CLIENT_MAX};
 
 /// Clients expire after this time without a request, or after three push intervals if that is
 /// longer.

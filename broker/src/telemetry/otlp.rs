@@ -2,13 +2,13 @@
 //! attributes as labels, under names that Prometheus accepts. Ignores everything else.
 //!
 //! The bytes come from untrusted clients: no allocation depends on an announced length, there is no
-//! recursion, and the result stays within the bounds in [`limits`](crate::limits).
+//! recursion, and the result stays within the bounds in [`limits`](ottla_metadata::limits).
 //!
 //! The numbers in patterns such as `(1, resource)` are the field numbers of OpenTelemetry's
 //! `metrics.proto` and `common.proto`. A message is read twice where one field is needed for
 //! another, since protobuf fields may come in any order.
 
-use crate::limits::{TELEMETRY_LABELS_MAX, TELEMETRY_TEXT_SIZE_MAX};
+use ottla_metadata::limits::{TELEMETRY_LABELS_MAX, TELEMETRY_TEXT_SIZE_MAX};
 
 /// The prefix of Kafka's own metrics.
 const KAFKA_PREFIX: &str = "org.apache.kafka.";

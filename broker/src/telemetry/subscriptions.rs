@@ -3,14 +3,14 @@
 
 use std::borrow::Cow;
 
-use regex::{Regex, RegexBuilder};
-
 use ottla_common::cluster_tree::ConfigKind;
-
-use crate::config::client_metrics::{MATCH, METRICS, PUSH_INTERVAL_MS, interval_ms, items};
-use crate::config::{Overrides, client_metrics};
-use crate::limits::{TELEMETRY_PREFIXES_MAX, TELEMETRY_REGEX_SIZE_MAX};
-use crate::metadata::image::MetadataImage;
+use ottla_metadata::config::client_metrics::{
+    MATCH, METRICS, PUSH_INTERVAL_MS, interval_ms, items,
+};
+use ottla_metadata::config::{Overrides, client_metrics};
+use ottla_metadata::image::MetadataImage;
+use ottla_metadata::limits::{TELEMETRY_PREFIXES_MAX, TELEMETRY_REGEX_SIZE_MAX};
+use regex::{Regex, RegexBuilder};
 
 /// Selects all metrics.
 const ALL_METRICS: &str = "*";

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use ottla_common::clock::ManualTime;
 use ottla_common::cluster_tree::ConfigKind;
+use ottla_metadata::image::Guarded;
+use ottla_metadata::limits::{TELEMETRY_CLIENTS_MAX, TELEMETRY_LABELS_MAX, TELEMETRY_SERIES_MAX};
 
 use super::otlp::{MetricKind, Point};
 use super::*;
-use crate::limits::{TELEMETRY_CLIENTS_MAX, TELEMETRY_LABELS_MAX, TELEMETRY_SERIES_MAX};
-use crate::metadata::image::Guarded;
 
 const SIZE_MAX: usize = 10_000;
 

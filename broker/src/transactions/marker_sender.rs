@@ -27,9 +27,12 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use ottla_common::clock::monotonic_ms;
-use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::shutdown::Shutdown;
 use ottla_common::types::BrokerId;
+use ottla_groups::machine::Producer;
+use ottla_metadata::image::MetadataImage;
+use ottla_metadata::watcher::ImageHandle;
+use ottla_protocol::error_code::ErrorCode;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::sleep;
 use tracing::{debug, error};
@@ -38,9 +41,7 @@ use super::peers::BrokerPeers;
 use super::{MarkerWork, Transactions, WrittenMarkers};
 use crate::controller::producer_ids::ProducerIds;
 use crate::groups::Groups;
-use crate::internal_topics::{Producer, TRANSACTION_STATE, UncommittedReply};
-use crate::metadata::image::MetadataImage;
-use crate::metadata::watcher::ImageHandle;
+use crate::internal_topics::{TRANSACTION_STATE, UncommittedReply};
 use crate::metrics::Metrics;
 use crate::replication::replica_manager::ReplicaManager;
 use queues::{Delivery, MarkerQueues, QueueSizes};
@@ -354,7 +355,7 @@ mod tests {
     use ottla_common::types::{Uuid, Zxid};
 
     use super::*;
-    use crate::metadata::image::{PartitionImage, TopicImage};
+    use ottla_metadata::image::{PartitionImage, TopicImage};
 
     #[test]
     fn a_broker_serves_the_shards_that_it_leads() {

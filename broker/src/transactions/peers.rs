@@ -8,13 +8,13 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_common::kafka::client::{ClientError, Connection};
-use ottla_common::kafka::request::ApiRequest;
+use ottla_common::kafka_client::{ClientError, Connection};
 use ottla_common::types::BrokerId;
+use ottla_metadata::watcher::ImageHandle;
+use ottla_protocol::request::ApiRequest;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::metadata::watcher::ImageHandle;
 use crate::replication::peer::{Dialler, PeerError};
 
 /// For how long requests to a broker fail after a failed connect. Those that waited for the connect
@@ -103,12 +103,12 @@ impl BrokerPeers {
 
 #[cfg(test)]
 mod tests {
-    use ottla_common::kafka::client::ClientOptions;
-    use ottla_common::kafka::messages::describe_cluster::DescribeClusterRequest;
+    use ottla_common::kafka_client::ClientOptions;
+    use ottla_protocol::messages::describe_cluster::DescribeClusterRequest;
 
     use super::*;
-    use crate::metadata::watcher::image_channel;
     use crate::security::inter_broker::{SECRET_SIZE, Secret};
+    use ottla_metadata::watcher::image_channel;
 
     #[tokio::test(start_paused = true)]
     async fn requests_that_waited_for_a_failed_connect_fail_with_it() {

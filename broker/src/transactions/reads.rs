@@ -5,13 +5,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::types::TopicPartition;
+use ottla_groups::machine::Producer;
+use ottla_protocol::error_code::ErrorCode;
 
 use super::requests::TransactionalProducer;
 use super::shard::TransactionShard;
 use super::state::TransactionState;
-use crate::internal_topics::Producer;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribedTransaction {

@@ -8,15 +8,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_common::kafka::messages::records::transaction_log::{
+use ottla_common::types::TopicPartition;
+use ottla_groups::machine::{Producer, Record};
+use ottla_protocol::messages::records::transaction_log::{
     PartitionsSchema, TransactionLogKey, TransactionLogValue,
 };
-use ottla_common::kafka::wire::{Decode, KafkaString, Reader, UnknownTaggedField, WireError};
-use ottla_common::types::TopicPartition;
+use ottla_protocol::wire::{Decode, KafkaString, Reader, UnknownTaggedField, WireError};
 
 use super::state::TransactionState;
 use super::transaction::Transaction;
-use crate::internal_topics::{Producer, Record};
 
 const LAST_EPOCH_TAG: u32 = 10_004;
 

@@ -6,10 +6,10 @@
 
 use std::sync::Arc;
 
-use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::types::TopicPartition;
+use ottla_groups::machine::Producer;
+use ottla_protocol::error_code::ErrorCode;
 
-use crate::internal_topics::Producer;
 use crate::replication::partition::TransactionMarker;
 
 /// Why a request cannot be answered now.

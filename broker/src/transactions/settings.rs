@@ -1,6 +1,6 @@
 //! The configs of the transaction coordinator.
 
-use crate::config::broker::TransactionsConfig;
+use ottla_metadata::config::broker::TransactionsConfig;
 
 /// In the units that the state machine uses.
 #[derive(Clone, Debug, PartialEq, Eq)]

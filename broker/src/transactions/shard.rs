@@ -9,9 +9,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ottla_common::kafka::error_code::ErrorCode;
-use ottla_common::kafka::wire::WireError;
 use ottla_common::types::TopicPartition;
+use ottla_groups::machine::{
+    LogPosition, Producer, Record, StateMachine, Ticket, TimerChange, TopicChanges, Turn,
+};
+use ottla_metadata::features::TRANSACTION_VERSION;
+use ottla_metadata::limits::TRANSACTIONAL_IDS_PER_SHARD_MAX;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::wire::WireError;
 
 use super::pending_markers::PendingMarkers;
 use super::records::{self, TransactionRecord};
@@ -22,11 +27,6 @@ use super::requests::{
 use super::settings::TransactionSettings;
 use super::state::TransactionState;
 use super::transaction::{Transaction, TransactionContext, TransactionDecision};
-use crate::internal_topics::{
-    LogPosition, Producer, Record, StateMachine, Ticket, TimerChange, TopicChanges, Turn,
-};
-use crate::limits::TRANSACTIONAL_IDS_PER_SHARD_MAX;
-use crate::metadata::features::TRANSACTION_VERSION;
 
 /// Ends a round of timeouts or of expiry once it has this many transactions, so that it does not
 /// block the shard for long.

@@ -6,18 +6,18 @@ mod random;
 use std::collections::BTreeMap;
 
 use ottla_common::types::TopicPartition;
+use ottla_groups::machine::Effects;
+use ottla_groups::machine::{
+    Ids, LogPosition, Now, Producer, Record, StateMachine, Ticket, TimerChange,
+};
+use ottla_metadata::features::{FinalizedLevels, TRANSACTION_VERSION};
+use ottla_metadata::image::MetadataImage;
 
 use super::records::TransactionRecord;
 use super::shard::TransactionTimer;
 use super::transaction::{LAST_CLIENT_EPOCH, Transaction};
 use super::*;
-use crate::internal_topics::machine::Effects;
 use crate::internal_topics::timers::Timers;
-use crate::internal_topics::{
-    Ids, LogPosition, Now, Producer, Record, StateMachine, Ticket, TimerChange,
-};
-use crate::metadata::features::{FinalizedLevels, TRANSACTION_VERSION};
-use crate::metadata::image::MetadataImage;
 
 /// Wall time at the start, so that it differs from the monotonic clock.
 const WALL_START_MS: i64 = 1_000_000;

@@ -14,14 +14,14 @@
 
 use std::collections::BTreeSet;
 
-use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::types::TopicPartition;
+use ottla_groups::machine::Producer;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_storage::log::producers::marker::EPOCH_BUMPS_FROM;
 
 use super::requests::{EndOfTransaction, InitTransactions, TransactionRefusal};
 use super::state::TransactionState;
-use crate::internal_topics::Producer;
 use crate::replication::partition::TransactionMarker;
-use crate::storage::producers::marker::EPOCH_BUMPS_FROM;
 
 /// The highest epoch that a client gets.
 pub const LAST_CLIENT_EPOCH: i16 = i16::MAX - 1;

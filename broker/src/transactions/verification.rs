@@ -8,23 +8,24 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_common::kafka::error_code::ErrorCode;
-use ottla_common::kafka::messages::add_partitions_to_txn::request::{
-    AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
-};
-use ottla_common::kafka::messages::add_partitions_to_txn::{
-    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
-};
 use ottla_common::metrics::Histogram;
 use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_groups::machine::Producer;
+use ottla_metadata::config::broker::TransactionsConfig;
+use ottla_metadata::watcher::ImageHandle;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::messages::add_partitions_to_txn::request::{
+    AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
+};
+use ottla_protocol::messages::add_partitions_to_txn::{
+    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
+};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
 use super::peers::BrokerPeers;
 use super::{TransactionRefusal, TransactionalProducer, Transactions, partition_of};
-use crate::config::broker::TransactionsConfig;
-use crate::internal_topics::{Producer, TRANSACTION_STATE};
-use crate::metadata::watcher::ImageHandle;
+use crate::internal_topics::TRANSACTION_STATE;
 use crate::metrics::Counter;
 
 /// How long a coordinator may take. Below the default timeout of clients, so that they get an

@@ -16,14 +16,12 @@ mod topics;
 mod transactions;
 mod users;
 
-use ottla_common::kafka::client::ClientError;
-use ottla_common::kafka::error_code::ErrorCode;
-use ottla_common::kafka::messages::describe_cluster::{
-    DescribeClusterRequest, DescribeClusterResponse,
-};
-use ottla_common::kafka::messages::unregister_broker::UnregisterBrokerRequest;
-use ottla_common::kafka::wire::KafkaString;
+use ottla_common::kafka_client::ClientError;
 use ottla_common::types::BrokerId;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::messages::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
+use ottla_protocol::messages::unregister_broker::UnregisterBrokerRequest;
+use ottla_protocol::wire::KafkaString;
 
 use crate::cluster::Cluster;
 

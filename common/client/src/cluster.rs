@@ -18,12 +18,12 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use ottla_common::kafka::client::{ClientError, ClientOptions, Connection};
-use ottla_common::kafka::error_code::ErrorCode;
-use ottla_common::kafka::messages::metadata::request::MetadataRequestTopic;
-use ottla_common::kafka::messages::metadata::{MetadataRequest, MetadataResponse};
-use ottla_common::kafka::request::ApiRequest;
+use ottla_common::kafka_client::{ClientError, ClientOptions, Connection};
 use ottla_common::types::BrokerId;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::messages::metadata::request::MetadataRequestTopic;
+use ottla_protocol::messages::metadata::{MetadataRequest, MetadataResponse};
+use ottla_protocol::request::ApiRequest;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 

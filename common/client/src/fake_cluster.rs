@@ -7,32 +7,30 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use ottla_common::crc32c;
-use ottla_common::kafka::error_code::ErrorCode;
-use ottla_common::kafka::frame::EncodedFrame;
-use ottla_common::kafka::messages::ApiKey;
-use ottla_common::kafka::messages::api_versions::ApiVersionsResponse;
-use ottla_common::kafka::messages::api_versions::response::{ApiVersion, FinalizedFeatureKey};
-use ottla_common::kafka::messages::fetch::response::{FetchableTopicResponse, PartitionData};
-use ottla_common::kafka::messages::fetch::{FetchRequest, FetchResponse};
-use ottla_common::kafka::messages::list_offsets::response::{
+use ottla_common::types::Uuid;
+use ottla_protocol::crc32c;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::frame::EncodedFrame;
+use ottla_protocol::messages::ApiKey;
+use ottla_protocol::messages::api_versions::ApiVersionsResponse;
+use ottla_protocol::messages::api_versions::response::{ApiVersion, FinalizedFeatureKey};
+use ottla_protocol::messages::fetch::response::{FetchableTopicResponse, PartitionData};
+use ottla_protocol::messages::fetch::{FetchRequest, FetchResponse};
+use ottla_protocol::messages::list_offsets::response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
-use ottla_common::kafka::messages::list_offsets::{ListOffsetsRequest, ListOffsetsResponse};
-use ottla_common::kafka::messages::metadata::MetadataResponse;
-use ottla_common::kafka::messages::metadata::response::{
+use ottla_protocol::messages::list_offsets::{ListOffsetsRequest, ListOffsetsResponse};
+use ottla_protocol::messages::metadata::MetadataResponse;
+use ottla_protocol::messages::metadata::response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
-use ottla_common::kafka::messages::produce::response::{
-    PartitionProduceResponse, TopicProduceResponse,
-};
-use ottla_common::kafka::messages::produce::{ProduceRequest, ProduceResponse};
-use ottla_common::kafka::record_batch::{RecordBatch, increment_sequence, set_base_offset};
-use ottla_common::kafka::records::{Record, RecordLimits};
-use ottla_common::kafka::request::{RequestHeader, decode_header};
-use ottla_common::kafka::response::{ApiResponse, encode_response};
-use ottla_common::kafka::wire::{Decode, Reader, Records};
-use ottla_common::types::Uuid;
+use ottla_protocol::messages::produce::response::{PartitionProduceResponse, TopicProduceResponse};
+use ottla_protocol::messages::produce::{ProduceRequest, ProduceResponse};
+use ottla_protocol::record_batch::{RecordBatch, increment_sequence, set_base_offset};
+use ottla_protocol::records::{Record, RecordLimits};
+use ottla_protocol::request::{RequestHeader, decode_header};
+use ottla_protocol::response::{ApiResponse, encode_response};
+use ottla_protocol::wire::{Decode, Reader, Records};
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};

@@ -16,18 +16,18 @@ mod reconciled;
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-use ottla_common::kafka::client::{ClientError, Connection};
-use ottla_common::kafka::error_code::ErrorCode;
-use ottla_common::kafka::messages::offset_commit::OffsetCommitRequest;
-use ottla_common::kafka::messages::offset_commit::request::{
+use ottla_common::kafka_client::{ClientError, Connection};
+use ottla_common::types::TopicPartition;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::messages::offset_commit::OffsetCommitRequest;
+use ottla_protocol::messages::offset_commit::request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use ottla_common::kafka::messages::offset_fetch::OffsetFetchRequest;
-use ottla_common::kafka::messages::offset_fetch::request::{
+use ottla_protocol::messages::offset_fetch::OffsetFetchRequest;
+use ottla_protocol::messages::offset_fetch::request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
-use ottla_common::kafka::wire::KafkaString;
-use ottla_common::types::TopicPartition;
+use ottla_protocol::wire::KafkaString;
 
 use crate::cluster::Cluster;
 

@@ -28,14 +28,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_common::clock;
-use ottla_common::kafka::client::ClientError;
-use ottla_common::kafka::compression::Compression;
-use ottla_common::kafka::records::RecordHeader;
+use ottla_common::kafka_client::ClientError;
 use ottla_common::tasks;
+use ottla_protocol::compression::Compression;
+use ottla_protocol::records::RecordHeader;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::cluster::Cluster;
-
 use accumulator::{Accumulator, Blocked};
 pub use delivery::{Delivered, Delivery};
 pub use transactions::TransactionError;

@@ -9,7 +9,7 @@
 
 use std::path::{Path, PathBuf};
 
-use ottla_common::crc32c;
+use ottla_protocol::crc32c;
 
 use super::StorageError;
 use super::files::{DataFile, Files};

@@ -3,8 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
-use ottla_common::crc32c;
 use ottla_common::types::{MemberId, Uuid};
+use ottla_protocol::crc32c;
 use serde::{Deserialize, Serialize};
 
 use super::StorageError;

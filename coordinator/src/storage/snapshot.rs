@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ottla_common::coordination::codec::{decode_message, encode_message};
-use ottla_common::crc32c;
 use ottla_common::types::{MemberId, Uuid};
+use ottla_protocol::crc32c;
 use serde::{Deserialize, Serialize};
 
 use super::StorageError;

@@ -2,7 +2,7 @@
 //! little-endian.
 
 use bytes::Bytes;
-use ottla_common::crc32c;
+use ottla_protocol::crc32c;
 
 /// The size of a segment header in bytes.
 pub const SEGMENT_HEADER_SIZE: usize = 32;

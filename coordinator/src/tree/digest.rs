@@ -2,7 +2,7 @@
 //! their order, and a change only subtracts old hashes and adds new ones. Members compare digests
 //! to detect diverging states. It protects against bugs, not against attacks.
 
-use ottla_common::crc32c;
+use ottla_protocol::crc32c;
 
 /// Hashes one node or session.
 #[derive(Debug)]

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_common::coordination::protocol::Stat;
-use ottla_common::crc32c;
 use ottla_common::types::{SessionId, Zxid};
+use ottla_protocol::crc32c;
 use serde::{Deserialize, Serialize};
 
 use super::children::Children;

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use ottla_common::coordination::protocol::CoordinationError;
-use ottla_common::crc32c;
 use ottla_common::types::SessionId;
+use ottla_protocol::crc32c;
 
 use super::{Hasher, PersistentMap};
 

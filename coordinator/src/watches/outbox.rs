@@ -16,7 +16,7 @@ use std::task::{Context, Waker};
 use ottla_common::coordination::protocol::{
     Acl, CoordinationError, MemberStatus, OpResult, Stat, WatchEvent,
 };
-use ottla_common::held_memory::HeldMemory;
+use ottla_common::process::held_memory::HeldMemory;
 use ottla_common::types::Zxid;
 use parking_lot::Mutex;
 use tokio::sync::Notify;

@@ -8,9 +8,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_common::held_memory::{HeldMemory, MemoryTotal};
 use ottla_common::log_throttle::LogThrottle;
-use ottla_common::machine_memory::machine_memory;
+use ottla_common::process::held_memory::{HeldMemory, MemoryTotal};
+use ottla_common::process::machine_memory::machine_memory;
 
 use crate::limits::{OUTBOXES_MEMORY_DIVISOR, OUTBOXES_MEMORY_MIN};
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use clap::Args;
 use ottla_client::admin::Admin;
 use ottla_client::cluster::{Cluster, ClusterOptions};
-use ottla_common::kafka::client::ClientError;
+use ottla_common::kafka_client::ClientError;
 
 use crate::output::{Output, refuse};
 use crate::properties::Properties;

@@ -9,8 +9,8 @@ use std::io::{self, BufRead, IsTerminal, Write};
 use std::process::ExitCode;
 
 use comfy_table::{ContentArrangement, Table, presets};
-use ottla_common::kafka::client::ClientError;
-use ottla_common::kafka::error_code::ErrorCode;
+use ottla_common::kafka_client::ClientError;
+use ottla_protocol::error_code::ErrorCode;
 use serde::Serialize;
 
 /// The command line is wrong. Its exit code differs from that of a failure.

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use ottla_client::cluster::ClusterOptions;
 use ottla_common::config::{Settings, Source};
-use ottla_common::kafka::client::ClientSecurity;
+use ottla_common::kafka_client::ClientSecurity;
 use ottla_common::tls::properties::{OTHER_KEYS, STORE_KEYS};
 
 use crate::output::misuse;

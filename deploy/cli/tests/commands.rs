@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 use assert_cmd::Command;
-use ottla_common::kafka::records::{BatchBuilder, BatchOptions};
+use ottla_protocol::records::{BatchBuilder, BatchOptions};
 
 /// Nobody listens there.
 const NOBODY: &str = "127.0.0.1:1";

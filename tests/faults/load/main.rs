@@ -25,16 +25,17 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use clap::Parser;
-use gaps::Gaps;
 use ottla_client::cluster::{Cluster, ClusterOptions};
 use ottla_common::config::{ConfigError, Settings};
-use ottla_common::kafka::client::ClientSecurity;
-use ottla_common::telemetry;
+use ottla_common::kafka_client::ClientSecurity;
+use ottla_common::logging;
 use ottla_tests::history::readings::Readings;
 use ottla_tests::history::records::{StoredRecord, judge};
 use parking_lot::Mutex;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
+
+use gaps::Gaps;
 
 /// How long the cluster may take to answer after the faults.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -107,7 +108,7 @@ impl Outcomes {
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let arguments = Arc::new(Arguments::parse());
-    telemetry::start(telemetry::LogFormat::Text, "warn,ottla_common::kafka=debug")?;
+    logging::start(logging::LogFormat::Text, "warn,ottla_protocol=debug")?;
     let (outcomes, stopping) = (Arc::new(Mutex::new(Outcomes::new())), Arc::default());
     let mut writers = Vec::new();
     for partition in 0..arguments.partitions {

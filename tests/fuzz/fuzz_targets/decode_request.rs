@@ -4,9 +4,10 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use ottla_common::kafka::messages::{self, ApiKey};
-use ottla_common::kafka::request::decode_header;
-use ottla_common::kafka::wire::{Decode, Encode, Reader};
+use ottla_protocol::messages;
+use ottla_protocol::messages::ApiKey;
+use ottla_protocol::request::decode_header;
+use ottla_protocol::wire::{Decode, Encode, Reader};
 
 fn round_trip<T: Decode + Encode>(reader: &mut Reader, version: i16) {
     let Ok(message) = T::decode(reader, version) else { return };
@@ -27,7 +28,7 @@ macro_rules! by_key {
     };
 }
 
-ottla_common::for_each_api!(by_key);
+ottla_protocol::for_each_api!(by_key);
 
 fuzz_target!(|data: &[u8]| {
     let mut reader = Reader::new(Bytes::copy_from_slice(data));

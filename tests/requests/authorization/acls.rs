@@ -6,10 +6,10 @@
 
 use ottla_common::acl::{ANY_CODE, AclFilter, PatternFilter};
 use ottla_common::coordination::client::{Client, ClientConfig};
-use ottla_common::kafka::messages::create_acls::CreateAclsRequest;
-use ottla_common::kafka::messages::delete_acls::DeleteAclsRequest;
-use ottla_common::kafka::messages::describe_acls::DescribeAclsRequest;
-use ottla_common::kafka::records::BatchOptions;
+use ottla_protocol::messages::create_acls::CreateAclsRequest;
+use ottla_protocol::messages::delete_acls::DeleteAclsRequest;
+use ottla_protocol::messages::describe_acls::DescribeAclsRequest;
+use ottla_protocol::records::BatchOptions;
 
 use super::{Guarded, TIMEOUT, add, errors, right};
 use crate::helpers::{all_topics, batch, create, produce};

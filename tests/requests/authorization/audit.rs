@@ -4,7 +4,7 @@
 
 use std::time::Instant;
 
-use ottla_common::kafka::messages::alter_configs::AlterConfigsRequest;
+use ottla_protocol::messages::alter_configs::AlterConfigsRequest;
 use serde_json::Value;
 
 use super::acls::creation;

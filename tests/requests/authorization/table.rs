@@ -7,12 +7,12 @@ use std::fmt::Debug;
 use bytes::Bytes;
 use ottla_broker::handlers::APIS;
 use ottla_common::acl::{AclBinding, AclEntry, AclOperation};
-use ottla_common::kafka::ApiKey;
-use ottla_common::kafka::messages::*;
-use ottla_common::kafka::records::BatchOptions;
-use ottla_common::kafka::request::{ApiRequest, encode_request};
-use ottla_common::kafka::response::decode_response;
 use ottla_common::types::TopicId;
+use ottla_protocol::ApiKey;
+use ottla_protocol::messages::*;
+use ottla_protocol::records::BatchOptions;
+use ottla_protocol::request::{ApiRequest, encode_request};
+use ottla_protocol::response::decode_response;
 
 use super::{Guarded, add, errors, right};
 use crate::helpers::batch;

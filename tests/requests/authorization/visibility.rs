@@ -7,11 +7,11 @@
 
 use std::collections::BTreeSet;
 
-use ottla_common::kafka::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
-use ottla_common::kafka::messages::metadata::MetadataRequest;
-use ottla_common::kafka::messages::*;
-use ottla_common::kafka::records::BatchOptions;
 use ottla_common::types::TopicId;
+use ottla_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
+use ottla_protocol::messages::metadata::MetadataRequest;
+use ottla_protocol::messages::*;
+use ottla_protocol::records::BatchOptions;
 
 use super::{Guarded, add, errors};
 use crate::helpers::{all_topics, batch, fetch, produce, put, values};

@@ -1,8 +1,8 @@
 //! ACLs and quotas of users that have logged in.
 
-use ottla_common::kafka::messages::alter_client_quotas::AlterClientQuotasRequest;
-use ottla_common::kafka::messages::create_delegation_token::CreateDelegationTokenRequest;
-use ottla_common::kafka::messages::describe_delegation_token::DescribeDelegationTokenRequest;
+use ottla_protocol::messages::alter_client_quotas::AlterClientQuotasRequest;
+use ottla_protocol::messages::create_delegation_token::CreateDelegationTokenRequest;
+use ottla_protocol::messages::describe_delegation_token::DescribeDelegationTokenRequest;
 
 use super::*;
 use crate::authorization::acls::creation;

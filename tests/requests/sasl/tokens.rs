@@ -2,12 +2,13 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use ottla_common::kafka::messages::create_delegation_token::{
-    CreateDelegationTokenRequest as Create, CreateDelegationTokenResponse as Created, request::*,
+use ottla_protocol::messages::create_delegation_token::request::*;
+use ottla_protocol::messages::create_delegation_token::{
+    CreateDelegationTokenRequest as Create, CreateDelegationTokenResponse as Created,
 };
-use ottla_common::kafka::messages::describe_delegation_token::DescribeDelegationTokenRequest;
-use ottla_common::kafka::messages::expire_delegation_token::ExpireDelegationTokenRequest as Expire;
-use ottla_common::kafka::messages::renew_delegation_token::RenewDelegationTokenRequest as Renew;
+use ottla_protocol::messages::describe_delegation_token::DescribeDelegationTokenRequest;
+use ottla_protocol::messages::expire_delegation_token::ExpireDelegationTokenRequest as Expire;
+use ottla_protocol::messages::renew_delegation_token::RenewDelegationTokenRequest as Renew;
 
 use super::*;
 

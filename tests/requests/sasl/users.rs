@@ -1,15 +1,13 @@
 //! SCRAM users: how they are made, shown and deleted.
 
-use ottla_common::kafka::messages::alter_client_quotas::{
-    AlterClientQuotasRequest, request as quota,
-};
-use ottla_common::kafka::messages::alter_user_scram_credentials::{
-    AlterUserScramCredentialsRequest as Alter, request::*,
-};
-use ottla_common::kafka::messages::describe_client_quotas::DescribeClientQuotasRequest;
-use ottla_common::kafka::messages::describe_configs::{DescribeConfigsRequest, request::*};
-use ottla_common::kafka::messages::describe_user_scram_credentials as describe;
-use ottla_common::kafka::messages::incremental_alter_configs::{
+use ottla_protocol::messages::alter_client_quotas::{AlterClientQuotasRequest, request as quota};
+use ottla_protocol::messages::alter_user_scram_credentials::AlterUserScramCredentialsRequest as Alter;
+use ottla_protocol::messages::alter_user_scram_credentials::request::*;
+use ottla_protocol::messages::describe_client_quotas::DescribeClientQuotasRequest;
+use ottla_protocol::messages::describe_configs::DescribeConfigsRequest;
+use ottla_protocol::messages::describe_configs::request::*;
+use ottla_protocol::messages::describe_user_scram_credentials as describe;
+use ottla_protocol::messages::incremental_alter_configs::{
     IncrementalAlterConfigsRequest, request as configs,
 };
 

@@ -29,10 +29,10 @@ mod servers;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_broker::internal_topics::Producer;
 use ottla_broker::replication::partition::{FirstWrite, Verification, VerificationGuard};
 use ottla_broker::transactions::MarkerWork;
-use ottla_common::kafka::ErrorCode;
+use ottla_groups::machine::Producer;
+use ottla_protocol::ErrorCode;
 
 use crate::Simulation;
 use crate::world::BrokenInvariant;

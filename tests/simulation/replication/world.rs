@@ -23,7 +23,6 @@ use std::sync::Arc;
 
 use ottla_broker::controller::election::ElectionRules;
 use ottla_broker::controller::leaders::PartitionScan;
-use ottla_broker::metadata::image::{BrokerImage, MetadataImage, PartitionImage, TopicImage};
 use ottla_broker::replication::divergence::{
     DivergingEpoch, LogEnd, cut_offset, divergence, is_prefix,
 };
@@ -34,9 +33,10 @@ use ottla_broker::replication::leadership::{
     Beginning, Ends, FollowerFetch, IsrRound, Leadership, Outcome, Proposal,
 };
 use ottla_broker::replication::settings::{Durability, PartitionSettings};
-use ottla_broker::storage::leader_epochs::LeaderEpochs;
 use ottla_common::cluster_tree::PartitionState;
 use ottla_common::types::{BrokerId, Uuid, Zxid};
+use ottla_metadata::image::{BrokerImage, MetadataImage, PartitionImage, TopicImage};
+use ottla_storage::formats::leader_epochs::LeaderEpochs;
 
 use crate::{ReplicationBug, Simulation};
 use faults::FaultRates;

@@ -1,8 +1,9 @@
 //! Which partitions a controller checks, and when.
 
-use super::*;
-use crate::metadata::image::{BrokerImage, Guarded, PartitionImage};
 use ottla_common::types::{Uuid, Zxid};
+use ottla_metadata::image::{BrokerImage, Guarded, PartitionImage};
+
+use super::*;
 
 /// Brokers registered at zxids 10 and 20, and topics with one partition each, led by broker 1.
 fn cluster(live: &[i32], topics: &[&str]) -> MetadataImage {

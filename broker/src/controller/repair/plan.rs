@@ -24,10 +24,10 @@ use ottla_common::cluster_tree::{
 };
 use ottla_common::coordination::protocol::Op;
 use ottla_common::types::Zxid;
+use ottla_metadata::image::{Guarded, MetadataImage, Overrides, PartitionImage, TopicImage};
 
 use crate::controller::admin::{create_node, partition_nodes};
 use crate::controller::writes::{TreeChange, topic_check};
-use crate::metadata::image::{Guarded, MetadataImage, Overrides, PartitionImage, TopicImage};
 
 /// The writes that bring a tree up to date with an image.
 #[derive(Debug, Default)]

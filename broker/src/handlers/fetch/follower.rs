@@ -11,18 +11,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_common::clock::monotonic_ms;
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::frame::EncodedFrame;
-use ottla_common::kafka::messages::fetch::request::FetchPartition;
-use ottla_common::kafka::messages::fetch::response::PartitionData;
-use ottla_common::kafka::messages::fetch::{FetchRequest, FetchResponse};
-use ottla_common::kafka::wire::Records;
 use ottla_common::types::BrokerId;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::frame::EncodedFrame;
+use ottla_protocol::messages::fetch::request::FetchPartition;
+use ottla_protocol::messages::fetch::response::PartitionData;
+use ottla_protocol::messages::fetch::{FetchRequest, FetchResponse};
+use ottla_protocol::wire::Records;
 use tokio::time::Instant;
 
-use super::super::context::Context;
 use super::read::{failure, must_be_sent, sends_to_followers, success, topic_response};
 use super::{Limits, TOPIC_IDS_FROM, top_level_error};
+use crate::handlers::shared::context::Context;
 use crate::network::{Close, Reply};
 use crate::replication::fetch_fields::{flushed_offset, last_answer, set_answered_at, successors};
 use crate::replication::fetch_sessions::{FINAL_EPOCH, INITIAL_EPOCH, NO_SESSION, TopicKey};

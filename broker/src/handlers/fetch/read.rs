@@ -4,22 +4,22 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::frame::EncodedFrame;
-use ottla_common::kafka::messages::fetch::response::{
+use ottla_common::types::{BrokerId, TopicId};
+use ottla_metadata::config::broker::RACK_AWARE_SELECTOR;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::frame::EncodedFrame;
+use ottla_protocol::messages::fetch::response::{
     AbortedTransaction, EpochEndOffset, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint,
     PartitionData,
 };
-use ottla_common::kafka::messages::fetch::{FetchRequest, FetchResponse};
-use ottla_common::kafka::traffic::Traffic;
-use ottla_common::kafka::wire::{KafkaString, Records};
-use ottla_common::types::{BrokerId, TopicId};
+use ottla_protocol::messages::fetch::{FetchRequest, FetchResponse};
+use ottla_protocol::traffic::Traffic;
+use ottla_protocol::wire::{KafkaString, Records};
 use tokio::time::Instant;
 
-use super::super::authorization::{Operation, Resource};
-use super::super::context::{Answer, Context};
 use super::{Limits, top_level_error};
-use crate::config::broker::RACK_AWARE_SELECTOR;
+use crate::handlers::shared::authorization::{Operation, Resource};
+use crate::handlers::shared::context::{Answer, Context};
 use crate::network::Close;
 use crate::replication::fetch_sessions::{FetchContext, PartitionNews, TopicKey, WantedPartition};
 use crate::replication::partition::{Partition, PartitionRead, ReadRefused, ReadRequest, Reader};

@@ -11,17 +11,17 @@
 
 use std::collections::BTreeMap;
 
-use ottla_common::kafka::ErrorCode;
-use ottla_common::kafka::messages::produce::ProduceRequest;
-use ottla_common::kafka::messages::produce::request::{PartitionProduceData, TopicProduceData};
-use ottla_common::kafka::record_batch::BatchHeader;
-use ottla_common::kafka::wire::Records;
 use ottla_common::types::TopicPartition;
+use ottla_groups::machine::Producer;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::produce::ProduceRequest;
+use ottla_protocol::messages::produce::request::{PartitionProduceData, TopicProduceData};
+use ottla_protocol::record_batch::BatchHeader;
+use ottla_protocol::wire::Records;
 
 use super::{BatchPlace, find_partition, writable_topic};
-use crate::handlers::authorization::{Operation, Resource};
-use crate::handlers::context::Context;
-use crate::internal_topics::Producer;
+use crate::handlers::shared::authorization::{Operation, Resource};
+use crate::handlers::shared::context::Context;
 use crate::replication::partition::{AppendRefused, FirstWrite, Verification};
 use crate::transactions::verification::{VerificationRequest, produce_error};
 
@@ -184,7 +184,7 @@ fn transactional_header(data: &PartitionProduceData) -> Option<BatchHeader> {
 
 #[cfg(test)]
 mod tests {
-    use ottla_common::kafka::records::{BatchBuilder, BatchOptions};
+    use ottla_protocol::records::{BatchBuilder, BatchOptions};
 
     use super::*;
 

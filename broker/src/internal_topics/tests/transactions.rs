@@ -1,8 +1,10 @@
 //! Turns in transactions, and the markers that end them.
 
+use ottla_common::verification::VerificationGuard;
+use ottla_storage::log::producers::verification::FirstWrite;
+
 use super::*;
 use crate::replication::partition::TransactionMarker;
-use crate::storage::producers::verification::{FirstWrite, VerificationGuard};
 
 const PRODUCER: Producer = Producer { id: 7, epoch: 3 };
 

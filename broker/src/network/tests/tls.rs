@@ -4,9 +4,9 @@ use ottla_common::security_protocol::SecurityProtocol;
 use ottla_common::tls::{
     Acceptor, AcceptorOptions, ClientAuth, Connector, ConnectorOptions, Store, Stream,
 };
+use ottla_metadata::config::principal_mapping::PrincipalMapping;
 
 use super::*;
-use crate::config::principal_mapping::PrincipalMapping;
 use crate::network::transport::ListenerTls;
 
 fn store(name: &str) -> Store {

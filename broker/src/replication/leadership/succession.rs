@@ -163,8 +163,8 @@ impl Leadership {
 mod tests {
     use super::super::{Beginning, FollowerFetch, IsrRound};
     use super::*;
-    use crate::metadata::image::PartitionImage;
     use crate::replication::settings::Durability;
+    use ottla_metadata::image::PartitionImage;
 
     const SETTINGS: PartitionSettings =
         PartitionSettings { min_insync: 1, durability: Durability::Disk, unclean_allowed: false };

@@ -1,6 +1,6 @@
 //! DeleteRecords for one partition, and which replica applies retention.
 
-use ottla_common::kafka::error_code::ErrorCode;
+use ottla_protocol::error_code::ErrorCode;
 use tokio::time::Instant;
 
 use super::{Partition, Role};

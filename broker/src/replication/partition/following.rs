@@ -11,13 +11,13 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use ottla_common::clock::wall_time_ms;
-use ottla_common::kafka::record_batch::batches;
 use ottla_common::types::BrokerId;
+use ottla_protocol::record_batch::batches;
+use ottla_storage::error::{AppendError, StorageError};
 
 use super::{FlushSignal, Partition, Role};
 use crate::replication::divergence::{DivergingEpoch, cut_offset};
 use crate::replication::leadership::Ends;
-use crate::storage::error::{AppendError, StorageError};
 
 #[derive(Debug, thiserror::Error)]
 pub enum FollowError {
@@ -221,11 +221,11 @@ mod tests {
     use std::sync::{Arc, mpsc};
     use std::time::Duration;
 
-    use ottla_common::kafka::records::{BatchBuilder, BatchOptions};
+    use ottla_protocol::records::{BatchBuilder, BatchOptions};
 
     use super::*;
-    use crate::metadata::image::PartitionImage;
     use crate::replication::tests::followed;
+    use ottla_metadata::image::PartitionImage;
 
     /// One record, as written by a leader of this epoch.
     fn batch(offset: i64, leader_epoch: i32) -> Vec<u8> {

@@ -2,8 +2,8 @@
 //! without one, by its followers (see [`succession`](crate::replication::leadership::succession)).
 
 use ottla_common::clock::monotonic_ms;
-use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::types::BrokerId;
+use ottla_protocol::error_code::ErrorCode;
 
 use super::{ACKS_ALL, Partition, Role, check_epoch};
 use crate::replication::follower_session::FollowerNews;
@@ -110,7 +110,7 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use ottla_common::kafka::records::{BatchBuilder, BatchOptions};
+    use ottla_protocol::records::{BatchBuilder, BatchOptions};
     use tokio::time::Instant;
 
     use super::*;

@@ -8,20 +8,20 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use ottla_common::clock::wall_time_ms;
-use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::types::BrokerId;
+use ottla_common::verification::Verification;
+use ottla_metadata::limits::UNFLUSHED_SIZE_MAX;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_storage::log::{AppendInfo, AppendOrigin, LeaderAppend, ProducerDescription};
 use tokio::time::Instant;
 
 use super::{ACKS_ALL, AppendRefused, AppendRequest, Appended, Partition, Role, check_epoch};
-use crate::limits::UNFLUSHED_SIZE_MAX;
 use crate::replication::divergence::LogEnd;
 use crate::replication::follower_session::FollowerNews;
 use crate::replication::leadership::{
     Ends, FetchRefused, FollowerFetch, IsrRound, Leadership, Outcome, Proposal,
 };
 use crate::replication::settings::{Durability, PartitionSettings};
-use crate::storage::log::{AppendInfo, AppendOrigin, LeaderAppend, ProducerDescription};
-use crate::storage::producers::verification::Verification;
 
 #[derive(Clone, Copy, Debug)]
 pub struct FollowerPosition {

@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use ottla_common::clock::wall_time_ms;
+use ottla_metadata::limits::MOVED_SIZE_AT_ONCE;
+use ottla_storage::log::Log;
+use ottla_storage::log_manager::movements::CopyError;
 
 use super::Partition;
-use crate::limits::MOVED_SIZE_AT_ONCE;
-use crate::storage::log::Log;
-use crate::storage::log_manager::movements::CopyError;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MoveStep {

@@ -3,9 +3,12 @@
 
 use std::sync::{Arc, Weak};
 
-use ottla_common::kafka::error_code::ErrorCode;
-use ottla_common::kafka::wire::{COPIED_SIZE_MAX, Records};
 use ottla_common::types::BrokerId;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::wire::{COPIED_SIZE_MAX, Records};
+use ottla_storage::error::StorageError;
+use ottla_storage::log::Log;
+use ottla_storage::log::reader::{LogRead, LogReadError, LogReadRequest, read_region};
 
 use super::{
     FoundOffset, Isolation, Partition, PartitionRead, ReadRefused, ReadRequest, Reader, Role,
@@ -16,9 +19,6 @@ use crate::replication::follower_session::{FollowerNews, FollowerSession, Key};
 use crate::replication::leadership::succession::LeadershipStatus;
 use crate::replication::outcome;
 use crate::replication::waiting::FetchWaiter;
-use crate::storage::error::StorageError;
-use crate::storage::log::Log;
-use crate::storage::log_reader::{LogRead, LogReadError, LogReadRequest, read_region};
 
 impl Partition {
     /// Checks that this replica can serve a client with the given leader epoch: as the leader or,

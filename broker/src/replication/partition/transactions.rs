@@ -2,16 +2,16 @@
 //! their markers; monitoring asks for those that stay open.
 
 use ottla_common::clock::wall_time_ms;
-use ottla_common::kafka::error_code::ErrorCode;
-use ottla_common::kafka::record_batch::BatchHeader;
-use ottla_common::kafka::records::{BatchOptions, EndTransactionMarker};
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::record_batch::BatchHeader;
+use ottla_protocol::records::{BatchOptions, EndTransactionMarker};
+use ottla_storage::log::AppendOrigin;
+use ottla_storage::log::producers::verification::PlannedWrite;
 
 use super::{
     ACKS_ALL, AppendRefused, AppendRequest, Appended, FirstWrite, Partition, TransactionMarker,
     Verification,
 };
-use crate::storage::log::AppendOrigin;
-use crate::storage::producers::verification::PlannedWrite;
 
 impl Partition {
     /// Whether the transaction of a client's batch is open here, or has to be verified with the
@@ -106,14 +106,14 @@ mod tests {
     use std::time::Duration;
 
     use bytes::Bytes;
-    use ottla_common::kafka::records::BatchBuilder;
     use ottla_common::types::BrokerId;
+    use ottla_protocol::records::BatchBuilder;
     use tokio::time::Instant;
 
     use super::*;
-    use crate::metadata::image::PartitionImage;
     use crate::replication::outcome::{Isolation, ReadRequest, Reader};
     use crate::replication::tests::{followed, led_for_two};
+    use ottla_metadata::image::PartitionImage;
 
     const READ_COMMITTED: ReadRequest = ReadRequest {
         offset: 0,

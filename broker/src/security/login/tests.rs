@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use ottla_common::cluster_tree::ConfigKind;
 use ottla_common::scram::{ScramCredential, ScramMechanism};
+use ottla_metadata::config::BrokerConfig;
+use ottla_metadata::image::Guarded;
 
 use super::super::authenticator::Authenticator;
 use super::super::inter_broker::Secret;
 use super::*;
-use crate::config::BrokerConfig;
-use crate::metadata::image::Guarded;
 
 fn authenticator(lifetime_ms: &str) -> Authenticator {
     let jaas = format!("{} required user_a=a user_b=b;", ottla_common::jaas::PLAIN_MODULE);

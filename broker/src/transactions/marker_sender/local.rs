@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::types::TopicPartition;
+use ottla_protocol::error_code::ErrorCode;
 use tokio::time::Instant;
 
 use crate::groups::Groups;

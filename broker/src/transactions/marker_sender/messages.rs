@@ -5,15 +5,15 @@
 
 use std::collections::BTreeMap;
 
-use ottla_common::kafka::error_code::ErrorCode;
-use ottla_common::kafka::messages::write_txn_markers::request::{
+use ottla_common::types::TopicPartition;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::messages::write_txn_markers::request::{
     WritableTxnMarker, WritableTxnMarkerTopic,
 };
-use ottla_common::kafka::messages::write_txn_markers::response::WritableTxnMarkerResult;
-use ottla_common::kafka::messages::write_txn_markers::{
+use ottla_protocol::messages::write_txn_markers::response::WritableTxnMarkerResult;
+use ottla_protocol::messages::write_txn_markers::{
     WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
-use ottla_common::types::TopicPartition;
 
 use super::queues::Delivery;
 
@@ -72,7 +72,7 @@ pub fn failures(batch: &[Delivery], code: ErrorCode) -> Vec<Vec<ErrorCode>> {
 
 #[cfg(test)]
 mod tests {
-    use ottla_common::kafka::messages::write_txn_markers::response::{
+    use ottla_protocol::messages::write_txn_markers::response::{
         WritableTxnMarkerPartitionResult, WritableTxnMarkerTopicResult,
     };
 

@@ -19,11 +19,11 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_metadata::image::MetadataImage;
+use ottla_protocol::error_code::ErrorCode;
 
 use super::rules::{Destination, MarkerResult, retry_delay_ms};
-use crate::metadata::image::MetadataImage;
 use crate::replication::partition::TransactionMarker;
 use crate::transactions::{MarkerJob, MarkerJobId};
 

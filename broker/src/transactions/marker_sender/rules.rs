@@ -1,9 +1,8 @@
 //! Where a transaction's commit or abort marker is sent, and whether it is sent again. No I/O.
 
-use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::types::{BrokerId, TopicPartition};
-
-use crate::metadata::image::MetadataImage;
+use ottla_metadata::image::MetadataImage;
+use ottla_protocol::error_code::ErrorCode;
 
 /// The delay before the second attempt. It doubles with each further one.
 const RETRY_DELAY_MIN_MS: u64 = 20;

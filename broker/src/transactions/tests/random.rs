@@ -3,7 +3,7 @@
 //! readers rely on: each transaction gets the outcome that was decided for it, on every partition,
 //! before the next one begins.
 
-use ottla_common::kafka::error_code::ErrorCode::{
+use ottla_protocol::error_code::ErrorCode::{
     ConcurrentTransactions, CoordinatorNotAvailable, InvalidProducerIdMapping, InvalidTxnState,
     ProducerFenced,
 };

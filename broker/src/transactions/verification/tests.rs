@@ -1,6 +1,6 @@
 //! The messages to a coordinator, when it is asked again, and the errors for clients.
 
-use ottla_common::kafka::messages::add_partitions_to_txn::response::{
+use ottla_protocol::messages::add_partitions_to_txn::response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
 };
 

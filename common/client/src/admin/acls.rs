@@ -4,13 +4,13 @@ use ottla_common::acl::{
     ANY_CODE, AclBinding, AclEntry, AclFilter, AclOperation, HostPattern, PatternType, Permission,
     ResourcePattern, ResourceType,
 };
-use ottla_common::kafka::client::ClientError;
-use ottla_common::kafka::error_code::ErrorCode;
-use ottla_common::kafka::messages::create_acls::CreateAclsRequest;
-use ottla_common::kafka::messages::create_acls::request::AclCreation;
-use ottla_common::kafka::messages::delete_acls::DeleteAclsRequest;
-use ottla_common::kafka::messages::delete_acls::request::DeleteAclsFilter;
-use ottla_common::kafka::messages::describe_acls::DescribeAclsRequest;
+use ottla_common::kafka_client::ClientError;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::messages::create_acls::CreateAclsRequest;
+use ottla_protocol::messages::create_acls::request::AclCreation;
+use ottla_protocol::messages::delete_acls::DeleteAclsRequest;
+use ottla_protocol::messages::delete_acls::request::DeleteAclsFilter;
+use ottla_protocol::messages::describe_acls::DescribeAclsRequest;
 
 use super::{Admin, check};
 

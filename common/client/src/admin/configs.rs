@@ -2,20 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use ottla_common::kafka::ApiRequest;
-use ottla_common::kafka::client::ClientError;
-use ottla_common::kafka::messages::alter_configs::AlterConfigsRequest;
-use ottla_common::kafka::messages::alter_configs::request as alter;
-use ottla_common::kafka::messages::describe_configs::DescribeConfigsRequest;
-use ottla_common::kafka::messages::describe_configs::request::DescribeConfigsResource;
-use ottla_common::kafka::messages::describe_configs::response::DescribeConfigsResourceResult;
-use ottla_common::kafka::messages::incremental_alter_configs::IncrementalAlterConfigsRequest;
-use ottla_common::kafka::messages::incremental_alter_configs::request as incremental;
-use ottla_common::kafka::messages::list_config_resources::ListConfigResourcesRequest;
+use ottla_common::kafka_client::ClientError;
+use ottla_common::types::BrokerId;
+use ottla_protocol::ApiRequest;
+use ottla_protocol::messages::alter_configs::AlterConfigsRequest;
+use ottla_protocol::messages::alter_configs::request as alter;
+use ottla_protocol::messages::describe_configs::DescribeConfigsRequest;
+use ottla_protocol::messages::describe_configs::request::DescribeConfigsResource;
+use ottla_protocol::messages::describe_configs::response::DescribeConfigsResourceResult;
+use ottla_protocol::messages::incremental_alter_configs::IncrementalAlterConfigsRequest;
+use ottla_protocol::messages::incremental_alter_configs::request as incremental;
+use ottla_protocol::messages::list_config_resources::ListConfigResourcesRequest;
 
 use super::{Admin, Results, check};
-
-use ottla_common::types::BrokerId;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ConfigResourceType {
@@ -365,7 +364,7 @@ fn incremental_wire(change: &ConfigChange) -> incremental::AlterableConfig {
 fn altered(
     resource: ConfigResource,
     code: i16,
-    message: Option<&ottla_common::kafka::wire::KafkaString>,
+    message: Option<&ottla_protocol::wire::KafkaString>,
 ) -> (ConfigResource, Result<(), ClientError>) {
     let error = check(&format!("changing the config of {resource}"), code, message);
     (resource, error)

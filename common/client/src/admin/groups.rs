@@ -2,27 +2,27 @@
 
 use std::collections::BTreeMap;
 
-use ottla_common::kafka::client::{ClientError, Connection};
-use ottla_common::kafka::error_code::ErrorCode;
-use ottla_common::kafka::messages::consumer_group_describe::ConsumerGroupDescribeRequest;
-use ottla_common::kafka::messages::consumer_group_describe::response as described;
-use ottla_common::kafka::messages::delete_groups::DeleteGroupsRequest;
-use ottla_common::kafka::messages::describe_groups::DescribeGroupsRequest;
-use ottla_common::kafka::messages::describe_groups::response::DescribedGroupMember;
-use ottla_common::kafka::messages::list_groups::ListGroupsRequest;
-use ottla_common::kafka::messages::offset_commit::OffsetCommitRequest;
-use ottla_common::kafka::messages::offset_commit::request::{
+use ottla_common::kafka_client::{ClientError, Connection};
+use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::messages::consumer_group_describe::ConsumerGroupDescribeRequest;
+use ottla_protocol::messages::consumer_group_describe::response as described;
+use ottla_protocol::messages::delete_groups::DeleteGroupsRequest;
+use ottla_protocol::messages::describe_groups::DescribeGroupsRequest;
+use ottla_protocol::messages::describe_groups::response::DescribedGroupMember;
+use ottla_protocol::messages::list_groups::ListGroupsRequest;
+use ottla_protocol::messages::offset_commit::OffsetCommitRequest;
+use ottla_protocol::messages::offset_commit::request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use ottla_common::kafka::messages::offset_delete::OffsetDeleteRequest;
-use ottla_common::kafka::messages::offset_delete::request::{
+use ottla_protocol::messages::offset_delete::OffsetDeleteRequest;
+use ottla_protocol::messages::offset_delete::request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
-use ottla_common::kafka::messages::offset_fetch::OffsetFetchRequest;
-use ottla_common::kafka::messages::offset_fetch::request::OffsetFetchRequestGroup;
-use ottla_common::kafka::messages::records::consumer_protocol_assignment as assignment;
-use ottla_common::kafka::wire::{Decode, KafkaString, Reader};
-use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_protocol::messages::offset_fetch::OffsetFetchRequest;
+use ottla_protocol::messages::offset_fetch::request::OffsetFetchRequestGroup;
+use ottla_protocol::messages::records::consumer_protocol_assignment as assignment;
+use ottla_protocol::wire::{Decode, KafkaString, Reader};
 
 use super::{Admin, Results, check};
 use crate::cluster::CoordinatorKind;

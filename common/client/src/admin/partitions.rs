@@ -4,19 +4,19 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use ottla_common::kafka::client::ClientError;
-use ottla_common::kafka::messages::alter_replica_log_dirs::AlterReplicaLogDirsRequest;
-use ottla_common::kafka::messages::alter_replica_log_dirs::request::{
+use ottla_common::kafka_client::ClientError;
+use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_protocol::messages::alter_replica_log_dirs::AlterReplicaLogDirsRequest;
+use ottla_protocol::messages::alter_replica_log_dirs::request::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic,
 };
-use ottla_common::kafka::messages::delete_records::request::{
+use ottla_protocol::messages::delete_records::request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
-use ottla_common::kafka::messages::delete_records::{DeleteRecordsRequest, DeleteRecordsResponse};
-use ottla_common::kafka::messages::describe_log_dirs::DescribeLogDirsRequest;
-use ottla_common::kafka::messages::describe_log_dirs::request::DescribableLogDirTopic;
-use ottla_common::kafka::messages::describe_log_dirs::response::DescribeLogDirsResult;
-use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_protocol::messages::delete_records::{DeleteRecordsRequest, DeleteRecordsResponse};
+use ottla_protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
+use ottla_protocol::messages::describe_log_dirs::request::DescribableLogDirTopic;
+use ottla_protocol::messages::describe_log_dirs::response::DescribeLogDirsResult;
 use tokio::time::Instant;
 
 use super::{Admin, Results, check};
@@ -194,7 +194,7 @@ fn low_watermark(answer: &DeleteRecordsResponse, tp: &TopicPartition) -> Result<
     let Some(found) = partitions.find(|found| found.partition_index == tp.partition) else {
         return Err(ClientError::Refused {
             subject,
-            code: ottla_common::kafka::error_code::ErrorCode::UnknownServerError,
+            code: ottla_protocol::error_code::ErrorCode::UnknownServerError,
             message: Some("missing in the broker's response".to_owned()),
         });
     };

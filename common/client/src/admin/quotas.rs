@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use ottla_common::kafka::client::ClientError;
-use ottla_common::kafka::messages::alter_client_quotas::AlterClientQuotasRequest;
-use ottla_common::kafka::messages::alter_client_quotas::request as alter;
-use ottla_common::kafka::messages::describe_client_quotas::DescribeClientQuotasRequest;
-use ottla_common::kafka::messages::describe_client_quotas::request::ComponentData;
-use ottla_common::kafka::messages::describe_client_quotas::response::EntryData;
+use ottla_common::kafka_client::ClientError;
+use ottla_protocol::messages::alter_client_quotas::AlterClientQuotasRequest;
+use ottla_protocol::messages::alter_client_quotas::request as alter;
+use ottla_protocol::messages::describe_client_quotas::DescribeClientQuotasRequest;
+use ottla_protocol::messages::describe_client_quotas::request::ComponentData;
+use ottla_protocol::messages::describe_client_quotas::response::EntryData;
 
 use super::{Admin, check};
 

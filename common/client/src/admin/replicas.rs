@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use ottla_common::kafka::client::ClientError;
-use ottla_common::kafka::messages::alter_partition_reassignments as reassignments;
-use ottla_common::kafka::messages::alter_partition_reassignments::request::{
+use ottla_common::kafka_client::ClientError;
+use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_protocol::messages::alter_partition_reassignments as reassignments;
+use ottla_protocol::messages::alter_partition_reassignments::request::{
     ReassignablePartition, ReassignableTopic,
 };
-use ottla_common::kafka::messages::elect_leaders::ElectLeadersRequest;
-use ottla_common::kafka::messages::elect_leaders::request::TopicPartitions;
-use ottla_common::kafka::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
-use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_protocol::messages::elect_leaders::ElectLeadersRequest;
+use ottla_protocol::messages::elect_leaders::request::TopicPartitions;
+use ottla_protocol::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
 
 use super::{Admin, Results, check};
 

@@ -1,14 +1,14 @@
 //! Delegation tokens (KIP-48).
 
 use bytes::Bytes;
-use ottla_common::kafka::client::ClientError;
-use ottla_common::kafka::messages::create_delegation_token::CreateDelegationTokenRequest;
-use ottla_common::kafka::messages::create_delegation_token::request::CreatableRenewers;
-use ottla_common::kafka::messages::describe_delegation_token::DescribeDelegationTokenRequest;
-use ottla_common::kafka::messages::describe_delegation_token::request::DescribeDelegationTokenOwner;
-use ottla_common::kafka::messages::expire_delegation_token::ExpireDelegationTokenRequest;
-use ottla_common::kafka::messages::renew_delegation_token::RenewDelegationTokenRequest;
+use ottla_common::kafka_client::ClientError;
 use ottla_common::principal::Principal;
+use ottla_protocol::messages::create_delegation_token::CreateDelegationTokenRequest;
+use ottla_protocol::messages::create_delegation_token::request::CreatableRenewers;
+use ottla_protocol::messages::describe_delegation_token::DescribeDelegationTokenRequest;
+use ottla_protocol::messages::describe_delegation_token::request::DescribeDelegationTokenOwner;
+use ottla_protocol::messages::expire_delegation_token::ExpireDelegationTokenRequest;
+use ottla_protocol::messages::renew_delegation_token::RenewDelegationTokenRequest;
 
 use super::{Admin, check};
 

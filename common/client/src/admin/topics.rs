@@ -3,24 +3,24 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ottla_common::kafka::client::ClientError;
-use ottla_common::kafka::error_code::ErrorCode;
-use ottla_common::kafka::messages::create_partitions::CreatePartitionsRequest;
-use ottla_common::kafka::messages::create_partitions::request::{
+use ottla_common::kafka_client::ClientError;
+use ottla_common::types::{BrokerId, TopicId};
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::messages::create_partitions::CreatePartitionsRequest;
+use ottla_protocol::messages::create_partitions::request::{
     CreatePartitionsAssignment, CreatePartitionsTopic,
 };
-use ottla_common::kafka::messages::create_topics::CreateTopicsRequest;
-use ottla_common::kafka::messages::create_topics::request::{
+use ottla_protocol::messages::create_topics::CreateTopicsRequest;
+use ottla_protocol::messages::create_topics::request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
 };
-use ottla_common::kafka::messages::create_topics::response::CreatableTopicResult;
-use ottla_common::kafka::messages::delete_topics::DeleteTopicsRequest;
-use ottla_common::kafka::messages::delete_topics::request::DeleteTopicState;
-use ottla_common::kafka::messages::describe_topic_partitions::DescribeTopicPartitionsRequest;
-use ottla_common::kafka::messages::describe_topic_partitions::request::{Cursor, TopicRequest};
-use ottla_common::kafka::messages::describe_topic_partitions::response as described;
-use ottla_common::kafka::request::ApiRequest;
-use ottla_common::types::{BrokerId, TopicId};
+use ottla_protocol::messages::create_topics::response::CreatableTopicResult;
+use ottla_protocol::messages::delete_topics::DeleteTopicsRequest;
+use ottla_protocol::messages::delete_topics::request::DeleteTopicState;
+use ottla_protocol::messages::describe_topic_partitions::DescribeTopicPartitionsRequest;
+use ottla_protocol::messages::describe_topic_partitions::request::{Cursor, TopicRequest};
+use ottla_protocol::messages::describe_topic_partitions::response as described;
+use ottla_protocol::request::ApiRequest;
 
 use super::{Admin, Results, check};
 use crate::cluster::TopicMetadata;

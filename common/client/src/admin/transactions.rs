@@ -8,19 +8,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ottla_common::clock;
-use ottla_common::kafka::client::ClientError;
-use ottla_common::kafka::error_code::ErrorCode;
-use ottla_common::kafka::messages::describe_producers::DescribeProducersRequest;
-use ottla_common::kafka::messages::describe_producers::request::TopicRequest;
-use ottla_common::kafka::messages::describe_producers::response::ProducerState;
-use ottla_common::kafka::messages::describe_transactions::DescribeTransactionsRequest;
-use ottla_common::kafka::messages::init_producer_id::InitProducerIdRequest;
-use ottla_common::kafka::messages::list_transactions::ListTransactionsRequest;
-use ottla_common::kafka::messages::write_txn_markers::WriteTxnMarkersRequest;
-use ottla_common::kafka::messages::write_txn_markers::request::{
+use ottla_common::kafka_client::ClientError;
+use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::messages::describe_producers::DescribeProducersRequest;
+use ottla_protocol::messages::describe_producers::request::TopicRequest;
+use ottla_protocol::messages::describe_producers::response::ProducerState;
+use ottla_protocol::messages::describe_transactions::DescribeTransactionsRequest;
+use ottla_protocol::messages::init_producer_id::InitProducerIdRequest;
+use ottla_protocol::messages::list_transactions::ListTransactionsRequest;
+use ottla_protocol::messages::write_txn_markers::WriteTxnMarkersRequest;
+use ottla_protocol::messages::write_txn_markers::request::{
     WritableTxnMarker, WritableTxnMarkerTopic,
 };
-use ottla_common::types::{BrokerId, TopicPartition};
 
 use super::{Admin, check};
 use crate::cluster::CoordinatorKind;

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use ottla_common::kafka::client::ClientError;
-use ottla_common::kafka::error_code::ErrorCode;
-use ottla_common::kafka::messages::alter_user_scram_credentials::AlterUserScramCredentialsRequest;
-use ottla_common::kafka::messages::alter_user_scram_credentials::request::{
+use ottla_common::kafka_client::ClientError;
+use ottla_common::scram::ScramMechanism;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::messages::alter_user_scram_credentials::AlterUserScramCredentialsRequest;
+use ottla_protocol::messages::alter_user_scram_credentials::request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
-use ottla_common::kafka::messages::describe_user_scram_credentials as describe;
-use ottla_common::kafka::messages::describe_user_scram_credentials::request::UserName;
-use ottla_common::scram::ScramMechanism;
+use ottla_protocol::messages::describe_user_scram_credentials as describe;
+use ottla_protocol::messages::describe_user_scram_credentials::request::UserName;
 
 use super::{Admin, check};
 

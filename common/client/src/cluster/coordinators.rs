@@ -1,10 +1,10 @@
 //! Finds the brokers that coordinate groups and transactions, and the cluster's finalized features.
 
-use ottla_common::kafka::client::{ClientError, Connection};
-use ottla_common::kafka::error_code::ErrorCode;
-use ottla_common::kafka::messages::api_versions::ApiVersionsRequest;
-use ottla_common::kafka::messages::find_coordinator::FindCoordinatorRequest;
+use ottla_common::kafka_client::{ClientError, Connection};
 use ottla_common::types::BrokerId;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::messages::api_versions::ApiVersionsRequest;
+use ottla_protocol::messages::find_coordinator::FindCoordinatorRequest;
 
 use super::Cluster;
 

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ottla_common::kafka::client::ClientError;
-use ottla_common::kafka::error_code::ErrorCode;
-use ottla_common::kafka::messages::metadata::MetadataResponse;
-use ottla_common::kafka::messages::metadata::response::{
+use ottla_common::kafka_client::ClientError;
+use ottla_common::types::{BrokerId, TopicId};
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::messages::metadata::MetadataResponse;
+use ottla_protocol::messages::metadata::response::{
     MetadataResponsePartition, MetadataResponseTopic,
 };
-use ottla_common::types::{BrokerId, TopicId};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerNode {
@@ -189,7 +189,7 @@ impl ClusterMetadata {
 }
 
 fn node(
-    broker: &ottla_common::kafka::messages::metadata::response::MetadataResponseBroker,
+    broker: &ottla_protocol::messages::metadata::response::MetadataResponseBroker,
 ) -> BrokerNode {
     BrokerNode {
         id: BrokerId(broker.node_id),

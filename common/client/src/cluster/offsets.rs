@@ -3,13 +3,11 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
-use ottla_common::kafka::client::ClientError;
-use ottla_common::kafka::error_code::ErrorCode;
-use ottla_common::kafka::messages::list_offsets::request::{
-    ListOffsetsPartition, ListOffsetsTopic,
-};
-use ottla_common::kafka::messages::list_offsets::{ListOffsetsRequest, ListOffsetsResponse};
+use ottla_common::kafka_client::ClientError;
 use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::messages::list_offsets::request::{ListOffsetsPartition, ListOffsetsTopic};
+use ottla_protocol::messages::list_offsets::{ListOffsetsRequest, ListOffsetsResponse};
 
 use super::Cluster;
 

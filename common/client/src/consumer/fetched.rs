@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use ottla_common::kafka::record_batch::{BatchError, RecordBatch, batches};
-use ottla_common::kafka::records::{EndTransactionMarker, Record, RecordLimits};
 use ottla_common::types::TopicPartition;
+use ottla_protocol::record_batch::{BatchError, RecordBatch, batches};
+use ottla_protocol::records::{EndTransactionMarker, Record, RecordLimits};
 
 /// Batches of one partition, in order.
 #[derive(Clone, Debug)]
@@ -130,7 +130,7 @@ fn is_abort_marker(batch: &RecordBatch) -> Result<bool, BatchError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ottla_common::kafka::records::{BatchBuilder, BatchOptions};
+    use ottla_protocol::records::{BatchBuilder, BatchOptions};
 
     fn data(base_offset: i64, producer_id: i64, count: i64) -> Bytes {
         let transactional = producer_id >= 0;

@@ -4,35 +4,33 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use ottla_common::kafka::error_code::ErrorCode;
-use ottla_common::kafka::frame::EncodedFrame;
-use ottla_common::kafka::messages::ApiKey;
-use ottla_common::kafka::messages::add_offsets_to_txn::{
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::frame::EncodedFrame;
+use ottla_protocol::messages::ApiKey;
+use ottla_protocol::messages::add_offsets_to_txn::{
     AddOffsetsToTxnRequest, AddOffsetsToTxnResponse,
 };
-use ottla_common::kafka::messages::add_partitions_to_txn::response::{
+use ottla_protocol::messages::add_partitions_to_txn::response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnTopicResult,
 };
-use ottla_common::kafka::messages::add_partitions_to_txn::{
+use ottla_protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
 };
-use ottla_common::kafka::messages::end_txn::{EndTxnRequest, EndTxnResponse};
-use ottla_common::kafka::messages::fetch::response::AbortedTransaction;
-use ottla_common::kafka::messages::find_coordinator::FindCoordinatorResponse;
-use ottla_common::kafka::messages::find_coordinator::response::Coordinator;
-use ottla_common::kafka::messages::init_producer_id::{
-    InitProducerIdRequest, InitProducerIdResponse,
-};
-use ottla_common::kafka::messages::txn_offset_commit::response::{
+use ottla_protocol::messages::end_txn::{EndTxnRequest, EndTxnResponse};
+use ottla_protocol::messages::fetch::response::AbortedTransaction;
+use ottla_protocol::messages::find_coordinator::FindCoordinatorResponse;
+use ottla_protocol::messages::find_coordinator::response::Coordinator;
+use ottla_protocol::messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
+use ottla_protocol::messages::txn_offset_commit::response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
-use ottla_common::kafka::messages::txn_offset_commit::{
+use ottla_protocol::messages::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitResponse,
 };
-use ottla_common::kafka::record_batch::{BatchHeader, RecordBatch};
-use ottla_common::kafka::records::{BatchOptions, EndTransactionMarker};
-use ottla_common::kafka::request::RequestHeader;
-use ottla_common::kafka::wire::{Decode, Reader};
+use ottla_protocol::record_batch::{BatchHeader, RecordBatch};
+use ottla_protocol::records::{BatchOptions, EndTransactionMarker};
+use ottla_protocol::request::RequestHeader;
+use ottla_protocol::wire::{Decode, Reader};
 
 use super::{FakeCluster, Lost, PartitionLog, State, encode};
 

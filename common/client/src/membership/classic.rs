@@ -5,23 +5,23 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_common::kafka::client::ClientError;
-use ottla_common::kafka::error_code::ErrorCode;
-use ottla_common::kafka::messages::ApiKey;
-use ottla_common::kafka::messages::heartbeat::HeartbeatRequest;
-use ottla_common::kafka::messages::join_group::request::JoinGroupRequestProtocol;
-use ottla_common::kafka::messages::join_group::response::JoinGroupResponseMember;
-use ottla_common::kafka::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
-use ottla_common::kafka::messages::leave_group::LeaveGroupRequest;
-use ottla_common::kafka::messages::leave_group::request::MemberIdentity;
-use ottla_common::kafka::messages::records::consumer_protocol_assignment::{
+use ottla_common::kafka_client::ClientError;
+use ottla_common::types::TopicPartition;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::messages::ApiKey;
+use ottla_protocol::messages::heartbeat::HeartbeatRequest;
+use ottla_protocol::messages::join_group::request::JoinGroupRequestProtocol;
+use ottla_protocol::messages::join_group::response::JoinGroupResponseMember;
+use ottla_protocol::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
+use ottla_protocol::messages::leave_group::LeaveGroupRequest;
+use ottla_protocol::messages::leave_group::request::MemberIdentity;
+use ottla_protocol::messages::records::consumer_protocol_assignment::{
     ConsumerProtocolAssignment, TopicPartition as AssignedTopic,
 };
-use ottla_common::kafka::messages::records::consumer_protocol_subscription as subscription;
-use ottla_common::kafka::messages::sync_group::SyncGroupRequest;
-use ottla_common::kafka::messages::sync_group::request::SyncGroupRequestAssignment;
-use ottla_common::kafka::wire::{Decode, Encode, KafkaString, Reader, WireError};
-use ottla_common::types::TopicPartition;
+use ottla_protocol::messages::records::consumer_protocol_subscription as subscription;
+use ottla_protocol::messages::sync_group::SyncGroupRequest;
+use ottla_protocol::messages::sync_group::request::SyncGroupRequestAssignment;
+use ottla_protocol::wire::{Decode, Encode, KafkaString, Reader, WireError};
 
 use super::range::{self, Assignments};
 use super::{HeartbeatResult, Membership};

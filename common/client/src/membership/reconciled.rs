@@ -3,14 +3,14 @@
 
 use std::collections::BTreeMap;
 
-use ottla_common::kafka::client::ClientError;
-use ottla_common::kafka::error_code::ErrorCode;
-use ottla_common::kafka::messages::consumer_group_heartbeat::request::TopicPartitions;
-use ottla_common::kafka::messages::consumer_group_heartbeat::response::Assignment;
-use ottla_common::kafka::messages::consumer_group_heartbeat::{
+use ottla_common::kafka_client::ClientError;
+use ottla_common::types::{TopicId, TopicPartition, Uuid};
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::messages::consumer_group_heartbeat::request::TopicPartitions;
+use ottla_protocol::messages::consumer_group_heartbeat::response::Assignment;
+use ottla_protocol::messages::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
 };
-use ottla_common::types::{TopicId, TopicPartition, Uuid};
 
 use super::{HeartbeatResult, Membership};
 

@@ -10,9 +10,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
-use ottla_common::kafka::client::ClientError;
-use ottla_common::kafka::record_batch::BATCH_HEADER_SIZE;
-use ottla_common::kafka::records::{BatchBuilder, BatchOptions};
+use ottla_common::kafka_client::ClientError;
+use ottla_protocol::record_batch::BATCH_HEADER_SIZE;
+use ottla_protocol::records::{BatchBuilder, BatchOptions};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::time::Instant;

@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use ottla_common::kafka::client::ClientError;
+use ottla_common::kafka_client::ClientError;
 use parking_lot::Mutex;
 
 /// Where a batch was appended.

@@ -4,14 +4,14 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_common::kafka::client::ClientError;
-use ottla_common::kafka::error_code::ErrorCode;
-use ottla_common::kafka::messages::produce::request::{PartitionProduceData, TopicProduceData};
-use ottla_common::kafka::messages::produce::response::PartitionProduceResponse;
-use ottla_common::kafka::messages::produce::{ProduceRequest, ProduceResponse};
-use ottla_common::kafka::record_batch::{BatchError, set_producer};
-use ottla_common::kafka::wire::{KafkaString, Records};
+use ottla_common::kafka_client::ClientError;
 use ottla_common::types::TopicId;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::messages::produce::request::{PartitionProduceData, TopicProduceData};
+use ottla_protocol::messages::produce::response::PartitionProduceResponse;
+use ottla_protocol::messages::produce::{ProduceRequest, ProduceResponse};
+use ottla_protocol::record_batch::{BatchError, set_producer};
+use ottla_protocol::wire::{KafkaString, Records};
 use tokio::time::Instant;
 
 use super::ProducerOptions;

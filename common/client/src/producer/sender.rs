@@ -14,12 +14,10 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use ottla_common::kafka::client::{ClientError, Connection};
-use ottla_common::kafka::messages::init_producer_id::{
-    InitProducerIdRequest, InitProducerIdResponse,
-};
-use ottla_common::kafka::messages::produce::ProduceResponse;
+use ottla_common::kafka_client::{ClientError, Connection};
 use ottla_common::types::BrokerId;
+use ottla_protocol::messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
+use ottla_protocol::messages::produce::ProduceResponse;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -28,7 +26,6 @@ use super::Acks;
 use super::accumulator::{Accumulator, PartitionQueue};
 use super::request::{ReadyBatch, Stamp, produce_request};
 use crate::cluster::{Cluster, ClusterMetadata};
-
 use state::{Broker, Identity, Link, Partition, Refresh};
 use transaction::{Joined, Joining};
 

@@ -14,7 +14,7 @@
 //! - A batch that was given up may be in the log. Then the ones after it keep their sequences, and
 //!   new batches need another producer id.
 
-use ottla_common::kafka::record_batch::increment_sequence;
+use ottla_protocol::record_batch::increment_sequence;
 
 /// How to handle a sequence error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use ottla_common::kafka::client::ClientOptions;
-use ottla_common::kafka::error_code::ErrorCode;
-use ottla_common::kafka::records::RecordLimits;
+use ottla_common::kafka_client::ClientOptions;
 use ottla_common::types::TopicPartition;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::records::RecordLimits;
 
 use super::*;
 use crate::cluster::ClusterOptions;

@@ -17,7 +17,7 @@ mod state;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ottla_common::kafka::client::ClientError;
+use ottla_common::kafka_client::ClientError;
 use ottla_common::types::TopicPartition;
 use parking_lot::{Mutex, MutexGuard};
 

@@ -2,7 +2,7 @@
 //! (its queues, its caches, the JVM) are left out.
 
 use ottla_common::metrics::Durations;
-use ottla_common::open_files::files_allowed;
+use ottla_common::process::open_files::files_allowed;
 
 use super::report::{Report, VERSION};
 use crate::consensus::raft::{MemberRole, ProgressStatus};

@@ -7,7 +7,7 @@ use std::fmt;
 use ottla_common::coordination::protocol::admin::{MemberStatus, Members};
 use ottla_common::http::encode_durations;
 use ottla_common::metrics::Durations;
-use ottla_common::process_metrics::ProcessMetrics;
+use ottla_common::process::process_metrics::ProcessMetrics;
 use ottla_common::types::MemberId;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet, text};

@@ -5,27 +5,21 @@
 use std::collections::BTreeSet;
 
 use ottla_common::cluster_tree::Endpoint;
-use ottla_common::kafka::messages::api_versions::response::ApiVersion;
-use ottla_common::kafka::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
-use ottla_common::kafka::messages::describe_cluster::response::DescribeClusterBroker;
-use ottla_common::kafka::messages::describe_cluster::{
-    DescribeClusterRequest, DescribeClusterResponse,
-};
-use ottla_common::kafka::messages::find_coordinator::response::Coordinator;
-use ottla_common::kafka::messages::find_coordinator::{
-    FindCoordinatorRequest, FindCoordinatorResponse,
-};
-use ottla_common::kafka::messages::init_producer_id::{
-    InitProducerIdRequest, InitProducerIdResponse,
-};
-use ottla_common::kafka::messages::metadata::request::MetadataRequestTopic;
-use ottla_common::kafka::messages::metadata::response::{
+use ottla_common::types::BrokerId;
+use ottla_protocol::messages::api_versions::response::ApiVersion;
+use ottla_protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
+use ottla_protocol::messages::describe_cluster::response::DescribeClusterBroker;
+use ottla_protocol::messages::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
+use ottla_protocol::messages::find_coordinator::response::Coordinator;
+use ottla_protocol::messages::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse};
+use ottla_protocol::messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
+use ottla_protocol::messages::metadata::request::MetadataRequestTopic;
+use ottla_protocol::messages::metadata::response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
-use ottla_common::kafka::messages::metadata::{MetadataRequest, MetadataResponse};
-use ottla_common::kafka::wire::KafkaString;
-use ottla_common::kafka::{ApiKey, ErrorCode};
-use ottla_common::types::BrokerId;
+use ottla_protocol::messages::metadata::{MetadataRequest, MetadataResponse};
+use ottla_protocol::wire::KafkaString;
+use ottla_protocol::{ApiKey, ErrorCode};
 
 use super::APIS;
 use super::directory::{Directory, Partition, Topic};

@@ -4,17 +4,17 @@ use std::net::SocketAddr;
 
 use ottla_common::cluster_tree::*;
 use ottla_common::coordination::protocol::{Acl, CreateMode, Op, Request as ClientRequest};
-use ottla_common::kafka::messages::api_versions::ApiVersionsRequest;
-use ottla_common::kafka::messages::describe_cluster::DescribeClusterRequest;
-use ottla_common::kafka::messages::fetch::FetchRequest;
-use ottla_common::kafka::messages::find_coordinator::FindCoordinatorRequest;
-use ottla_common::kafka::messages::init_producer_id::InitProducerIdRequest;
-use ottla_common::kafka::messages::metadata::MetadataRequest;
-use ottla_common::kafka::messages::metadata::request::MetadataRequestTopic;
-use ottla_common::kafka::request::{ApiRequest, encode_request};
-use ottla_common::kafka::response::decode_response;
-use ottla_common::kafka::{ApiKey, ErrorCode};
 use ottla_common::types::{BrokerId, TopicId, Uuid};
+use ottla_protocol::messages::api_versions::ApiVersionsRequest;
+use ottla_protocol::messages::describe_cluster::DescribeClusterRequest;
+use ottla_protocol::messages::fetch::FetchRequest;
+use ottla_protocol::messages::find_coordinator::FindCoordinatorRequest;
+use ottla_protocol::messages::init_producer_id::InitProducerIdRequest;
+use ottla_protocol::messages::metadata::MetadataRequest;
+use ottla_protocol::messages::metadata::request::MetadataRequestTopic;
+use ottla_protocol::request::{ApiRequest, encode_request};
+use ottla_protocol::response::decode_response;
+use ottla_protocol::{ApiKey, ErrorCode};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -157,7 +157,7 @@ async fn a_client_is_told_the_brokers_and_the_leaders_in_every_version() {
 #[tokio::test]
 async fn topics_are_found_by_name_and_id_and_none_is_created() {
     let (member, mut client) = member().await;
-    let found = |response: &ottla_common::kafka::messages::metadata::MetadataResponse| {
+    let found = |response: &ottla_protocol::messages::metadata::MetadataResponse| {
         let topic = &response.topics[0];
         let name = topic.name.as_ref().map(|name| name.as_str().to_owned());
         (ErrorCode::from_code(topic.error_code), name)

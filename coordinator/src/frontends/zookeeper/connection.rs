@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use ottla_common::coordination::protocol::CoordinationError;
-use ottla_common::held_memory::UNIT_SIZE;
+use ottla_common::process::held_memory::UNIT_SIZE;
 use ottla_common::types::SessionId;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::Instant;

@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 use ottla_client::admin::NewTopic;
 use ottla_common::config::{parse_duration_ms, parse_size_bytes};
-use ottla_common::kafka::compression::Compression;
+use ottla_protocol::compression::Compression;
 
 use super::key_values::pairs;
 use crate::context::Context;

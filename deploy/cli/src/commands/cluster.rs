@@ -5,8 +5,8 @@ pub(super) mod status;
 
 use clap::Subcommand;
 use ottla_client::admin::Admin;
-use ottla_common::kafka::messages::ApiKey;
 use ottla_common::types::BrokerId;
+use ottla_protocol::messages::ApiKey;
 use serde_json::{Value, json};
 
 use crate::context::Context;

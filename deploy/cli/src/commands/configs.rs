@@ -4,8 +4,8 @@ use clap::{Subcommand, ValueEnum};
 use ottla_client::admin::{
     Admin, ConfigChange, ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource,
 };
-use ottla_common::kafka::client::ClientError;
-use ottla_common::kafka::error_code::ErrorCode;
+use ottla_common::kafka_client::ClientError;
+use ottla_protocol::error_code::ErrorCode;
 
 use super::key_values::pairs;
 use crate::context::Context;

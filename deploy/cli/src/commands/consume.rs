@@ -13,9 +13,9 @@ use ottla_client::admin::Admin;
 use ottla_client::cluster::{Cluster, Isolation};
 use ottla_client::consumer::{Consumer, ConsumerOptions, FetchedPartition, OffsetReset, Position};
 use ottla_client::membership::GroupProtocol;
-use ottla_common::kafka::record_batch::BatchHeader;
-use ottla_common::kafka::records::{RecordLimits, RecordView};
 use ottla_common::types::TopicPartition;
+use ottla_protocol::record_batch::BatchHeader;
+use ottla_protocol::records::{RecordLimits, RecordView};
 use tokio::time::Instant;
 
 use crate::context::Context;

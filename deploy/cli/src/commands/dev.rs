@@ -8,17 +8,18 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use clap::Args;
 use ottla_broker::broker::{Broker, RunningBroker};
-use ottla_broker::config::broker::BrokerConfig;
 use ottla_common::config::{Settings, Source};
-use ottla_common::freed_memory;
+use ottla_common::logging;
+use ottla_common::logging::LogFormat;
 use ottla_common::net::{SERVERS_PORTS, free_ports};
+use ottla_common::process::freed_memory;
 use ottla_common::shutdown::{Shutdown, signalled};
-use ottla_common::telemetry::{self, LogFormat};
 use ottla_common::types::MemberId;
 use ottla_coordinator::config::members::ConfiguredMember;
 use ottla_coordinator::server::{
     Config as CoordinatorConfig, Error as ServerError, RunningServer, Server,
 };
+use ottla_metadata::config::broker::BrokerConfig;
 
 use super::secure::{Addresses, LocalSecurity};
 use crate::output::{Output, misuse};
@@ -64,7 +65,7 @@ pub struct DevArguments {
 pub async fn run(output: Output, arguments: DevArguments) -> anyhow::Result<()> {
     freed_memory::keep_returning();
     let began = Instant::now();
-    telemetry::start(LogFormat::Text, "warn")?;
+    logging::start(LogFormat::Text, "warn")?;
     let coordinator_shutdown = Shutdown::new();
     let is_secure = arguments.secure || LocalSecurity::exists(&arguments.dir);
     let security = is_secure.then(|| LocalSecurity::open(&arguments.dir)).transpose()?;

@@ -15,10 +15,10 @@ use bytes::Bytes;
 use clap::Args;
 use ottla_client::producer::{Acks, ProducerOptions, ProducerRecord, TransactionError};
 use ottla_common::config::parse_size_bytes;
-use ottla_common::kafka::client::ClientError;
-use ottla_common::kafka::compression::Compression;
-use ottla_common::kafka::error_code::ErrorCode;
-use ottla_common::kafka::records::RecordHeader;
+use ottla_common::kafka_client::ClientError;
+use ottla_protocol::compression::Compression;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::records::RecordHeader;
 use tokio::io::AsyncReadExt as _;
 
 use crate::context::Context;

@@ -11,13 +11,13 @@ use std::sync::Arc;
 use clap::{Args, Subcommand};
 use ottla_client::admin::{Admin, ConfigResource, ConfigSource, NewPartitions, NewTopic};
 use ottla_client::cluster::{Cluster, TopicMetadata};
-use ottla_common::kafka::client::ClientError;
-use ottla_common::kafka::error_code::ErrorCode;
-pub use ottla_common::kafka::messages::describe_topic_partitions::response::{
+use ottla_common::kafka_client::ClientError;
+use ottla_common::types::BrokerId;
+use ottla_protocol::error_code::ErrorCode;
+pub use ottla_protocol::messages::describe_topic_partitions::response::{
     DescribeTopicPartitionsResponsePartition as Partition,
     DescribeTopicPartitionsResponseTopic as Topic,
 };
-use ottla_common::types::BrokerId;
 use serde_json::{Value, json};
 
 use super::configs;

@@ -13,10 +13,10 @@ use ottla_client::admin::{Admin, HangingTransaction, TransactionDescription, Tra
 use ottla_client::cluster::TopicMetadata;
 use ottla_common::clock::wall_time_ms;
 use ottla_common::config::parse_duration_ms;
-use ottla_common::kafka::client::ClientError;
-use ottla_common::kafka::error_code::ErrorCode;
-use ottla_common::kafka::messages::describe_producers::response::ProducerState;
+use ottla_common::kafka_client::ClientError;
 use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::messages::describe_producers::response::ProducerState;
 use serde_json::{Value, json};
 
 use super::groups::reset::selected_partitions;

@@ -9,7 +9,7 @@ use ottla_client::admin::{
     Admin, ConfigChange, ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource,
 };
 use ottla_common::config::Settings;
-use ottla_common::kafka::client::ClientError;
+use ottla_common::kafka_client::ClientError;
 
 use super::client_options::CommonArguments;
 use super::quotas::Entities;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use ottla_client::producer::{ProducerOptions, ProducerRecord};
-use ottla_common::kafka::records::RecordHeader;
+use ottla_protocol::records::RecordHeader;
 
 use super::client_options::CommonArguments;
 use crate::commands::produce::{

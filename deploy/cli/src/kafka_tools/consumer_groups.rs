@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use clap::Parser;
 use ottla_client::admin::{Admin, ListedGroup};
-use ottla_common::kafka::client::ClientError;
+use ottla_common::kafka_client::ClientError;
 use ottla_common::types::TopicPartition;
 
 use super::client_options::CommonArguments;
@@ -150,7 +150,7 @@ fn print_error(message: impl Display) -> anyhow::Result<()> {
 pub async fn run(arguments: &ConsumerGroups) -> anyhow::Result<()> {
     check(arguments)?;
     if let Some(regex) = &arguments.validate_regex {
-        return match ottla_broker::groups::consumer::subscription::compile(regex) {
+        return match ottla_groups::consumer::subscription::compile(regex) {
             Ok(_) => print(format_args!("The regular expression `{regex}` is valid.")),
             Err(error) => {
                 print(format_args!("The regular expression `{regex}` is invalid: {error}."))

@@ -6,10 +6,10 @@ use std::fmt::Display;
 
 use clap::{Args, Parser, Subcommand};
 use ottla_client::cluster::Cluster;
-use ottla_common::kafka::error_code::ErrorCode;
-use ottla_common::kafka::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
-use ottla_common::kafka::messages::update_features::UpdateFeaturesRequest;
-use ottla_common::kafka::messages::update_features::request::FeatureUpdateKey;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
+use ottla_protocol::messages::update_features::UpdateFeaturesRequest;
+use ottla_protocol::messages::update_features::request::FeatureUpdateKey;
 
 use super::AlreadyPrinted;
 use super::client_options::CommonArguments;

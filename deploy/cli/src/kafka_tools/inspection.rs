@@ -7,7 +7,7 @@
 
 use clap::{Parser, Subcommand};
 use ottla_client::admin::Admin;
-use ottla_common::kafka::messages::ApiKey;
+use ottla_protocol::messages::ApiKey;
 use serde::Serialize;
 
 use super::client_options::CommonArguments;

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use clap::{Parser, ValueEnum};
 use ottla_client::admin::{Admin, ElectionType};
-use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::types::TopicPartition;
+use ottla_protocol::error_code::ErrorCode;
 use serde::Deserialize;
 
 use super::client_options::CommonArguments;

@@ -5,13 +5,13 @@ use std::fmt::Display;
 use clap::{Args, Parser, Subcommand};
 use ottla_client::admin::Admin;
 use ottla_common::clock::wall_time_ms;
-use ottla_common::kafka::client::ClientError;
-use ottla_common::kafka::error_code::ErrorCode;
-use ottla_common::kafka::messages::describe_quorum::response::{PartitionData, ReplicaState};
-use ottla_common::kafka::messages::describe_quorum::{
+use ottla_common::kafka_client::ClientError;
+use ottla_common::types::Uuid;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::messages::describe_quorum::response::{PartitionData, ReplicaState};
+use ottla_protocol::messages::describe_quorum::{
     DescribeQuorumRequest, DescribeQuorumResponse, request,
 };
-use ottla_common::types::Uuid;
 
 use super::client_options::CommonArguments;
 use super::print_table;

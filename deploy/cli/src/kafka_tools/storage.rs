@@ -5,9 +5,9 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Parser, Subcommand};
-use ottla_broker::config::broker::BrokerConfig;
 use ottla_common::config::Settings;
 use ottla_common::types::Uuid;
+use ottla_metadata::config::broker::BrokerConfig;
 
 use crate::output::{Output, misuse};
 

@@ -9,9 +9,9 @@ use clap::Parser;
 use ottla_client::admin::{
     Admin, ConfigEntry, ConfigResource, ConfigSource, NewTopic, OngoingReassignment,
 };
-use ottla_common::kafka::client::ClientError;
-use ottla_common::kafka::error_code::ErrorCode;
+use ottla_common::kafka_client::ClientError;
 use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_protocol::error_code::ErrorCode;
 
 use super::client_options::CommonArguments;
 use super::{AlreadyPrinted, TopicPattern, check_options, message_of};

@@ -9,8 +9,8 @@ use clap::{Args, Parser, Subcommand};
 use ottla_client::admin::{Admin, OpenTransaction, TransactionFilter};
 use ottla_client::cluster::TopicMetadata;
 use ottla_common::clock::wall_time_ms;
-use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_protocol::error_code::ErrorCode;
 
 use super::client_options::CommonArguments;
 use super::{AlreadyPrinted, message_of, print_table};

@@ -7,19 +7,15 @@
 
 use std::sync::Arc;
 
-use ottla_broker::internal_topics::machine::Effects;
 use ottla_broker::internal_topics::timers::Timers;
-use ottla_broker::internal_topics::{
-    Ids, LogPosition, Now, Record, StateMachine, Ticket, TimerChange,
-};
-use ottla_broker::metadata::features::{FinalizedLevels, TRANSACTION_VERSION};
-use ottla_broker::metadata::image::MetadataImage;
 use ottla_broker::transactions::settings::TransactionSettings;
 use ottla_broker::transactions::shard::TransactionTimer;
 use ottla_broker::transactions::{TransactionRefusal, TransactionShard, TransactionTurn};
-use ottla_common::kafka::messages::records::transaction_log::{
-    TransactionLogKey, TransactionLogValue,
-};
+use ottla_groups::machine::Effects;
+use ottla_groups::machine::{Ids, LogPosition, Now, Record, StateMachine, Ticket, TimerChange};
+use ottla_metadata::features::{FinalizedLevels, TRANSACTION_VERSION};
+use ottla_metadata::image::MetadataImage;
+use ottla_protocol::messages::records::transaction_log::{TransactionLogKey, TransactionLogValue};
 
 use super::replicated_log::ReplicatedLog;
 use super::*;

@@ -4,17 +4,17 @@
 use std::sync::Arc;
 
 use ottla_broker::error::producer_error_code;
-use ottla_broker::groups::settings::GroupSettings;
-use ottla_broker::groups::shard::{Commit, FetchedOffset, GroupShard, GroupTurn, OffsetToCommit};
-use ottla_broker::internal_topics::{Ids, LogPosition, Now, Record, StateMachine};
 use ottla_broker::replication::partition::TransactionMarker;
-use ottla_broker::storage::aborted_index::AbortedEntry;
-use ottla_broker::storage::error::ProducerError;
-use ottla_broker::storage::producers::marker::Marker;
-use ottla_broker::storage::producers::verification::PlannedWrite;
-use ottla_broker::storage::producers::{AppendChecks, ProducerBatch, ProducerState};
-use ottla_common::kafka::record_batch::BatchHeader;
 use ottla_common::types::Uuid;
+use ottla_groups::machine::{Ids, LogPosition, Now, Record, StateMachine};
+use ottla_groups::settings::GroupSettings;
+use ottla_groups::shard::{Commit, FetchedOffset, GroupShard, GroupTurn, OffsetToCommit};
+use ottla_protocol::record_batch::BatchHeader;
+use ottla_storage::error::ProducerError;
+use ottla_storage::log::producers::marker::Marker;
+use ottla_storage::log::producers::verification::PlannedWrite;
+use ottla_storage::log::producers::{AppendChecks, ProducerBatch, ProducerState};
+use ottla_storage::segment::aborted_index::AbortedEntry;
 
 use super::replicated_log::ReplicatedLog;
 use super::*;

@@ -1,9 +1,9 @@
 //! The tests play the marker sender: they take requests and reports, and answer them.
 
 use ottla_common::types::{Uuid, Zxid};
+use ottla_metadata::image::{BrokerImage, PartitionImage, TopicImage};
 
 use super::*;
-use crate::metadata::image::{BrokerImage, PartitionImage, TopicImage};
 
 const OWN: BrokerId = BrokerId(1);
 const OTHER: BrokerId = BrokerId(2);

@@ -6,12 +6,12 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
-use ottla_common::kafka::client::ClientError;
-use ottla_common::kafka::error_code::ErrorCode;
-use ottla_common::kafka::messages::fetch::FetchResponse;
-use ottla_common::kafka::messages::fetch::response::PartitionData;
-use ottla_common::kafka::wire::Records;
+use ottla_common::kafka_client::ClientError;
 use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::messages::fetch::FetchResponse;
+use ottla_protocol::messages::fetch::response::PartitionData;
+use ottla_protocol::wire::Records;
 use tokio::time::Instant;
 
 use super::super::fetched::{FetchedPartition, visible};

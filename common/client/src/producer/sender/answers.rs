@@ -4,11 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_common::kafka::client::{ClientError, Connection};
-use ottla_common::kafka::error_code::ErrorCode;
-use ottla_common::kafka::messages::init_producer_id::InitProducerIdResponse;
-use ottla_common::kafka::messages::produce::ProduceResponse;
+use ottla_common::kafka_client::{ClientError, Connection};
 use ottla_common::types::BrokerId;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::messages::init_producer_id::InitProducerIdResponse;
+use ottla_protocol::messages::produce::ProduceResponse;
 use tokio::time::Instant;
 
 use super::super::delivery::Settled;

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_common::kafka::client::{ClientError, Connection};
+use ottla_common::kafka_client::{ClientError, Connection};
 use ottla_common::types::BrokerId;
 use tokio::time::Instant;
 

@@ -5,9 +5,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ottla_common::kafka::client::ClientError;
-use ottla_common::kafka::error_code::ErrorCode;
+use ottla_common::kafka_client::ClientError;
 use ottla_common::types::TopicPartition;
+use ottla_protocol::error_code::ErrorCode;
 use tokio::time::Instant;
 
 use super::super::delivery::SettledOnDrop;

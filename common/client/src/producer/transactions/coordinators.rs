@@ -8,25 +8,25 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ottla_common::kafka::client::{ClientError, Connection};
-use ottla_common::kafka::error_code::ErrorCode;
-use ottla_common::kafka::messages::ApiKey;
-use ottla_common::kafka::messages::add_offsets_to_txn::AddOffsetsToTxnRequest;
-use ottla_common::kafka::messages::add_partitions_to_txn::request::AddPartitionsToTxnTopic;
-use ottla_common::kafka::messages::add_partitions_to_txn::{
+use ottla_common::kafka_client::{ClientError, Connection};
+use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::messages::ApiKey;
+use ottla_protocol::messages::add_offsets_to_txn::AddOffsetsToTxnRequest;
+use ottla_protocol::messages::add_partitions_to_txn::request::AddPartitionsToTxnTopic;
+use ottla_protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
 };
-use ottla_common::kafka::messages::end_txn::EndTxnRequest;
-use ottla_common::kafka::messages::init_producer_id::InitProducerIdRequest;
-use ottla_common::kafka::messages::txn_offset_commit::request::{
+use ottla_protocol::messages::end_txn::EndTxnRequest;
+use ottla_protocol::messages::init_producer_id::InitProducerIdRequest;
+use ottla_protocol::messages::txn_offset_commit::request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
-use ottla_common::kafka::messages::txn_offset_commit::{
+use ottla_protocol::messages::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitResponse,
 };
-use ottla_common::kafka::request::ApiRequest;
-use ottla_common::kafka::wire::KafkaString;
-use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_protocol::request::ApiRequest;
+use ottla_protocol::wire::KafkaString;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -353,7 +353,7 @@ fn error_of_offsets(answer: &TxnOffsetCommitResponse) -> i16 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ottla_common::kafka::messages::add_partitions_to_txn::response::{
+    use ottla_protocol::messages::add_partitions_to_txn::response::{
         AddPartitionsToTxnPartitionResult, AddPartitionsToTxnTopicResult,
     };
 

@@ -1,7 +1,7 @@
 //! The errors of transactions: which end only the transaction, and which the producer.
 
-use ottla_common::kafka::client::ClientError;
-use ottla_common::kafka::error_code::ErrorCode;
+use ottla_common::kafka_client::ClientError;
+use ottla_protocol::error_code::ErrorCode;
 
 /// Why a call of a transactional producer failed, and so what the caller can do.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -6,8 +6,8 @@
 //!       └───────────── after an abort in the older protocol, or a change of protocol ◄───────┘
 //! ```
 
-use ottla_common::kafka::client::ClientError;
-use ottla_common::kafka::error_code::ErrorCode;
+use ottla_common::kafka_client::ClientError;
+use ottla_protocol::error_code::ErrorCode;
 
 use super::super::request::ProducerIdentity;
 use super::errors::{RefusedBy, TransactionError, is_fatal};

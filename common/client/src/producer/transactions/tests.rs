@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use ottla_common::kafka::client::ClientOptions;
-use ottla_common::kafka::error_code::ErrorCode;
-use ottla_common::kafka::messages::ApiKey;
-use ottla_common::kafka::records::RecordLimits;
+use ottla_common::kafka_client::ClientOptions;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::messages::ApiKey;
+use ottla_protocol::records::RecordLimits;
 
 use super::*;
 use crate::cluster::{ClusterOptions, Isolation};

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use clap::Args;
-use ottla_common::kafka::client::{ClientOptions, Connection};
+use ottla_common::kafka_client::{ClientOptions, Connection};
 use serde_json::json;
 use tokio::task::JoinSet;
 

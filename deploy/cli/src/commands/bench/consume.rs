@@ -8,16 +8,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use ottla_client::cluster::{Cluster, TopicMetadata};
-use ottla_common::kafka::error_code::ErrorCode;
-use ottla_common::kafka::messages::fetch::request::{FetchPartition, FetchTopic};
-use ottla_common::kafka::messages::fetch::response::PartitionData;
-use ottla_common::kafka::messages::fetch::{FetchRequest, FetchResponse};
-use ottla_common::kafka::messages::list_offsets::ListOffsetsRequest;
-use ottla_common::kafka::messages::list_offsets::request::{
-    ListOffsetsPartition, ListOffsetsTopic,
-};
-use ottla_common::kafka::record_batch::batches;
-use ottla_common::kafka::records::RecordLimits;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::messages::fetch::request::{FetchPartition, FetchTopic};
+use ottla_protocol::messages::fetch::response::PartitionData;
+use ottla_protocol::messages::fetch::{FetchRequest, FetchResponse};
+use ottla_protocol::messages::list_offsets::ListOffsetsRequest;
+use ottla_protocol::messages::list_offsets::request::{ListOffsetsPartition, ListOffsetsTopic};
+use ottla_protocol::record_batch::batches;
+use ottla_protocol::records::RecordLimits;
 use serde_json::json;
 use tokio::task::JoinSet;
 

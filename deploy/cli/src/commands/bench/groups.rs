@@ -18,7 +18,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use ottla_client::admin::{Admin, NewTopic};
 use ottla_client::cluster::Cluster;
 use ottla_client::membership::{GroupProtocol, Membership, MembershipOptions};
-use ottla_common::kafka::client::{ClientOptions, Connection};
+use ottla_common::kafka_client::{ClientOptions, Connection};
 use serde::Serialize;
 use tokio::sync::watch;
 use tokio::task::JoinSet;

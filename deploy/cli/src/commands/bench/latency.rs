@@ -8,16 +8,16 @@ use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use ottla_client::cluster::TopicMetadata;
 use ottla_common::clock;
-use ottla_common::kafka::client::Connection;
-use ottla_common::kafka::error_code::ErrorCode;
-use ottla_common::kafka::messages::fetch::FetchRequest;
-use ottla_common::kafka::messages::fetch::request::{FetchPartition, FetchTopic};
-use ottla_common::kafka::messages::produce::ProduceRequest;
-use ottla_common::kafka::messages::produce::request::{PartitionProduceData, TopicProduceData};
-use ottla_common::kafka::record_batch::batches;
-use ottla_common::kafka::records::{BatchBuilder, BatchOptions, RecordLimits};
-use ottla_common::kafka::wire::Records;
+use ottla_common::kafka_client::Connection;
 use ottla_common::tasks;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::messages::fetch::FetchRequest;
+use ottla_protocol::messages::fetch::request::{FetchPartition, FetchTopic};
+use ottla_protocol::messages::produce::ProduceRequest;
+use ottla_protocol::messages::produce::request::{PartitionProduceData, TopicProduceData};
+use ottla_protocol::record_batch::batches;
+use ottla_protocol::records::{BatchBuilder, BatchOptions, RecordLimits};
+use ottla_protocol::wire::Records;
 use serde_json::json;
 use tokio::sync::mpsc;
 
@@ -157,7 +157,7 @@ async fn send(
     let acknowledged = tasks::spawn(async move {
         let mut latency = Histogram::default();
         while let Some((pending, due)) = waiting.recv().await {
-            let pending: ottla_common::kafka::client::Pending<ProduceRequest> = pending;
+            let pending: ottla_common::kafka_client::Pending<ProduceRequest> = pending;
             let due: Instant = due;
             let response = pending.await?;
             for answer in response.responses.iter().flat_map(|topic| &topic.partition_responses) {

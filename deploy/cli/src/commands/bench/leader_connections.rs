@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use ottla_client::cluster::{Cluster, TopicMetadata};
-use ottla_common::kafka::client::{ClientOptions, Connection};
+use ottla_common::kafka_client::{ClientOptions, Connection};
 use ottla_common::types::BrokerId;
 
 use super::ExtentArguments;

@@ -4,9 +4,9 @@
 use anyhow::Context;
 use bytes::{Bytes, BytesMut};
 use ottla_common::clock;
-use ottla_common::kafka::compression::Compression;
-use ottla_common::kafka::record_batch::{BATCH_HEADER_SIZE, BatchHeader, checksum, set_crc};
-use ottla_common::kafka::records::{BatchBuilder, BatchOptions};
+use ottla_protocol::compression::Compression;
+use ottla_protocol::record_batch::{BATCH_HEADER_SIZE, BatchHeader, checksum, set_crc};
+use ottla_protocol::records::{BatchBuilder, BatchOptions};
 
 /// The number of different batches, so that compression gets varied data.
 const DISTINCT_BATCHES: usize = 8;
@@ -92,7 +92,7 @@ fn build_batch(
 
 #[cfg(test)]
 mod tests {
-    use ottla_common::kafka::record_batch::RecordBatch;
+    use ottla_protocol::record_batch::RecordBatch;
 
     use super::*;
 

@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use ottla_client::cluster::{Cluster, TopicMetadata};
-use ottla_common::kafka::client::{ClientError, Pending};
-use ottla_common::kafka::error_code::ErrorCode;
-use ottla_common::kafka::messages::init_producer_id::InitProducerIdRequest;
-use ottla_common::kafka::messages::produce::request::{PartitionProduceData, TopicProduceData};
-use ottla_common::kafka::messages::produce::{ProduceRequest, ProduceResponse};
-use ottla_common::kafka::record_batch::increment_sequence;
-use ottla_common::kafka::wire::Records;
+use ottla_common::kafka_client::{ClientError, Pending};
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::messages::init_producer_id::InitProducerIdRequest;
+use ottla_protocol::messages::produce::request::{PartitionProduceData, TopicProduceData};
+use ottla_protocol::messages::produce::{ProduceRequest, ProduceResponse};
+use ottla_protocol::record_batch::increment_sequence;
+use ottla_protocol::wire::Records;
 use serde_json::json;
 use tokio::task::JoinSet;
 

@@ -15,7 +15,7 @@ use futures_util::FutureExt;
 use ottla_client::cluster::Cluster;
 use ottla_client::producer::{Delivered, Delivery, Producer, ProducerOptions, ProducerRecord};
 use ottla_common::config::parse_duration_ms;
-use ottla_common::kafka::client::ClientError;
+use ottla_common::kafka_client::ClientError;
 use serde_json::json;
 use tokio::task::JoinSet;
 

@@ -10,8 +10,8 @@ use ottla_client::admin::{Admin, ConfigChange, ConfigResource, ConfigSource, Ong
 use ottla_common::cluster_tree::{ConfigKind, ConfigOverrides};
 use ottla_common::coordination::client::CoordinationClientError;
 use ottla_common::coordination::protocol::CoordinationError;
-use ottla_common::kafka::ErrorCode;
 use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_protocol::ErrorCode;
 use serde_json::json;
 
 use super::CORDON;

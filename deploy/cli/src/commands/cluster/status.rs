@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use anyhow::Context;
 use ottla_client::admin::{Admin, ConfigResource};
-use ottla_common::kafka::{metadata_age, open_listeners};
 use ottla_common::types::BrokerId;
+use ottla_protocol::{metadata_age, open_listeners};
 use serde_json::{Value, json};
 
 use crate::commands::configs;

@@ -172,9 +172,9 @@ fn insert(object: &mut Map<String, Value>, name: &str, bytes: Option<&[u8]>) {
 
 #[cfg(test)]
 mod tests {
-    use ottla_common::kafka::record_batch::RecordBatch;
-    use ottla_common::kafka::records::{BatchBuilder, BatchOptions, RecordHeader, RecordLimits};
     use ottla_common::types::TopicPartition;
+    use ottla_protocol::record_batch::RecordBatch;
+    use ottla_protocol::records::{BatchBuilder, BatchOptions, RecordHeader, RecordLimits};
 
     use super::*;
 

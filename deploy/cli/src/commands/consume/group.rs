@@ -12,11 +12,11 @@ use ottla_client::admin::Admin;
 use ottla_client::cluster::Cluster;
 use ottla_client::consumer::{Consumer, Position};
 use ottla_client::membership::{GroupProtocol, HeartbeatResult, Membership, MembershipOptions};
-use ottla_common::kafka::client::{ClientError, ClientOptions, Connection};
-use ottla_common::kafka::error_code::ErrorCode;
-use ottla_common::kafka::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
+use ottla_common::kafka_client::{ClientError, ClientOptions, Connection};
 use ottla_common::shutdown::signalled;
 use ottla_common::types::TopicPartition;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use tokio::time::Instant;
 
 use super::{Finished, LATEST, Reading, Shown, Start, offsets, partitions, print, starts};

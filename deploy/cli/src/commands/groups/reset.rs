@@ -9,9 +9,9 @@ use anyhow::{Context as _, ensure};
 use clap::Args;
 use ottla_client::admin::Admin;
 use ottla_client::cluster::{EARLIEST_TIMESTAMP, Isolation, LATEST_TIMESTAMP};
-use ottla_common::kafka::client::ClientError;
-use ottla_common::kafka::error_code::ErrorCode;
+use ottla_common::kafka_client::ClientError;
 use ottla_common::types::TopicPartition;
+use ottla_protocol::error_code::ErrorCode;
 use serde_json::json;
 
 use crate::files;

@@ -8,10 +8,10 @@ use std::path::Path;
 
 use anyhow::Context;
 use bytes::BytesMut;
-use ottla_common::kafka::record_batch::{
+use ottla_protocol::record_batch::{
     BATCH_HEADER_SIZE, BatchHeader, RecordBatch, TimestampType, increment_sequence,
 };
-use ottla_common::kafka::records::{EndTransactionMarker, RecordLimits, RecordView};
+use ottla_protocol::records::{EndTransactionMarker, RecordLimits, RecordView};
 use serde_json::json;
 
 use super::{DumpOptions, Printer, offset_in_name};
@@ -244,7 +244,7 @@ fn print_record_json(
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use ottla_common::kafka::records::{BatchBuilder, BatchOptions};
+    use ottla_protocol::records::{BatchBuilder, BatchOptions};
 
     use super::*;
     use crate::commands::log::IndexDump;

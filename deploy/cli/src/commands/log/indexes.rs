@@ -9,9 +9,9 @@ use std::path::Path;
 
 use anyhow::Context;
 use bytes::{Buf, Bytes};
-use ottla_common::kafka::messages::records::aborted_txn::AbortedTxn;
-use ottla_common::kafka::record_batch::{BATCH_HEADER_SIZE, BatchHeader};
-use ottla_common::kafka::wire::{Decode, Reader};
+use ottla_protocol::messages::records::aborted_txn::AbortedTxn;
+use ottla_protocol::record_batch::{BATCH_HEADER_SIZE, BatchHeader};
+use ottla_protocol::wire::{Decode, Reader};
 use serde_json::json;
 
 use super::{IndexDump, Printer, offset_in_name};

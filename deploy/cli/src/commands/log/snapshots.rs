@@ -4,9 +4,9 @@
 use std::path::Path;
 
 use bytes::{Buf, Bytes};
-use ottla_common::kafka::messages::records::producer_snapshot::ProducerSnapshot;
-use ottla_common::kafka::record_batch::increment_sequence;
-use ottla_common::kafka::wire::{Decode, Reader};
+use ottla_protocol::messages::records::producer_snapshot::ProducerSnapshot;
+use ottla_protocol::record_batch::increment_sequence;
+use ottla_protocol::wire::{Decode, Reader};
 use serde_json::json;
 
 use super::Printer;

@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use ottla_client::producer::ProducerRecord;
-use ottla_common::kafka::records::RecordHeader;
+use ottla_protocol::records::RecordHeader;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
 

@@ -8,7 +8,7 @@ use anyhow::bail;
 use futures_util::FutureExt;
 use ottla_client::cluster::Cluster;
 use ottla_client::producer::{Delivery, Producer, ProducerOptions, ProducerRecord};
-use ottla_common::kafka::client::ClientError;
+use ottla_common::kafka_client::ClientError;
 use ottla_common::shutdown::signalled;
 
 use super::transactions::{InputTransactions, TransactionArguments};

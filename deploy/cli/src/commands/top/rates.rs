@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use ottla_client::admin::Admin;
-use ottla_common::kafka::traffic::{self, Traffic, TrafficReport};
 use ottla_common::types::BrokerId;
+use ottla_protocol::traffic;
+use ottla_protocol::traffic::{Traffic, TrafficReport};
 use serde::Serialize;
 
 /// How long a broker may take, so that one that hangs does not freeze the screen.

@@ -2,8 +2,8 @@
 
 use clap::Args;
 use ottla_client::admin::{Admin, ElectionType};
-use ottla_common::kafka::error_code::ErrorCode;
 use ottla_common::types::TopicPartition;
+use ottla_protocol::error_code::ErrorCode;
 
 use super::describe;
 use crate::output::{Output, misuse};

@@ -5,9 +5,9 @@ use std::fmt;
 use std::time::Duration;
 
 use ottla_client::admin::Admin;
-use ottla_common::kafka::client::ClientError;
-use ottla_common::kafka::error_code::ErrorCode;
+use ottla_common::kafka_client::ClientError;
 use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_protocol::error_code::ErrorCode;
 
 use super::plan::Replica;
 

@@ -5,7 +5,7 @@ use std::fmt;
 use std::path::Path;
 
 use anyhow::Context;
-use ottla_broker::handlers::topics::is_valid_name;
+use ottla_broker::handlers::shared::topics::is_valid_name;
 use ottla_common::types::{BrokerId, TopicPartition};
 use serde::{Deserialize, Serialize};
 

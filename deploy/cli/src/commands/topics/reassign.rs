@@ -9,7 +9,7 @@ use anyhow::Context as _;
 use clap::Args;
 use ottla_broker::controller::placement::{PlacementRequest, ReplicaCandidate, place};
 use ottla_client::admin::{Admin, OngoingReassignment};
-use ottla_common::kafka::client::ClientError;
+use ottla_common::kafka_client::ClientError;
 use ottla_common::types::{BrokerId, TopicPartition};
 
 use super::log_dirs::{self, DirectoryMove};

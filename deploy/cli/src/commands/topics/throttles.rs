@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_client::admin::{Admin, ConfigChange, ConfigResource, OngoingReassignment};
-use ottla_common::kafka::client::ClientError;
+use ottla_common::kafka_client::ClientError;
 use ottla_common::types::BrokerId;
 
 use super::described;

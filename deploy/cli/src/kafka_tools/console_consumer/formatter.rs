@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use ottla_common::kafka::record_batch::TimestampType;
+use ottla_protocol::record_batch::TimestampType;
 
 use super::deserializer::Deserializer;
 use crate::commands::consume::Shown;
@@ -161,9 +161,9 @@ impl Formatter {
 
 #[cfg(test)]
 mod tests {
-    use ottla_common::kafka::record_batch::RecordBatch;
-    use ottla_common::kafka::records::{BatchBuilder, BatchOptions, RecordHeader, RecordLimits};
     use ottla_common::types::TopicPartition;
+    use ottla_protocol::record_batch::RecordBatch;
+    use ottla_protocol::records::{BatchBuilder, BatchOptions, RecordHeader, RecordLimits};
 
     use super::*;
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_client::membership::{HeartbeatResult, Membership};
-use ottla_common::kafka::client::ClientError;
+use ottla_common::kafka_client::ClientError;
 use ottla_common::types::TopicPartition;
 use parking_lot::Mutex;
 use tokio::sync::watch;

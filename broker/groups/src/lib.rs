@@ -1,0 +1,24 @@
+//! The group coordinator: groups and their committed offsets, as pure state machines that
+//! the broker runs over the partitions of `__consumer_offsets`.
+//!
+//! - `machine`: what a state machine over an internal topic is. Transactions are one too.
+//! - `shard`: the state machine of one partition, with all of its groups. Finds the group of a
+//!   request and carries out its decision.
+//! - `decision`: the shape that all kinds of groups share, and how to add one.
+//! - `classic`: groups of the classic protocol.
+//! - `consumer`: groups of the consumer protocol (KIP-848), with its `assignors`.
+//! - `consumer_protocol`: what consumers exchange through classic groups.
+//! - `offsets`, `records`: committed offsets, and the formats in the log.
+
+#![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
+
+pub mod assignors;
+pub mod classic;
+pub mod consumer;
+pub mod consumer_protocol;
+pub mod decision;
+pub mod machine;
+pub mod offsets;
+pub mod records;
+pub mod settings;
+pub mod shard;

@@ -1,0 +1,322 @@
+//! The offsets of all groups of a shard: committed ones, and those of open transactions.
+//!
+//! A shard is the state of one partition of `__consumer_offsets`. It changes these offsets only by
+//! replaying that partition's records and transaction markers.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use ottla_common::types::TopicId;
+use ottla_protocol::messages::records::offset_commit::{OffsetCommitKey, OffsetCommitValue};
+
+use crate::machine::{LogPosition, Producer};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CommittedOffset {
+    /// The next offset to consume.
+    pub offset: i64,
+    /// The leader epoch of the last consumed record; -1 if the client did not send it.
+    pub leader_epoch: i32,
+    /// Any text that the client has sent with the offset.
+    pub metadata: Arc<str>,
+    /// Wall time.
+    pub committed_at_ms: i64,
+    /// The expiry time, if an old client has set one.
+    pub expires_at_ms: Option<i64>,
+    /// Zero if it is unknown.
+    pub topic_id: TopicId,
+    /// The offset of its record in `__consumer_offsets`. Decides which of two commits is later.
+    record_offset: i64,
+}
+
+impl CommittedOffset {
+    fn new(value: &OffsetCommitValue, record_offset: i64) -> Self {
+        Self {
+            offset: value.offset,
+            leader_epoch: value.leader_epoch,
+            metadata: value.metadata.as_str().into(),
+            committed_at_ms: value.commit_timestamp,
+            expires_at_ms: Some(value.expire_timestamp).filter(|at_ms| *at_ms != -1),
+            topic_id: value.topic_id,
+            record_offset,
+        }
+    }
+
+    /// Whether the offset belongs to an earlier topic of the same name.
+    pub fn is_of_another(&self, topic_id: TopicId) -> bool {
+        !self.topic_id.is_zero() && self.topic_id != topic_id
+    }
+}
+
+/// Topic → partition → value.
+type ByTopic<V> = BTreeMap<Arc<str>, BTreeMap<i32, V>>;
+
+/// Group → topic → partition → value. Has no empty maps.
+type ByGroup<V> = BTreeMap<Arc<str>, ByTopic<V>>;
+
+/// The offsets of one group: topic → partition → offset.
+pub type OffsetsByTopic = ByTopic<CommittedOffset>;
+
+#[derive(Debug, Default)]
+pub struct GroupOffsets {
+    committed: ByGroup<CommittedOffset>,
+    /// Offsets in open transactions, by producer id. The epoch does not count: the marker that ends
+    /// the transaction may have a later one.
+    pending: BTreeMap<i64, ByGroup<CommittedOffset>>,
+    /// The producers in `pending` for each partition, so that a lookup does not go through all open
+    /// transactions.
+    producers: ByGroup<BTreeSet<i64>>,
+}
+
+/// A partition whose offset a group commits.
+#[derive(Clone, Copy, Debug)]
+struct GroupPartition<'a> {
+    group: &'a str,
+    topic: &'a str,
+    partition: i32,
+}
+
+impl GroupOffsets {
+    /// Applies a record. Without a value it deletes the offset.
+    pub fn replay(
+        &mut self,
+        key: &OffsetCommitKey,
+        value: Option<&OffsetCommitValue>,
+        position: LogPosition,
+    ) {
+        let at = GroupPartition { group: &key.group, topic: &key.topic, partition: key.partition };
+        let Some(value) = value else { return self.delete(at) };
+        let offset = CommittedOffset::new(value, position.offset);
+        let Some(producer) = position.transaction else {
+            return insert(&mut self.committed, at, offset);
+        };
+        insert(self.pending.entry(producer.id).or_default(), at, offset);
+        let mut producers = remove(&mut self.producers, at).unwrap_or_default();
+        producers.insert(producer.id);
+        insert(&mut self.producers, at, producers);
+    }
+
+    /// Deletes an offset, and those in open transactions, whose end must not restore it.
+    fn delete(&mut self, at: GroupPartition<'_>) {
+        remove(&mut self.committed, at);
+        for producer_id in remove(&mut self.producers, at).unwrap_or_default() {
+            let Some(groups) = self.pending.get_mut(&producer_id) else { continue };
+            remove(groups, at);
+            if groups.is_empty() {
+                self.pending.remove(&producer_id);
+            }
+        }
+    }
+
+    /// Applies the commit or abort of a transaction.
+    pub fn end_transaction(&mut self, producer: Producer, is_committed: bool) {
+        for (group, topics) in self.pending.remove(&producer.id).unwrap_or_default() {
+            for (topic, partitions) in topics {
+                for (partition, offset) in partitions {
+                    let at = GroupPartition { group: &group, topic: &topic, partition };
+                    let mut others = remove(&mut self.producers, at).unwrap_or_default();
+                    others.remove(&producer.id);
+                    if !others.is_empty() {
+                        insert(&mut self.producers, at, others);
+                    }
+                    // The later record in the log wins, whichever transaction ends first.
+                    let known_at = find(&self.committed, at).map(|known| known.record_offset);
+                    if is_committed && known_at < Some(offset.record_offset) {
+                        insert(&mut self.committed, at, offset);
+                    }
+                }
+            }
+        }
+    }
+
+    /// The committed offset.
+    pub fn get(&self, group: &str, topic: &str, partition: i32) -> Option<&CommittedOffset> {
+        find(&self.committed, GroupPartition { group, topic, partition })
+    }
+
+    /// The committed offset and those in open transactions.
+    pub fn get_all(&self, group: &str, topic: &str, partition: i32) -> Vec<&CommittedOffset> {
+        let at = GroupPartition { group, topic, partition };
+        let producers = find(&self.producers, at).into_iter().flatten();
+        let pending = producers.filter_map(|producer_id| find(self.pending.get(producer_id)?, at));
+        find(&self.committed, at).into_iter().chain(pending).collect()
+    }
+
+    /// The committed offsets of a group.
+    pub fn of_group(&self, group: &str) -> Option<&OffsetsByTopic> {
+        self.committed.get(group)
+    }
+
+    /// All groups with offsets, committed or in open transactions.
+    pub fn groups(&self) -> impl Iterator<Item = &Arc<str>> {
+        let is_new = move |group: &&Arc<str>| !self.committed.contains_key(*group);
+        let pending = self.producers.keys().filter(is_new);
+        self.committed.keys().chain(pending)
+    }
+
+    /// Whether an open transaction has an offset of this partition.
+    pub fn is_pending(&self, group: &str, topic: &str, partition: i32) -> bool {
+        find(&self.producers, GroupPartition { group, topic, partition }).is_some()
+    }
+
+    /// Whether an open transaction has an offset of this group.
+    pub fn has_open_transaction(&self, group: &str) -> bool {
+        self.producers.contains_key(group)
+    }
+
+    /// All partitions with an offset of this group, committed or in an open transaction, in order.
+    pub fn partitions(&self, group: &str) -> Vec<(Arc<str>, i32)> {
+        let committed = partitions_of(self.committed.get(group));
+        let mut partitions: Vec<_> =
+            committed.chain(partitions_of(self.producers.get(group))).collect();
+        partitions.sort_unstable();
+        partitions.dedup();
+        partitions
+    }
+}
+
+fn partitions_of<V>(topics: Option<&ByTopic<V>>) -> impl Iterator<Item = (Arc<str>, i32)> {
+    let topics = topics.into_iter().flatten();
+    topics.flat_map(|(topic, partitions)| partitions.keys().map(move |p| (topic.clone(), *p)))
+}
+
+fn find<'a, V>(groups: &'a ByGroup<V>, at: GroupPartition<'_>) -> Option<&'a V> {
+    groups.get(at.group)?.get(at.topic)?.get(&at.partition)
+}
+
+fn insert<V>(groups: &mut ByGroup<V>, at: GroupPartition<'_>, value: V) {
+    let topics = match groups.get_mut(at.group) {
+        Some(topics) => topics,
+        None => groups.entry(at.group.into()).or_default(),
+    };
+    let partitions = match topics.get_mut(at.topic) {
+        Some(partitions) => partitions,
+        None => topics.entry(at.topic.into()).or_default(),
+    };
+    partitions.insert(at.partition, value);
+}
+
+fn remove<V>(groups: &mut ByGroup<V>, at: GroupPartition<'_>) -> Option<V> {
+    let topics = groups.get_mut(at.group)?;
+    let partitions = topics.get_mut(at.topic)?;
+    let removed = partitions.remove(&at.partition);
+    if partitions.is_empty() {
+        topics.remove(at.topic);
+    }
+    if topics.is_empty() {
+        groups.remove(at.group);
+    }
+    removed
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn position(offset: i64, producer: Option<i64>) -> LogPosition {
+        let transaction = producer.map(|id| Producer { id, epoch: 0 });
+        LogPosition { offset, timestamp_ms: 0, transaction }
+    }
+
+    fn key(partition: i32) -> OffsetCommitKey {
+        OffsetCommitKey { group: "g".into(), topic: "t".into(), partition }
+    }
+
+    fn value(offset: i64) -> OffsetCommitValue {
+        OffsetCommitValue { offset, ..OffsetCommitValue::default() }
+    }
+
+    fn offset(offsets: &GroupOffsets, partition: i32) -> Option<i64> {
+        offsets.get("g", "t", partition).map(|offset| offset.offset)
+    }
+
+    #[test]
+    fn an_offset_in_a_transaction_takes_effect_with_its_commit() {
+        let mut offsets = GroupOffsets::default();
+        offsets.replay(&key(0), Some(&value(5)), position(0, None));
+        offsets.replay(&key(0), Some(&value(7)), position(1, Some(9)));
+        assert_eq!(offset(&offsets, 0), Some(5));
+        assert!(offsets.is_pending("g", "t", 0) && offsets.has_open_transaction("g"));
+        offsets.end_transaction(Producer { id: 9, epoch: 0 }, true);
+        assert_eq!(offset(&offsets, 0), Some(7));
+        assert!(!offsets.has_open_transaction("g"));
+    }
+
+    #[test]
+    fn a_transaction_does_not_overwrite_a_later_commit() {
+        let mut offsets = GroupOffsets::default();
+        offsets.replay(&key(0), Some(&value(7)), position(1, Some(9)));
+        offsets.replay(&key(0), Some(&value(8)), position(2, None));
+        offsets.end_transaction(Producer { id: 9, epoch: 0 }, true);
+        assert_eq!(offset(&offsets, 0), Some(8));
+        offsets.replay(&key(0), Some(&value(9)), position(3, Some(9)));
+        offsets.end_transaction(Producer { id: 9, epoch: 0 }, false);
+        assert_eq!(offset(&offsets, 0), Some(8));
+    }
+
+    #[test]
+    fn the_marker_may_have_a_later_epoch_than_the_offsets() {
+        let mut offsets = GroupOffsets::default();
+        offsets.replay(&key(0), Some(&value(7)), position(0, Some(9)));
+        offsets.end_transaction(Producer { id: 9, epoch: 1 }, true);
+        assert_eq!(offset(&offsets, 0), Some(7));
+    }
+
+    #[test]
+    fn transactions_of_several_producers_do_not_affect_each_other() {
+        let mut offsets = GroupOffsets::default();
+        offsets.replay(&key(0), Some(&value(7)), position(0, Some(8)));
+        offsets.replay(&key(0), Some(&value(8)), position(1, Some(9)));
+        assert_eq!(offsets.get_all("g", "t", 0).len(), 2);
+        offsets.end_transaction(Producer { id: 9, epoch: 0 }, true);
+        assert!(offsets.is_pending("g", "t", 0), "producer 8 has not finished");
+        // The record of the first transaction is the older one, although it ends later.
+        offsets.end_transaction(Producer { id: 8, epoch: 0 }, true);
+        assert_eq!(offset(&offsets, 0), Some(8));
+        assert!(!offsets.is_pending("g", "t", 0) && !offsets.has_open_transaction("g"));
+    }
+
+    #[test]
+    fn the_last_offset_of_a_transaction_counts() {
+        let mut offsets = GroupOffsets::default();
+        offsets.replay(&key(0), Some(&value(7)), position(0, Some(9)));
+        offsets.replay(&key(0), Some(&value(5)), position(1, Some(9)));
+        offsets.end_transaction(Producer { id: 9, epoch: 0 }, true);
+        assert_eq!(offset(&offsets, 0), Some(5));
+    }
+
+    #[test]
+    fn a_deleted_offset_does_not_come_back_with_a_commit() {
+        let mut offsets = GroupOffsets::default();
+        offsets.replay(&key(0), Some(&value(5)), position(0, None));
+        offsets.replay(&key(0), Some(&value(7)), position(1, Some(9)));
+        offsets.replay(&key(1), Some(&value(8)), position(2, Some(9)));
+        offsets.replay(&key(0), None, position(3, None));
+        assert!(!offsets.is_pending("g", "t", 0) && offsets.is_pending("g", "t", 1));
+        offsets.end_transaction(Producer { id: 9, epoch: 0 }, true);
+        assert_eq!((offset(&offsets, 0), offset(&offsets, 1)), (None, Some(8)));
+    }
+
+    #[test]
+    fn groups_with_committed_and_pending_offsets_are_listed_once() {
+        let mut offsets = GroupOffsets::default();
+        offsets.replay(&key(0), Some(&value(5)), position(0, None));
+        offsets.replay(&key(0), Some(&value(7)), position(1, Some(9)));
+        let other = OffsetCommitKey { group: "h".into(), ..key(0) };
+        offsets.replay(&other, Some(&value(7)), position(2, Some(9)));
+        let groups: Vec<&str> = offsets.groups().map(|group| &**group).collect();
+        assert_eq!(groups, ["g", "h"]);
+    }
+
+    #[test]
+    fn deleting_the_last_offset_removes_the_group() {
+        let mut offsets = GroupOffsets::default();
+        offsets.replay(&key(0), Some(&value(5)), position(0, None));
+        offsets.replay(&key(1), Some(&value(6)), position(1, Some(9)));
+        assert_eq!(offsets.partitions("g"), [("t".into(), 0), ("t".into(), 1)]);
+        offsets.replay(&key(0), None, position(2, None));
+        offsets.replay(&key(1), None, position(3, None));
+        assert!(offsets.partitions("g").is_empty() && offsets.groups().next().is_none());
+        assert!(!offsets.has_open_transaction("g"));
+    }
+}

@@ -1,0 +1,129 @@
+//! Generates `docs/configuration.md` from the key tables, for `cargo dev docs`.
+
+use std::fmt::Write;
+
+use super::dynamic::changes_at_run_time;
+use super::keys::retired::{self, Retired};
+use super::keys::{self, ConfigKey, Effect, Update};
+
+const HEAD: &str = "\
+# Configuration of the broker
+
+`cargo dev docs` generates this page from the key tables in `broker/metadata/src/config/keys/`.
+
+A broker reads its configs from a file (`--config server.properties`), from environment variables
+(`OTTLA_BROKER_LOG_DIRS` for `log.dirs`) and from flags (`--override log.dirs=/data`). Flags
+override environment variables, which override the file, even if they use different names for one
+setting, such as `log.retention.hours` and `log.retention.ms`. Configs that are set at run time
+(`ottla configs`) override all of them.
+
+All configs of Apache Kafka 4.4 are accepted. At startup, the broker logs a warning for those that
+have no effect. If there are errors, it lists all of them with their files and lines, and exits.
+
+To limit a single listener, put `listener.name.<listener>.` before `max.connections` or
+`max.connection.creation.rate`.
+
+The column *at run time* says whether a config can be changed without a restart: for all brokers, or
+for one broker at a time.
+";
+
+const COLUMNS: &str = "\n| key | type | default | at run time | |\n|---|---|---|---|---|\n";
+
+pub fn page() -> String {
+    let mut page = HEAD.to_owned();
+    for (title, table) in keys::SECTIONS {
+        let works = table.iter().filter(|key| key.effect == Effect::Works);
+        section(&mut page, title, works, broker_update);
+    }
+    let ignored = |key: &&ConfigKey| key.effect != Effect::Works;
+    let mut without: Vec<&ConfigKey> = keys::broker_keys().filter(ignored).collect();
+    without.sort_by_key(|key| (key.effect.reason(), key.name));
+    section(&mut page, "Broker configs without effect", without, broker_update);
+    let mut topic: Vec<&ConfigKey> = keys::topic_keys().collect();
+    topic.sort_by_key(|key| (key.effect.reason(), key.name));
+    section(&mut page, "Configs of topics", topic, |_| "yes");
+    section(&mut page, "Configs of consumer groups", keys::group_keys(), |_| "yes");
+    older_keys(&mut page);
+    page
+}
+
+fn section<'a>(
+    page: &mut String,
+    title: &str,
+    keys: impl IntoIterator<Item = &'a ConfigKey>,
+    update: fn(&ConfigKey) -> &'static str,
+) {
+    let mut keys = keys.into_iter().peekable();
+    if keys.peek().is_none() {
+        return;
+    }
+    let _ = write!(page, "\n## {title}\n{COLUMNS}");
+    for key in keys {
+        let default = match key.default {
+            None => String::new(),
+            Some("") => "empty".to_owned(),
+            Some(text) => format!("`{text}`"),
+        };
+        let about = match key.effect {
+            Effect::Works => key.doc.to_owned(),
+            Effect::Ignored(reason) => format!("No effect: {reason}."),
+            Effect::Refused(reason) => format!("Refused: {reason}."),
+        };
+        let (name, kind) = (key.name, key.kind.name().to_lowercase());
+        let _ = writeln!(page, "| `{name}` | {kind} | {default} | {} | {about} |", update(key));
+    }
+}
+
+fn broker_update(key: &ConfigKey) -> &'static str {
+    match key.update {
+        _ if !changes_at_run_time(key) || key.name.starts_with("ssl.") => "no",
+        Update::PerBroker => "one broker",
+        Update::ClusterWide | Update::ReadOnly => "yes",
+    }
+}
+
+fn older_keys(page: &mut String) {
+    page.push_str(
+        "\n## Keys of older Kafkas and of plug-ins\n\n\
+         Kafka 4.4 does not know these keys. A broker still starts if its file contains them.\n\n\
+         | key | |\n|---|---|\n",
+    );
+    let prefixes = retired::PREFIXES.map(|(prefix, retired)| (format!("{prefix}*"), retired));
+    let names = retired::NAMES.map(|(name, retired)| (name.to_owned(), retired));
+    let mut all: Vec<_> = names.into_iter().chain(prefixes).collect();
+    all.sort_by(|one, other| one.0.cmp(&other.0));
+    for (name, retired) in all {
+        let about = match retired {
+            Retired::TakenAs(keys) => {
+                let keys: Vec<String> = keys.iter().map(|key| format!("`{key}`")).collect();
+                format!("Taken as {}, if that is not set.", keys.join(" and "))
+            }
+            Retired::PartOf(key) => format!("Taken for a PLAINTEXT `{key}`, if that is not set."),
+            Retired::Ignored(reason) => format!("No effect: {reason}."),
+        };
+        let _ = writeln!(page, "| `{name}` | {about} |");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_page_in_the_repository_is_current() {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration.md");
+        let written = std::fs::read_to_string(path).unwrap_or_default();
+        assert!(written == page(), "docs/configuration.md is not current: cargo dev docs");
+    }
+
+    #[test]
+    fn every_key_is_on_the_page_once() {
+        let page = page();
+        for key in keys::broker_keys() {
+            let row = format!("\n| `{}` | ", key.name);
+            let topic = usize::from(keys::topic_key(key.name).is_some());
+            assert_eq!(page.matches(&row).count(), 1 + topic, "{}", key.name);
+        }
+        assert!(page.lines().all(|line| !line.starts_with('|') || !line.contains("..")));
+    }
+}

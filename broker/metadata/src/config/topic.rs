@@ -1,0 +1,249 @@
+//! The typed topic configs.
+
+use ottla_protocol::compression::Compression;
+use ottla_protocol::record_batch::TimestampType;
+
+use super::keys::{self, Value};
+use super::{BrokerLayers, Overrides, topic_value};
+
+/// When a produce with `acks=all` is acknowledged (`acks.all.durability`). Kafka only has
+/// `PageCache`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum AcksAllDurability {
+    /// When it is on disk on all in-sync replicas. Survives a power failure of all brokers.
+    #[default]
+    Disk,
+    /// When it is in the page cache of all in-sync replicas.
+    PageCache,
+}
+
+/// The codec in which batches are stored (`compression.type`).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum CompressionType {
+    /// The producer's codec.
+    #[default]
+    Producer,
+    /// This codec; other batches are recompressed. `uncompressed` is [`Compression::None`].
+    Fixed(Compression),
+}
+
+/// The effective configs of a topic. Fields are named like their keys.
+#[derive(Clone, Debug, PartialEq)]
+pub struct TopicConfig {
+    /// Whether `cleanup.policy` contains `delete`. Without `delete` and `compact`, records are kept
+    /// forever.
+    pub cleanup_delete: bool,
+    /// Whether `cleanup.policy` contains `compact`.
+    pub cleanup_compact: bool,
+    /// -1 for gzip's default.
+    pub compression_gzip_level: i32,
+    pub compression_zstd_level: i32,
+    pub compression_type: CompressionType,
+    /// How long tombstones are kept after compaction.
+    pub delete_retention_ms: i64,
+    /// How long deleted files are kept.
+    pub file_delete_delay_ms: i64,
+    /// The number of records after which the log is flushed.
+    pub flush_messages: i64,
+    /// The time after which records are flushed.
+    pub flush_ms: i64,
+    /// Bytes of the log between two index entries.
+    pub index_interval_bytes: i32,
+    /// The maximum time before a record is compacted.
+    pub max_compaction_lag_ms: i64,
+    /// The maximum size of a record in a compressed batch after decompression.
+    pub max_decompressed_message_bytes: i32,
+    /// The maximum size of a batch.
+    pub max_message_bytes: i32,
+    /// How far a timestamp may be ahead of the broker's clock.
+    pub message_timestamp_after_max_ms: i64,
+    /// How far a timestamp may be behind the broker's clock.
+    pub message_timestamp_before_max_ms: i64,
+    pub message_timestamp_type: TimestampType,
+    /// The fraction of the log that must be dirty before it is cleaned.
+    pub min_cleanable_dirty_ratio: f64,
+    /// The minimum time before a record is compacted.
+    pub min_compaction_lag_ms: i64,
+    /// The number of in-sync replicas that `acks=all` requires.
+    pub min_insync_replicas: i32,
+    /// Whether new segment files are allocated at their full size.
+    pub preallocate: bool,
+    /// The size of a partition beyond which its oldest segments are deleted; -1 for no limit.
+    pub retention_bytes: i64,
+    /// The age at which segments are deleted; -1 for no limit.
+    pub retention_ms: i64,
+    /// The maximum size of a segment.
+    pub segment_bytes: i32,
+    /// The maximum size of an offset index, in bytes.
+    pub segment_index_bytes: i32,
+    /// The maximum random reduction of `segment_ms`.
+    pub segment_jitter_ms: i64,
+    /// The age at which a new segment is started.
+    pub segment_ms: i64,
+    /// Whether a replica outside the ISR may become the leader.
+    pub unclean_leader_election_enable: bool,
+    pub acks_all_durability: AcksAllDurability,
+}
+
+impl TopicConfig {
+    /// The effective configs of a topic with these settings, on a broker with those layers.
+    pub fn effective(topic: &Overrides, layers: &BrokerLayers<'_>) -> Self {
+        let read = Read { topic, layers };
+        let cleanup = read.list("cleanup.policy");
+        // As in Kafka, this key for tests overrides segment.bytes and has no minimum.
+        let segment_bytes = match topic.contains_key("internal.segment.bytes") {
+            true => read.int("internal.segment.bytes"),
+            false => read.int("segment.bytes"),
+        };
+        Self {
+            cleanup_delete: cleanup.iter().any(|policy| policy == "delete"),
+            cleanup_compact: cleanup.iter().any(|policy| policy == "compact"),
+            compression_gzip_level: read.int("compression.gzip.level"),
+            compression_zstd_level: read.int("compression.zstd.level"),
+            compression_type: compression_type(&read.text("compression.type")),
+            delete_retention_ms: read.long("delete.retention.ms"),
+            file_delete_delay_ms: read.long("file.delete.delay.ms"),
+            flush_messages: read.long("flush.messages"),
+            flush_ms: read.long("flush.ms"),
+            index_interval_bytes: read.int("index.interval.bytes"),
+            max_compaction_lag_ms: read.long("max.compaction.lag.ms"),
+            max_decompressed_message_bytes: read.int("max.decompressed.message.bytes"),
+            max_message_bytes: read.int("max.message.bytes"),
+            message_timestamp_after_max_ms: read.long("message.timestamp.after.max.ms"),
+            message_timestamp_before_max_ms: read.long("message.timestamp.before.max.ms"),
+            message_timestamp_type: match read.text("message.timestamp.type").as_str() {
+                "LogAppendTime" => TimestampType::LogAppendTime,
+                _ => TimestampType::CreateTime,
+            },
+            min_cleanable_dirty_ratio: read.double("min.cleanable.dirty.ratio"),
+            min_compaction_lag_ms: read.long("min.compaction.lag.ms"),
+            min_insync_replicas: read.int("min.insync.replicas"),
+            preallocate: read.boolean("preallocate"),
+            retention_bytes: read.long("retention.bytes"),
+            retention_ms: read.long("retention.ms"),
+            segment_bytes,
+            segment_index_bytes: read.int("segment.index.bytes"),
+            segment_jitter_ms: read.long("segment.jitter.ms"),
+            segment_ms: read.long("segment.ms"),
+            unclean_leader_election_enable: read.boolean("unclean.leader.election.enable"),
+            acks_all_durability: match read.text("acks.all.durability").as_str() {
+                "page-cache" => AcksAllDurability::PageCache,
+                _ => AcksAllDurability::Disk,
+            },
+        }
+    }
+}
+
+/// Kafka's defaults.
+impl Default for TopicConfig {
+    fn default() -> Self {
+        let none = Overrides::new();
+        Self::effective(&none, &BrokerLayers { own: &none, all: &none, file: &none })
+    }
+}
+
+fn compression_type(text: &str) -> CompressionType {
+    match text {
+        "uncompressed" => CompressionType::Fixed(Compression::None),
+        "gzip" => CompressionType::Fixed(Compression::Gzip),
+        "snappy" => CompressionType::Fixed(Compression::Snappy),
+        "lz4" => CompressionType::Fixed(Compression::Lz4),
+        "zstd" => CompressionType::Fixed(Compression::Zstd),
+        _ => CompressionType::Producer,
+    }
+}
+
+/// Reads values by key. A wrong key or type is a bug in this file, which the test of the defaults
+/// would find, so the methods panic.
+struct Read<'a> {
+    topic: &'a Overrides,
+    layers: &'a BrokerLayers<'a>,
+}
+
+impl Read<'_> {
+    fn value(&self, name: &str) -> Option<Value> {
+        topic_value(keys::topic_key(name)?, self.topic, self.layers)
+    }
+
+    fn long(&self, name: &str) -> i64 {
+        match self.value(name) {
+            Some(Value::Integer(number)) => number,
+            other => unreachable!("{name} is {other:?}"),
+        }
+    }
+
+    fn int(&self, name: &str) -> i32 {
+        let number = self.long(name);
+        i32::try_from(number).unwrap_or(if number < 0 { i32::MIN } else { i32::MAX })
+    }
+
+    fn double(&self, name: &str) -> f64 {
+        match self.value(name) {
+            Some(Value::Double(number)) => number,
+            other => unreachable!("{name} is {other:?}"),
+        }
+    }
+
+    fn boolean(&self, name: &str) -> bool {
+        match self.value(name) {
+            Some(Value::Boolean(value)) => value,
+            other => unreachable!("{name} is {other:?}"),
+        }
+    }
+
+    fn text(&self, name: &str) -> String {
+        match self.value(name) {
+            Some(Value::Text(text)) => text,
+            other => unreachable!("{name} is {other:?}"),
+        }
+    }
+
+    fn list(&self, name: &str) -> Vec<String> {
+        match self.value(name) {
+            Some(Value::List(list)) => list,
+            other => unreachable!("{name} is {other:?}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn effective(entries: &[(&str, &str)]) -> TopicConfig {
+        let none = Overrides::new();
+        let topic = entries.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
+        let layers = BrokerLayers { own: &none, all: &none, file: &none };
+        TopicConfig::effective(&topic.collect(), &layers)
+    }
+
+    #[test]
+    fn defaults_are_kafkas() {
+        let config = TopicConfig::default();
+        assert!(config.cleanup_delete && !config.cleanup_compact && !config.preallocate);
+        assert_eq!(config.compression_type, CompressionType::Producer);
+        assert_eq!(config.max_message_bytes, 1_048_588);
+        assert_eq!(config.segment_bytes, 1 << 30);
+        assert_eq!((config.retention_ms, config.retention_bytes), (604_800_000, -1));
+        assert_eq!((config.flush_messages, config.flush_ms), (i64::MAX, i64::MAX));
+        assert_eq!(config.message_timestamp_type, TimestampType::CreateTime);
+        assert_eq!(config.acks_all_durability, AcksAllDurability::Disk);
+        assert_eq!(config.min_insync_replicas, 1);
+    }
+
+    #[test]
+    fn a_topic_overrides_them() {
+        let config = effective(&[
+            ("cleanup.policy", "compact"),
+            ("compression.type", "uncompressed"),
+            ("message.timestamp.type", "LogAppendTime"),
+            ("acks.all.durability", "page-cache"),
+            ("internal.segment.bytes", "4096"),
+        ]);
+        assert!(config.cleanup_compact && !config.cleanup_delete);
+        assert_eq!(config.compression_type, CompressionType::Fixed(Compression::None));
+        assert_eq!(config.message_timestamp_type, TimestampType::LogAppendTime);
+        assert_eq!(config.acks_all_durability, AcksAllDurability::PageCache);
+        assert_eq!(config.segment_bytes, 4096);
+    }
+}

@@ -1,0 +1,22 @@
+//! This broker's view of the cluster.
+//!
+//! - [`watcher`] follows the coordinator's change stream and publishes each new [`image`];
+//! - [`registration`] keeps this broker registered in the tree, [`registration_lease`] tells
+//!   whether the registration is valid, and [`previous_registration`] handles one left by a
+//!   previous process;
+//! - [`contact`] logs when the coordinators are unreachable;
+//! - [`eligible`] computes the eligible leader replicas;
+//! - [`features`] defines the cluster's features and their levels;
+//! - [`ensemble`] asks the coordinators for their own status.
+
+pub mod config;
+pub mod contact;
+pub mod eligible;
+pub mod ensemble;
+pub mod features;
+pub mod image;
+pub mod limits;
+pub mod previous_registration;
+pub mod registration;
+pub mod registration_lease;
+pub mod watcher;

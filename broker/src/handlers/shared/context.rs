@@ -1,0 +1,241 @@
+//! The context of a request: the parts of the broker, the connection, the header, and a single
+//! metadata image, so that no response mixes two states of the cluster.
+//!
+//! The image is an immutable snapshot of the cluster's metadata, loaded when the request arrives.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_common::clock::Clock;
+use ottla_common::cluster_tree::Endpoint;
+use ottla_common::types::BrokerId;
+use ottla_metadata::config::BrokerConfig;
+use ottla_metadata::image::{BrokerImage, MetadataImage, PartitionImage};
+use ottla_metadata::watcher::ImageHandle;
+use ottla_protocol::frame::EncodedFrame;
+use ottla_protocol::request::RequestHeader;
+use ottla_protocol::response::{ApiResponse, encode_with_errors};
+
+use super::charging::Charge;
+use super::login::Logins;
+use crate::controller::admin::{AdminError, ClusterAdmin};
+use crate::controller::internal_topics::InternalTopic;
+use crate::controller::producer_ids::ProducerIds;
+use crate::groups::Groups;
+use crate::metrics::Metrics;
+use crate::network::{Close, ConnectionInfo, Reply};
+use crate::quotas::Quotas;
+use crate::replication::fetch_sessions::{FetchSessions, SessionLimits};
+use crate::replication::peer_images::PeerImages;
+use crate::replication::replica_manager::ReplicaManager;
+use crate::security::audit::AuditLog;
+use crate::security::authenticator::Authenticator;
+use crate::security::authorizer::Authorizer;
+use crate::security::inter_broker::Secret;
+use crate::telemetry::ClientTelemetry;
+use crate::transactions::Transactions;
+use crate::transactions::marker_sender::LocalMarkers;
+use crate::transactions::verification::Verifier;
+
+/// How long a reply waits for the creation of an internal topic.
+const CREATION_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The parts of a broker that handlers use.
+pub struct Parts {
+    pub config: Arc<BrokerConfig>,
+    pub broker_id: BrokerId,
+    pub image: ImageHandle,
+    pub replicas: Arc<ReplicaManager>,
+    pub admin: Arc<ClusterAdmin>,
+    pub producer_ids: Arc<ProducerIds>,
+    /// The fetch sessions of consumers; followers have their own.
+    pub fetch_sessions: FetchSessions,
+    pub groups: Groups,
+    pub transactions: Transactions,
+    /// Verifies the transactions of producers with their coordinators.
+    pub verifier: Arc<Verifier>,
+    /// What WriteTxnMarkers writes to.
+    pub transaction_markers: LocalMarkers,
+    /// The secret with which brokers authenticate each other.
+    pub secret: Secret,
+    pub logins: Logins,
+    /// Waits until the other brokers' images include a change.
+    pub peer_images: PeerImages,
+    pub metrics: Arc<Metrics>,
+    pub telemetry: ClientTelemetry,
+    pub quotas: Arc<Quotas>,
+    /// `None` if every client may do everything.
+    pub authorizer: Option<Authorizer>,
+    pub audit: Option<AuditLog>,
+}
+
+/// The parts that communicate with other processes.
+pub struct Services {
+    pub admin: Arc<ClusterAdmin>,
+    pub producer_ids: Arc<ProducerIds>,
+    pub groups: Groups,
+    pub transactions: Transactions,
+    pub verifier: Arc<Verifier>,
+    pub secret: Secret,
+    pub peer_images: PeerImages,
+}
+
+impl Parts {
+    pub fn new(
+        config: Arc<BrokerConfig>,
+        image: ImageHandle,
+        replicas: Arc<ReplicaManager>,
+        services: Services,
+    ) -> Self {
+        let Services { admin, producer_ids, groups, transactions, verifier, secret, peer_images } =
+            services;
+        let transaction_markers =
+            LocalMarkers { groups: groups.clone(), replicas: replicas.clone() };
+        let slots = config.network.max_incremental_fetch_session_cache_slots;
+        let limits = SessionLimits {
+            sessions_max: usize::try_from(slots).unwrap_or(usize::MAX),
+            ..SessionLimits::default()
+        };
+        let telemetry_size_max = config.network.telemetry_max_bytes;
+        let telemetry_size_max = usize::try_from(telemetry_size_max).unwrap_or(usize::MAX);
+        Self {
+            broker_id: config.broker_id,
+            logins: Logins::new(Authenticator::new(&config.sasl, &secret)),
+            quotas: Arc::new(Quotas::new(&config.quotas)),
+            authorizer: Authorizer::new(&config.authorization),
+            audit: None,
+            config,
+            image,
+            replicas,
+            admin,
+            producer_ids,
+            fetch_sessions: FetchSessions::new(limits),
+            groups,
+            transactions,
+            verifier,
+            transaction_markers,
+            secret,
+            peer_images,
+            metrics: Arc::default(),
+            telemetry: ClientTelemetry::new(Clock::system(), telemetry_size_max),
+        }
+    }
+}
+
+#[derive(Clone)]
+pub struct Context {
+    pub parts: Arc<Parts>,
+    pub connection: Arc<ConnectionInfo>,
+    pub header: RequestHeader,
+    /// The metadata image at the time when the request arrived.
+    pub image: Arc<MetadataImage>,
+    /// The request's use of the client's quotas, if any apply.
+    pub charge: Option<Arc<Charge>>,
+}
+
+impl Context {
+    pub fn version(&self) -> i16 {
+        self.header.api_version
+    }
+
+    /// Returns what is needed to encode the response after the context is gone.
+    pub fn answer(&self) -> Answer {
+        Answer {
+            version: self.header.api_version,
+            correlation_id: self.header.correlation_id,
+            charge: self.charge.clone(),
+            metrics: Arc::clone(&self.parts.metrics),
+        }
+    }
+
+    /// Replies immediately.
+    pub fn reply<R: ApiResponse>(&self, response: R) -> Result<Reply, Close> {
+        self.answer().encode(response).map(Reply::Now)
+    }
+
+    /// Creates an internal topic unless it exists. Returns the context with the newest image, which
+    /// may lack the topic if the creation failed or takes long.
+    pub async fn with_internal_topic(self, topic: InternalTopic) -> Self {
+        let ensuring = self.parts.admin.ensure_internal_topic(topic);
+        if let Ok(Err(error)) = tokio::time::timeout(CREATION_TIMEOUT, ensuring).await {
+            tracing::warn!(topic = topic.name(), %error, "cannot create an internal topic");
+        }
+        Self { image: self.parts.image.load(), ..self }
+    }
+
+    /// Whether this client has a quota for creating and deleting partitions.
+    pub fn limits_mutations(&self) -> bool {
+        self.charge.as_ref().is_some_and(|charge| charge.limits_mutations())
+    }
+
+    /// Charges partitions that are about to be created or deleted (KIP-599). If the client has
+    /// exceeded its quota, returns THROTTLING_QUOTA_EXCEEDED, or only throttles clients below
+    /// version `strict_from`, which do not know that error.
+    pub fn charge_mutation(&self, partitions: usize, strict_from: i16) -> Result<(), AdminError> {
+        match &self.charge {
+            Some(charge) => charge.mutate(partitions, self.version() >= strict_from),
+            None => Ok(()),
+        }
+    }
+
+    /// A broker's endpoint for the listener to which this client is connected.
+    pub fn endpoint<'a>(&self, broker: &'a BrokerImage) -> Option<&'a Endpoint> {
+        broker.endpoint(&self.connection.listener)
+    }
+
+    /// A live broker with an endpoint for this client's listener.
+    pub fn reachable_broker(&self, id: BrokerId) -> Option<(&BrokerImage, &Endpoint)> {
+        let broker = self.image.brokers.get(&id)?;
+        Some((broker, self.endpoint(broker)?))
+    }
+
+    /// A partition's leader and leader epoch, for clients that asked the wrong broker (KIP-951).
+    pub fn leader_of(&self, topic: &str, partition: i32) -> Option<(BrokerId, i32)> {
+        let image = self.image.topic(topic)?.partition(partition)?;
+        let (leader, leader_epoch) = self.elected(topic, partition, image);
+        Some((leader?, leader_epoch))
+    }
+
+    /// A partition's leader, if any, and leader epoch. Followers may report that this broker was
+    /// replaced before the image shows it.
+    pub fn elected(
+        &self,
+        topic: &str,
+        partition: i32,
+        image: &PartitionImage,
+    ) -> (Option<BrokerId>, i32) {
+        let successor = match image.leader {
+            Some(leader) if leader == self.parts.broker_id => {
+                self.parts.replicas.successor(topic, partition)
+            }
+            _ => None,
+        };
+        match successor.filter(|successor| successor.leader_epoch > image.leader_epoch) {
+            Some(successor) => (successor.leader, successor.leader_epoch),
+            None => (image.leader, image.leader_epoch),
+        }
+    }
+}
+
+/// Everything that is needed to encode a response.
+#[derive(Clone)]
+pub struct Answer {
+    pub version: i16,
+    pub correlation_id: i32,
+    pub charge: Option<Arc<Charge>>,
+    pub metrics: Arc<Metrics>,
+}
+
+impl Answer {
+    /// Encodes the response with its throttle time. From now on, no request is read from the
+    /// connection for that long.
+    pub fn encode<R: ApiResponse>(&self, mut response: R) -> Result<EncodedFrame, Close> {
+        let throttle_ms = self.charge.as_ref().map_or(0, |charge| charge.settle());
+        if let Some(field) = response.throttle_time_ms_mut().filter(|_| throttle_ms > 0) {
+            *field = throttle_ms;
+        }
+        let (frame, errors) = encode_with_errors(self.version, self.correlation_id, &response)?;
+        self.metrics.count_errors(R::KEY, &errors);
+        Ok(frame)
+    }
+}

@@ -1,0 +1,124 @@
+//! Topic and partition lookups that several handlers share.
+
+use std::sync::Arc;
+
+use ottla_common::types::{BrokerId, TopicId};
+use ottla_metadata::image::{PartitionImage, TopicImage};
+use ottla_metadata::limits::TOPIC_NAME_SIZE_MAX;
+use ottla_protocol::ErrorCode;
+
+use super::authorization::{Operation, Resource};
+use super::context::Context;
+
+/// Kafka's message for UNKNOWN_TOPIC_OR_PARTITION.
+pub const UNKNOWN_TOPIC: &str = "This server does not host this topic-partition.";
+
+/// Kafka's message for UNKNOWN_TOPIC_ID.
+pub const UNKNOWN_TOPIC_ID: &str = "This server does not host this topic ID.";
+
+/// A partition as in the responses of Metadata and DescribeTopicPartitions.
+pub struct PartitionView {
+    /// LEADER_NOT_AVAILABLE or LISTENER_NOT_FOUND if clients cannot reach the leader.
+    pub error: ErrorCode,
+    /// -1 if there is no leader that clients can reach.
+    pub leader_id: i32,
+    /// Does not go back when the leader is gone.
+    pub leader_epoch: i32,
+    pub replicas: Vec<i32>,
+    pub isr: Vec<i32>,
+    /// The replicas whose brokers are not registered.
+    pub offline: Vec<i32>,
+}
+
+impl PartitionView {
+    /// The partition as seen by clients of the context's listener.
+    pub fn new(context: &Context, topic: &str, index: i32, partition: &PartitionImage) -> Self {
+        let (leader, leader_epoch) = context.elected(topic, index, partition);
+        let leader = leader.filter(|id| context.image.brokers.contains_key(id));
+        let (error, leader_id) = match leader {
+            None => (ErrorCode::LeaderNotAvailable, -1),
+            Some(id) if context.reachable_broker(id).is_none() => (ErrorCode::ListenerNotFound, -1),
+            Some(id) => (ErrorCode::None, id.0),
+        };
+        let is_offline = |id: &&BrokerId| !context.image.brokers.contains_key(id);
+        Self {
+            error,
+            leader_id,
+            leader_epoch,
+            replicas: numbers(&partition.replicas),
+            isr: numbers(&partition.isr),
+            offline: partition.replicas.iter().filter(is_offline).map(|id| id.0).collect(),
+        }
+    }
+}
+
+pub fn numbers(brokers: &[BrokerId]) -> Vec<i32> {
+    brokers.iter().map(|id| id.0).collect()
+}
+
+/// A topic as a request names it: by name, or by ID if the request's version uses IDs.
+#[derive(Clone, Copy, Debug)]
+pub enum AskedTopic<'a> {
+    Name(&'a str),
+    Id(TopicId),
+}
+
+impl<'a> AskedTopic<'a> {
+    pub fn new(by_id: bool, name: &'a str, id: TopicId) -> Self {
+        if by_id { Self::Id(id) } else { Self::Name(name) }
+    }
+
+    /// Finds the topic, if the client may perform an operation on it. A name is authorized whether
+    /// or not it exists; an unknown ID has no name to authorize.
+    pub fn authorized(
+        self,
+        context: &Context,
+        operation: Operation,
+    ) -> Result<&Arc<TopicImage>, ErrorCode> {
+        let (name, found) = match self {
+            Self::Name(name) => (name, context.image.topic(name)),
+            Self::Id(id) => {
+                let found = context.image.topic_by_id(id).ok_or(ErrorCode::UnknownTopicId)?;
+                (&*found.name, Some(found))
+            }
+        };
+        if !context.is_authorized(operation, Resource::Topic(name)) {
+            return Err(ErrorCode::TopicAuthorizationFailed);
+        }
+        found.ok_or(ErrorCode::UnknownTopicOrPartition)
+    }
+}
+
+/// Finds a topic whose offsets a client may commit.
+pub fn readable_topic<'a>(
+    context: &'a Context,
+    by_id: bool,
+    name: &str,
+    id: TopicId,
+) -> Result<&'a TopicImage, ErrorCode> {
+    AskedTopic::new(by_id, name, id).authorized(context, Operation::Read).map(|found| &**found)
+}
+
+/// Whether a topic name is valid: 1 to 249 ASCII letters, digits, `.`, `_` and `-`, except the
+/// names `.` and `..`, which have a meaning in file systems.
+pub fn is_valid_name(name: &str) -> bool {
+    let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
+    !matches!(name, "" | "." | "..")
+        && name.len() <= TOPIC_NAME_SIZE_MAX
+        && name.bytes().all(is_legal)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_valid_name;
+
+    #[test]
+    fn names_are_judged_as_kafka_does() {
+        for good in ["a", "__consumer_offsets", "a.b-c_D9", "...", &"x".repeat(249)] {
+            assert!(is_valid_name(good), "{good}");
+        }
+        for bad in ["", ".", "..", "a b", "a/b", "ä", &"x".repeat(250)] {
+            assert!(!is_valid_name(bad), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,200 @@
+//! The checkpoint files of a log directory: recovery points, high watermarks, log start offsets and
+//! cleaner offsets of all its logs. [`LogDir`](super::log_dirs::LogDir) owns them.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use ottla_common::types::TopicPartition;
+use parking_lot::Mutex;
+use tracing::warn;
+
+use crate::disk::files::FileSystem;
+use crate::error::StorageError;
+use crate::formats::checkpoints::{
+    CLEANER_FILE, CheckpointOffsets, Content, HIGH_WATERMARK_FILE, LOG_START_FILE,
+    RECOVERY_POINT_FILE, read_offsets, write_offsets,
+};
+
+#[derive(Clone, Debug, Default)]
+pub struct DirCheckpoints {
+    /// Everything before them is on disk, and so are its indexes.
+    pub recovery_points: CheckpointOffsets,
+    pub high_watermarks: CheckpointOffsets,
+    /// Only those that are not the base offset of the first segment.
+    pub log_start_offsets: CheckpointOffsets,
+    /// Everything before them was compacted.
+    pub cleaner_offsets: CheckpointOffsets,
+    /// The file of recovery points was there and intact: a log that is not in it has none.
+    pub has_recovery_points: bool,
+}
+
+impl DirCheckpoints {
+    fn contains(&self, topic_partition: &TopicPartition) -> bool {
+        let all = [
+            &self.recovery_points,
+            &self.high_watermarks,
+            &self.log_start_offsets,
+            &self.cleaner_offsets,
+        ];
+        all.iter().any(|offsets| offsets.contains_key(topic_partition))
+    }
+
+    fn remove(&mut self, topic_partition: &TopicPartition) {
+        self.recovery_points.remove(topic_partition);
+        self.high_watermarks.remove(topic_partition);
+        self.log_start_offsets.remove(topic_partition);
+        self.cleaner_offsets.remove(topic_partition);
+    }
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// What the files say.
+    written: DirCheckpoints,
+    /// Deleted logs that the files still name, by the renamed folders. The next write leaves them
+    /// out: a file has a line for each log, so rewriting it for each deletion would cost more the
+    /// more logs there are.
+    deleted: BTreeMap<PathBuf, TopicPartition>,
+}
+
+/// The files, and their content in memory.
+#[derive(Debug)]
+pub(crate) struct CheckpointFiles {
+    file_system: FileSystem,
+    dir: PathBuf,
+    state: Mutex<State>,
+}
+
+impl CheckpointFiles {
+    pub fn new(file_system: FileSystem, dir: &Path) -> Self {
+        Self { file_system, dir: dir.to_owned(), state: Mutex::default() }
+    }
+
+    /// Reads the files. A damaged one counts as missing: recovery then reads all logs from their
+    /// beginning, high watermarks start at the log start, and logs at their first segment.
+    pub fn load(&self) -> Result<DirCheckpoints, StorageError> {
+        let load = |name: &str| -> Result<Option<CheckpointOffsets>, StorageError> {
+            let path = self.dir.join(name);
+            match read_offsets(&self.file_system, &path)? {
+                Content::Found(offsets) => Ok(Some(offsets)),
+                Content::Missing => Ok(None),
+                Content::Damaged(what) => {
+                    warn!(file = %path.display(), %what, "ignoring a damaged checkpoint file");
+                    Ok(None)
+                }
+            }
+        };
+        let recovery_points = load(RECOVERY_POINT_FILE)?;
+        let loaded = DirCheckpoints {
+            has_recovery_points: recovery_points.is_some(),
+            recovery_points: recovery_points.unwrap_or_default(),
+            high_watermarks: load(HIGH_WATERMARK_FILE)?.unwrap_or_default(),
+            log_start_offsets: load(LOG_START_FILE)?.unwrap_or_default(),
+            cleaner_offsets: load(CLEANER_FILE)?.unwrap_or_default(),
+        };
+        self.state.lock().written = loaded.clone();
+        Ok(loaded)
+    }
+
+    fn write(&self, name: &str, offsets: &CheckpointOffsets) -> Result<(), StorageError> {
+        write_offsets(&self.file_system, &self.dir.join(name), offsets)
+    }
+
+    /// What the files say.
+    #[cfg(test)]
+    pub fn written(&self) -> DirCheckpoints {
+        self.state.lock().written.clone()
+    }
+
+    /// Reads one value without copying all of them.
+    pub fn read<T>(&self, read: impl FnOnce(&DirCheckpoints) -> T) -> T {
+        read(&self.state.lock().written)
+    }
+
+    /// Changes the checkpoints and writes the files that differ. Changes exclude one another. Who
+    /// truncates or deletes a log changes the log first and then its checkpoints, so what `change`
+    /// reads from a log is never overwritten by an older value.
+    pub fn update(&self, change: impl FnOnce(&mut DirCheckpoints)) -> Result<(), StorageError> {
+        let mut state = self.state.lock();
+        let current = &state.written;
+        let mut new = current.clone();
+        state.deleted.values().for_each(|topic_partition| new.remove(topic_partition));
+        change(&mut new);
+        new.has_recovery_points = true;
+        if current.log_start_offsets != new.log_start_offsets {
+            self.write(LOG_START_FILE, &new.log_start_offsets)?;
+        }
+        if current.high_watermarks != new.high_watermarks {
+            self.write(HIGH_WATERMARK_FILE, &new.high_watermarks)?;
+        }
+        if current.cleaner_offsets != new.cleaner_offsets {
+            self.write(CLEANER_FILE, &new.cleaner_offsets)?;
+        }
+        if current.recovery_points != new.recovery_points || !current.has_recovery_points {
+            self.write(RECOVERY_POINT_FILE, &new.recovery_points)?;
+        }
+        *state = State { written: new, deleted: BTreeMap::new() };
+        Ok(())
+    }
+
+    /// To be called before a log is truncated to `offset`. If the recovery point on disk were
+    /// higher, the records written there next would not be checked after a crash. They are not
+    /// compacted either.
+    pub fn lower_recovery_point(
+        &self,
+        topic_partition: &TopicPartition,
+        offset: i64,
+    ) -> Result<(), StorageError> {
+        let current = &mut self.state.lock().written;
+        if let Some(cleaned) = current.cleaner_offsets.get_mut(topic_partition)
+            && *cleaned > offset
+        {
+            *cleaned = offset;
+            self.write(CLEANER_FILE, &current.cleaner_offsets)?;
+        }
+        match current.recovery_points.get_mut(topic_partition) {
+            Some(recovery_point) if *recovery_point > offset => *recovery_point = offset,
+            _ => return Ok(()),
+        }
+        self.write(RECOVERY_POINT_FILE, &current.recovery_points)
+    }
+
+    pub fn set_log_start_offset(
+        &self,
+        topic_partition: &TopicPartition,
+        offset: i64,
+    ) -> Result<(), StorageError> {
+        let current = &mut self.state.lock().written;
+        current.log_start_offsets.insert(topic_partition.clone(), offset);
+        self.write(LOG_START_FILE, &current.log_start_offsets)
+    }
+
+    /// To be called before a new log of this name is created: it must not inherit the offsets of an
+    /// earlier one, even after a crash.
+    pub fn forget(&self, topic_partition: &TopicPartition) -> Result<(), StorageError> {
+        if !self.state.lock().written.contains(topic_partition) {
+            return Ok(());
+        }
+        self.update(|checkpoints| checkpoints.remove(topic_partition))
+    }
+
+    /// To be called after a log was deleted and its folder renamed. The next write leaves it out.
+    /// Until then its entries do no harm, since a new log of the name calls
+    /// [`CheckpointFiles::forget`] first.
+    pub fn forget_deleted(&self, topic_partition: &TopicPartition, folder: &Path) {
+        let mut state = self.state.lock();
+        if state.written.contains(topic_partition) {
+            state.deleted.insert(folder.to_owned(), topic_partition.clone());
+        }
+    }
+
+    /// To be called before the folders of deleted logs are removed: after a crash, a log that the
+    /// files name and that has no folder at all would seem to be lost.
+    pub fn write_deletions(&self, folders: &[PathBuf]) -> Result<(), StorageError> {
+        let is_pending = |folder| self.state.lock().deleted.contains_key(folder);
+        match folders.iter().any(is_pending) {
+            true => self.update(|_| {}),
+            false => Ok(()),
+        }
+    }
+}

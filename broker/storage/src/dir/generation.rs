@@ -1,0 +1,113 @@
+//! Distinguishes a log directory from an older copy of itself, such as a restored backup. Such a
+//! copy may lack committed records, so the broker leaves the ISRs of its partitions before it
+//! registers (see `replication::resignation`).
+//!
+//! Each directory has a generation, a number in the file `directory-generation` that grows at every
+//! start, at every clean stop and about once a minute in between. The coordinator's tree holds the
+//! same number, written after the file is on disk. So the directory that was used last is never
+//! behind the tree, and an earlier copy is.
+//!
+//! The file also names the boot of the machine. Data that a process has written stays in the page
+//! cache until the machine stops, so after a crash of the process alone, only the end of a log can
+//! be incomplete.
+
+use std::path::Path;
+
+use parking_lot::Mutex;
+use tracing::warn;
+
+use crate::disk::files::FileSystem;
+use crate::error::StorageError;
+
+/// Kafka ignores this file.
+pub const GENERATION_FILE: &str = "directory-generation";
+
+const BOOT_ID_FILE: &str = "/proc/sys/kernel/random/boot_id";
+
+/// The content of the file.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Record {
+    generation: i64,
+    boot_id: String,
+}
+
+#[derive(Debug)]
+pub struct Generation {
+    held: Mutex<Record>,
+    is_same_boot: bool,
+}
+
+impl Generation {
+    pub(crate) fn read(file_system: &FileSystem, dir: &Path) -> Result<Self, StorageError> {
+        let path = dir.join(GENERATION_FILE);
+        let content = file_system.read(&path).map_err(StorageError::io("read", &path))?;
+        let held = content.map(|content| parse(&content).unwrap_or_default()).unwrap_or_default();
+        if held.generation == 0 && file_system.exists(&path) {
+            warn!(file = %path.display(), "the directory's generation is damaged, taking it for 0");
+        }
+        let is_same_boot = !held.boot_id.is_empty() && held.boot_id == boot_id();
+        Ok(Self { held: Mutex::new(held), is_same_boot })
+    }
+
+    /// 0 if the file is damaged or missing, as in a directory that only Kafka has used.
+    pub fn number(&self) -> i64 {
+        self.held.lock().generation
+    }
+
+    /// Whether the machine has not restarted since the directory was last used.
+    pub fn is_same_boot(&self) -> bool {
+        self.is_same_boot
+    }
+
+    /// Moves to a number above the current one and `known`, and returns it once it is on disk.
+    pub(crate) fn advance(
+        &self,
+        file_system: &FileSystem,
+        dir: &Path,
+        known: i64,
+    ) -> Result<i64, StorageError> {
+        let mut held = self.held.lock();
+        let generation = held.generation.max(known).saturating_add(1);
+        let next = Record { generation, boot_id: boot_id() };
+        let text = format!("version: 0\ngeneration: {generation}\nboot_id: {}\n", next.boot_id);
+        let path = dir.join(GENERATION_FILE);
+        let written = file_system.write_atomically(&path, text.as_bytes());
+        written.map_err(StorageError::io("write", &path))?;
+        *held = next;
+        Ok(generation)
+    }
+}
+
+/// Empty if the system has none. Empty IDs are never the same boot.
+fn boot_id() -> String {
+    std::fs::read_to_string(BOOT_ID_FILE).map(|id| id.trim().to_owned()).unwrap_or_default()
+}
+
+fn parse(content: &[u8]) -> Option<Record> {
+    let text = std::str::from_utf8(content).ok()?;
+    let value = |key: &str| {
+        text.lines().find_map(|line| Some(line.split_once(':').filter(|l| l.0 == key)?.1.trim()))
+    };
+    value("version").filter(|version| *version == "0")?;
+    let generation = value("generation")?.parse().ok()?;
+    Some(Record { generation, boot_id: value("boot_id").unwrap_or_default().to_owned() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_generation_only_grows_and_passes_what_others_know() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = FileSystem::real();
+        let read = || Generation::read(&files, dir.path()).unwrap();
+        assert_eq!((read().number(), read().is_same_boot()), (0, false));
+        assert_eq!(read().advance(&files, dir.path(), 0).unwrap(), 1);
+        assert_eq!(read().advance(&files, dir.path(), 7).unwrap(), 8);
+        assert_eq!(read().advance(&files, dir.path(), 2).unwrap(), 9);
+        assert_eq!(read().is_same_boot(), !boot_id().is_empty());
+        std::fs::write(dir.path().join(GENERATION_FILE), "nonsense").unwrap();
+        assert_eq!((read().number(), read().is_same_boot()), (0, false));
+    }
+}

@@ -1,0 +1,339 @@
+//! One log directory (an entry of `log.dirs`): its lock, its owner, whether it was closed cleanly,
+//! and whether its disk has failed. After a failure nothing in it is read or written until the
+//! broker restarts, since we do not know what a failed `fdatasync` left on disk. The other
+//! directories stay online.
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use ottla_common::types::{TopicPartition, Uuid};
+use parking_lot::Mutex;
+use rustix::fs::FlockOperation;
+use tracing::{error, warn};
+
+use super::dir_checkpoints::CheckpointFiles;
+use super::generation::Generation;
+use super::inventory::{self, Inventory, KnownSegment};
+use super::open_options::OpenOptions;
+use crate::disk::disk_space::DiskSpace;
+use crate::disk::files::{FileSystem, Syncing};
+use crate::disk::volume::Volume;
+use crate::error::StorageError;
+use crate::formats::meta_properties::MetaProperties;
+use crate::journal::Journal;
+
+pub(crate) const LOCK_FILE: &str = ".lock";
+const CLEAN_SHUTDOWN_FILE: &str = ".kafka_cleanshutdown";
+
+/// Called once when the directory goes offline, on a thread of its own.
+type FailureHook = Box<dyn Fn() + Send + Sync>;
+
+pub struct LogDir {
+    path: PathBuf,
+    file_system: FileSystem,
+    properties: Mutex<MetaProperties>,
+    /// Set after `offline_reason`, so that `check_online` needs no lock while all is well.
+    offline: AtomicBool,
+    offline_reason: Mutex<Option<String>>,
+    on_failure: OnceLock<FailureHook>,
+    checkpoints: CheckpointFiles,
+    generation: Generation,
+    /// The segments that each log had at the last clean stop. Opening a log compares its files with
+    /// them to detect missing or shortened segments. Empty once the start has opened all logs.
+    segments: Mutex<Inventory>,
+    /// A log in it needs recovery at the next start.
+    has_unclean: AtomicBool,
+    /// The previous run closed all logs in it.
+    was_clean: AtomicBool,
+    /// Held while the directory is in use.
+    lock: Mutex<Option<Arc<File>>>,
+    /// For syncing many logs with one `syncfs`; `None` where that is not reliable.
+    volume: Option<Arc<Volume>>,
+    /// Brings the new batches of many logs to disk with one sync.
+    journal: Journal,
+    space: DiskSpace,
+}
+
+impl LogDir {
+    /// Creates the directory if it is missing, and locks it.
+    ///
+    /// # Errors
+    /// If another process has it, or the disk fails.
+    pub fn open(file_system: &FileSystem, path: &Path) -> Result<Self, StorageError> {
+        file_system.create_folder(path).map_err(StorageError::io("create", path))?;
+        let lock_path = path.join(LOCK_FILE);
+        let lock = file_system.open(&lock_path).map_err(StorageError::io("open", &lock_path))?;
+        // `flock` also excludes another broker in this process; `fcntl` is the lock that Kafka
+        // takes.
+        let lock = lock.handle().map_err(StorageError::io("open", &lock_path))?;
+        let locked = rustix::fs::flock(&lock, FlockOperation::NonBlockingLockExclusive)
+            .and_then(|()| rustix::fs::fcntl_lock(&lock, FlockOperation::NonBlockingLockExclusive));
+        if locked.is_err() {
+            return Err(StorageError::Locked { path: path.to_owned() });
+        }
+        let properties = MetaProperties::read(file_system, path)?.unwrap_or_default();
+        let volume = Volume::of(file_system, path).map(Arc::new);
+        Ok(Self {
+            path: path.to_owned(),
+            file_system: file_system.clone(),
+            properties: Mutex::new(properties),
+            offline: AtomicBool::new(false),
+            offline_reason: Mutex::new(None),
+            on_failure: OnceLock::new(),
+            checkpoints: CheckpointFiles::new(file_system.clone(), path),
+            generation: Generation::read(file_system, path)?,
+            segments: Mutex::default(),
+            has_unclean: AtomicBool::new(false),
+            was_clean: AtomicBool::new(false),
+            lock: Mutex::new(Some(lock)),
+            journal: Journal::new(file_system, path, volume.clone()),
+            volume,
+            space: DiskSpace::default(),
+        })
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    pub fn file_system(&self) -> &FileSystem {
+        &self.file_system
+    }
+
+    /// `directory.id` in `meta.properties`.
+    pub fn id(&self) -> Uuid {
+        self.properties.lock().directory_id.unwrap_or(Uuid::ZERO)
+    }
+
+    /// The content of `meta.properties`.
+    pub fn properties(&self) -> MetaProperties {
+        self.properties.lock().clone()
+    }
+
+    /// Writes `meta.properties`, if that changes anything.
+    pub fn set_properties(&self, properties: MetaProperties) -> Result<(), StorageError> {
+        let mut current = self.properties.lock();
+        if *current != properties || !self.path.join(crate::formats::meta_properties::FILE).exists()
+        {
+            properties.write(&self.file_system, &self.path)?;
+            *current = properties;
+        }
+        Ok(())
+    }
+
+    /// Distinguishes the directory from an older copy of itself.
+    pub fn generation(&self) -> &Generation {
+        &self.generation
+    }
+
+    /// Moves to a generation above `known`, and returns it. It is on disk then.
+    pub fn advance_generation(&self, known: i64) -> Result<i64, StorageError> {
+        self.check_online()?;
+        self.generation.advance(&self.file_system, &self.path, known)
+    }
+
+    /// Why the directory is offline, if it is.
+    pub fn offline_reason(&self) -> Option<String> {
+        self.offline_reason.lock().clone()
+    }
+
+    /// # Errors
+    /// If the directory is offline.
+    pub fn check_online(&self) -> Result<(), StorageError> {
+        if !self.offline.load(Ordering::Acquire) {
+            return Ok(());
+        }
+        let reason = self.offline_reason().unwrap_or_default();
+        Err(StorageError::DirectoryOffline { path: self.path.clone(), reason })
+    }
+
+    /// Sets what happens when the directory fails.
+    pub fn on_failure(&self, hook: FailureHook) {
+        let _ = self.on_failure.set(hook);
+    }
+
+    /// Takes the directory offline until the broker restarts.
+    pub fn fail(self: &std::sync::Arc<Self>, cause: &StorageError) {
+        {
+            let mut reason = self.offline_reason.lock();
+            if reason.is_some() {
+                return;
+            }
+            *reason = Some(cause.to_string());
+        }
+        self.offline.store(true, Ordering::Release);
+        error!(directory = %self.path.display(), %cause, "log directory failed and is offline");
+        // The caller may hold a log's lock, so the hook runs on a thread of its own.
+        let dir = self.clone();
+        let spawned =
+            std::thread::Builder::new().name("log-dir-failure".to_owned()).spawn(move || {
+                if let Some(hook) = dir.on_failure.get() {
+                    hook();
+                }
+            });
+        if let Err(error) = spawned {
+            error!(%error, "cannot report the failed log directory");
+        }
+    }
+
+    /// Takes the directory offline for a disk failure. A shortage of space or file handles is
+    /// temporary, so the directory stays online; a full disk is only reported to operators.
+    pub fn fail_unless_shortage(self: &std::sync::Arc<Self>, error: &StorageError) {
+        if error.is_disk_full() {
+            self.space.refused(&self.path, self.free_bytes(), error);
+        } else if matches!(error, StorageError::Io { .. }) && !error.is_shortage() {
+            self.fail(error);
+        }
+    }
+
+    /// Whether the disk is full.
+    pub fn space(&self) -> &DiskSpace {
+        &self.space
+    }
+
+    /// Checks whether a disk that was full has room again.
+    pub fn check_space(&self) {
+        self.space.check(&self.path, || self.free_bytes());
+    }
+
+    fn free_bytes(&self) -> u64 {
+        self.volume_bytes().map_or(0, |(_, free_bytes)| free_bytes)
+    }
+
+    /// How to sync this many logs that were written to.
+    pub(crate) fn syncing(&self, logs: usize) -> Syncing {
+        Volume::syncing(self.volume.as_deref(), logs)
+    }
+
+    /// Syncs the volume if `syncing` left that for later.
+    ///
+    /// # Errors
+    /// If something on the volume could not be written. It may belong to another program, so the
+    /// directory stays online; but nothing that was left for later is known to be on disk.
+    pub(crate) fn end_syncing(&self, syncing: Syncing) -> Result<(), StorageError> {
+        match &self.volume {
+            Some(volume) if syncing == Syncing::Later => {
+                volume.sync().map_err(StorageError::io("flush the volume of", &self.path))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(crate) fn journal(&self) -> &Journal {
+        &self.journal
+    }
+
+    /// Retires the journal's laps up to number `lap`. A lap is one filling of a journal file;
+    /// retiring it syncs the segments that it has batches of, and clears the file.
+    ///
+    /// # Errors
+    /// If the disk fails; the directory is offline then.
+    pub(crate) fn retire_journal_through(self: &Arc<Self>, lap: u64) -> Result<(), StorageError> {
+        // After a failure, the next start needs the journal as it is.
+        self.check_online()?;
+        self.journal.retire_through(lap).inspect_err(|error| self.fail(error))
+    }
+
+    /// Retires all laps: everything that was flushed is in the segment files then.
+    ///
+    /// # Errors
+    /// If the disk fails; the directory is offline then.
+    pub(crate) fn empty_journal(self: &Arc<Self>) -> Result<(), StorageError> {
+        self.retire_journal_through(u64::MAX)
+    }
+
+    /// Total and usable bytes of the volume.
+    pub fn volume_bytes(&self) -> Option<(u64, u64)> {
+        self.file_system.volume_bytes(&self.path).ok()
+    }
+
+    /// Whether the last run ended cleanly. Removes the mark, which only the next clean stop writes
+    /// again. The segments that the stop recorded are kept until [`LogDir::forget_segments`].
+    pub fn take_clean_shutdown(&self) -> Result<bool, StorageError> {
+        let path = self.path.join(CLEAN_SHUTDOWN_FILE);
+        let mark = self.file_system.read(&path).map_err(StorageError::io("read", &path))?;
+        let was_clean = mark.is_some();
+        // Other programs may leave an empty file.
+        let shutdown_epoch = mark.map(|mark| broker_epoch_of(&mark).unwrap_or(-1));
+        *self.segments.lock() = inventory::take(&self.file_system, &self.path, shutdown_epoch)?;
+        if was_clean {
+            // A journal next to the mark is outdated: another program has used the directory since.
+            // Only the mark shows that, so the journal must be removed first.
+            self.journal.discard()?;
+            self.file_system.remove(&path).map_err(StorageError::io("remove", &path))?;
+            let synced = self.file_system.sync_folder(&self.path);
+            synced.map_err(StorageError::io("flush", &self.path))?;
+        }
+        self.was_clean.store(was_clean, Ordering::Release);
+        Ok(was_clean)
+    }
+
+    /// The segments that a log had when it was closed cleanly; none if that is unknown.
+    pub(crate) fn known_segments(&self, topic_partition: &TopicPartition) -> Vec<KnownSegment> {
+        self.segments.lock().get(topic_partition).cloned().unwrap_or_default()
+    }
+
+    /// Drops the list of segments from the last clean stop, in memory and on disk, once all logs
+    /// are open. From then on segments change, and a log that is opened later (after a move, or for
+    /// a recreated topic) would seem to have lost records if it were compared with the list.
+    pub(crate) fn forget_segments(&self) -> Result<(), StorageError> {
+        self.segments.lock().clear();
+        inventory::forget(&self.file_system, &self.path)
+    }
+
+    /// What [`LogDir::take_clean_shutdown`] found.
+    pub fn was_clean(&self) -> bool {
+        self.was_clean.load(Ordering::Acquire)
+    }
+
+    /// A log could not be opened or closed. The directory will not be marked as cleanly closed, so
+    /// that the next start recovers that log.
+    pub fn note_unclean(&self) {
+        self.has_unclean.store(true, Ordering::Release);
+    }
+
+    /// Marks the directory as cleanly closed, if all its logs were.
+    pub fn write_clean_shutdown(&self, broker_epoch: i64) -> Result<(), StorageError> {
+        if self.has_unclean.load(Ordering::Acquire) {
+            warn!(directory = %self.path.display(), "some logs were not closed cleanly");
+            return Ok(());
+        }
+        let path = self.path.join(CLEAN_SHUTDOWN_FILE);
+        let content = format!("{{\"version\":0,\"brokerEpoch\":{broker_epoch}}}");
+        let written = self.file_system.write_atomically(&path, content.as_bytes());
+        written.map_err(StorageError::io("write", &path))
+    }
+
+    /// Releases the directory to other brokers, though its logs may still be referenced here.
+    pub fn unlock(&self) {
+        *self.lock.lock() = None;
+    }
+
+    pub(crate) fn checkpoints(&self) -> &CheckpointFiles {
+        &self.checkpoints
+    }
+
+    /// The options for opening a log as after a crash, with the offsets in the checkpoint files.
+    pub fn open_options(&self, topic_partition: &TopicPartition, now_ms: i64) -> OpenOptions {
+        self.checkpoints.read(|written| OpenOptions::new(written, topic_partition, now_ms))
+    }
+
+    /// Where the compacted part of a log ends, if it was ever compacted.
+    pub fn cleaner_offset(&self, topic_partition: &TopicPartition) -> Option<i64> {
+        self.checkpoints.read(|written| written.cleaner_offsets.get(topic_partition).copied())
+    }
+}
+
+/// The broker epoch in `.kafka_cleanshutdown`.
+fn broker_epoch_of(mark: &[u8]) -> Option<i64> {
+    let mark: serde_json::Value = serde_json::from_slice(mark).ok()?;
+    mark.get("brokerEpoch")?.as_i64()
+}
+
+impl std::fmt::Debug for LogDir {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("LogDir").field("path", &self.path).finish_non_exhaustive()
+    }
+}

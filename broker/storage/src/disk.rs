@@ -1,0 +1,9 @@
+//! The file system as storage sees it. All access to the disk goes through [`files`], which tests
+//! can make fail or lose power.
+
+pub mod disk_space;
+pub mod files;
+pub mod folder_names;
+pub mod open_files;
+pub mod parallel;
+pub mod volume;

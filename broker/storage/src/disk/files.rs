@@ -1,0 +1,489 @@
+//! The only access to the file system: storage reads and writes files and folders through a
+//! [`FileSystem`]. Tests give it a [`FaultHook`] that fails, shortens or records calls.
+
+use std::fmt;
+use std::fs::{File, OpenOptions};
+use std::io::{self, IoSlice};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
+
+use parking_lot::Mutex;
+use rustix::fs::{Advice, FallocateFlags, OFlags};
+use rustix::io::Errno;
+
+use super::open_files::{OpenFiles, Slot};
+
+/// Linux's `IOV_MAX`: one `pwritev` call takes no more buffers.
+const BUFFERS_PER_WRITE_MAX: usize = 1024;
+
+/// When written files are synced.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Syncing {
+    /// Each file when it is written.
+    #[default]
+    Each,
+    /// Later, by the caller, with the whole volume. Until then nothing counts as being on disk.
+    Later,
+}
+
+/// A call that a [`FaultHook`] sees.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FileOperation {
+    /// Opens or creates a file.
+    Open,
+    /// Reads from a file, or a whole file.
+    Read,
+    Write,
+    /// Truncates or extends a file.
+    SetLength,
+    /// Reserves disk space for a file.
+    Reserve,
+    /// Drops a file from the page cache.
+    DropCached,
+    /// `fdatasync` of a file.
+    SyncData,
+    /// `fsync` of a folder.
+    SyncFolder,
+    /// `syncfs` of the volume of a folder.
+    SyncVolume,
+    /// Renames a file or folder.
+    Rename,
+    /// Removes a file or folder.
+    Remove,
+    CreateFolder,
+    List,
+}
+
+/// How a [`FaultHook`] answers a call.
+#[derive(Debug)]
+pub enum Verdict {
+    /// Make the real call.
+    Proceed,
+    /// Return this error instead.
+    Fail(io::Error),
+    /// For a write: write this many bytes, then return the error.
+    Short(usize, io::Error),
+}
+
+/// For tests: sees every call before it is made.
+pub trait FaultHook: Send + Sync + fmt::Debug {
+    /// `length` is the number of bytes to write, or 0.
+    fn before(&self, operation: FileOperation, path: &Path, length: usize) -> Verdict;
+    /// A file of `length` bytes was synced.
+    fn synced(&self, _path: &Path, _length: u64) {}
+}
+
+/// Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub struct FileSystem {
+    hook: Option<Arc<dyn FaultHook>>,
+    open_files: Arc<OpenFiles>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct FolderEntry {
+    /// Without the folder. Names that are not UTF-8 are not listed, since none of ours is.
+    pub name: String,
+    pub is_folder: bool,
+    /// In bytes; meaningless for a folder.
+    pub length: u64,
+}
+
+impl FileSystem {
+    pub fn real() -> Self {
+        Self::default()
+    }
+
+    pub fn with_hook(hook: Arc<dyn FaultHook>) -> Self {
+        Self { hook: Some(hook), open_files: Arc::default() }
+    }
+
+    fn before(&self, operation: FileOperation, path: &Path) -> io::Result<()> {
+        match &self.hook {
+            None => Ok(()),
+            Some(hook) => match hook.before(operation, path, 0) {
+                Verdict::Proceed => Ok(()),
+                Verdict::Fail(error) | Verdict::Short(_, error) => Err(error),
+            },
+        }
+    }
+
+    /// Opens a file for reading and writing. Creates it if it is missing.
+    pub fn open(&self, path: &Path) -> io::Result<DataFile> {
+        let mut options = OpenOptions::new();
+        options.read(true).write(true).create(true).truncate(false);
+        let file = self.open_files.with_room(|| {
+            self.before(FileOperation::Open, path)?;
+            options.open(path)
+        })?;
+        let slot = self.open_files.admit(file);
+        let has_failed_sync = Mutex::new(false);
+        Ok(DataFile { slot, path: path.to_owned(), file_system: self.clone(), has_failed_sync })
+    }
+
+    /// [`FileSystem::open`] for writes that bypass the page cache, if the file system offers that.
+    /// They must be of whole blocks from aligned memory. The file stays open.
+    pub fn open_direct(&self, path: &Path) -> io::Result<DataFile> {
+        let file = self.open(path)?;
+        file.keep_open();
+        match rustix::fs::fcntl_setfl(file.handle()?, OFlags::DIRECT) {
+            Ok(()) | Err(Errno::INVAL) => Ok(file),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// The content of a small file; `None` if it does not exist.
+    pub fn read(&self, path: &Path) -> io::Result<Option<Vec<u8>>> {
+        self.before(FileOperation::Read, path)?;
+        match std::fs::read(path) {
+            Ok(content) => Ok(Some(content)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Replaces a small file. After a crash it has either the old or the new content: the new
+    /// content is written to a temporary file and synced, then renamed, and the folder synced.
+    pub fn write_atomically(&self, path: &Path, content: &[u8]) -> io::Result<()> {
+        self.replace(path, content, Syncing::Each)
+    }
+
+    /// [`FileSystem::write_atomically`], which with [`Syncing::Later`] leaves both syncs to the
+    /// caller. After a power cut before them, the file may have any content.
+    pub fn replace(&self, path: &Path, content: &[u8], syncing: Syncing) -> io::Result<()> {
+        let mut name = path.as_os_str().to_owned();
+        name.push(".tmp");
+        let aside = PathBuf::from(name);
+        let file = self.open(&aside)?;
+        file.set_length(0)?;
+        file.write_all_at(content, 0)?;
+        if syncing == Syncing::Each {
+            file.sync_data()?;
+        }
+        self.rename(&aside, path)?;
+        match path.parent() {
+            Some(folder) if syncing == Syncing::Each => self.sync_folder(folder),
+            _ => Ok(()),
+        }
+    }
+
+    pub fn exists(&self, path: &Path) -> bool {
+        path.exists()
+    }
+
+    /// When a file was last modified, in milliseconds since 1970.
+    pub fn modified_ms(&self, path: &Path) -> io::Result<i64> {
+        let modified = std::fs::metadata(path)?.modified()?;
+        let since_epoch = modified.duration_since(UNIX_EPOCH).unwrap_or_default();
+        Ok(i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX))
+    }
+
+    /// In milliseconds since 1970.
+    pub fn set_modified_ms(&self, path: &Path, modified_ms: i64) -> io::Result<()> {
+        let since_epoch = Duration::from_millis(u64::try_from(modified_ms).unwrap_or(0));
+        OpenOptions::new().write(true).open(path)?.set_modified(UNIX_EPOCH + since_epoch)
+    }
+
+    /// The entries of a folder, by name.
+    pub fn list(&self, folder: &Path) -> io::Result<Vec<FolderEntry>> {
+        self.before(FileOperation::List, folder)?;
+        let mut entries = Vec::new();
+        for entry in std::fs::read_dir(folder)? {
+            let entry = entry?;
+            let metadata = match entry.metadata() {
+                Ok(metadata) => metadata,
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                Err(error) => return Err(error),
+            };
+            if let Ok(name) = entry.file_name().into_string() {
+                let (is_folder, length) = (metadata.is_dir(), metadata.len());
+                entries.push(FolderEntry { name, is_folder, length });
+            }
+        }
+        entries.sort();
+        Ok(entries)
+    }
+
+    /// Creates a folder and its parents.
+    pub fn create_folder(&self, path: &Path) -> io::Result<()> {
+        self.before(FileOperation::CreateFolder, path)?;
+        std::fs::create_dir_all(path)
+    }
+
+    /// Renames a file or folder. Replaces an existing file.
+    pub fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.before(FileOperation::Rename, from)?;
+        std::fs::rename(from, to)
+    }
+
+    /// Removes a file, if it exists.
+    pub fn remove(&self, path: &Path) -> io::Result<()> {
+        self.before(FileOperation::Remove, path)?;
+        match std::fs::remove_file(path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    /// Removes a folder with its content, if it exists.
+    pub fn remove_folder(&self, path: &Path) -> io::Result<()> {
+        self.before(FileOperation::Remove, path)?;
+        match std::fs::remove_dir_all(path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    /// Syncs a folder's list of names, so that created and renamed files survive a power cut.
+    pub fn sync_folder(&self, path: &Path) -> io::Result<()> {
+        let folder = self.open_files.with_room(|| {
+            self.before(FileOperation::SyncFolder, path)?;
+            File::open(path)
+        })?;
+        folder.sync_all()
+    }
+
+    /// Syncs everything on the volume of an open folder.
+    pub(crate) fn sync_volume(&self, folder: &File, path: &Path) -> io::Result<()> {
+        self.before(FileOperation::SyncVolume, path)?;
+        rustix::fs::syncfs(folder)?;
+        folder.sync_all()
+    }
+
+    /// Whether too many files are open because they have unsynced data. Syncing them allows closing
+    /// them.
+    pub fn is_crowded(&self) -> bool {
+        self.open_files.is_crowded()
+    }
+
+    #[cfg(test)]
+    pub fn open_count(&self) -> usize {
+        self.open_files.count()
+    }
+
+    /// Total and usable bytes of the volume of a folder.
+    pub fn volume_bytes(&self, path: &Path) -> io::Result<(u64, u64)> {
+        let volume = rustix::fs::statvfs(path)?;
+        let total = volume.f_blocks.saturating_mul(volume.f_frsize);
+        Ok((total, volume.f_bavail.saturating_mul(volume.f_frsize)))
+    }
+}
+
+/// What had been written to a file when a sync of its volume began.
+#[derive(Debug)]
+pub struct BegunSync {
+    writes: u64,
+    length: u64,
+}
+
+/// A file that is read and written by position, shared by a writer, fetches and flushes. It may be
+/// closed while it is idle, and is opened again when it is needed.
+#[derive(Debug)]
+pub struct DataFile {
+    /// The entry in `OpenFiles`, which holds the descriptor and counts unsynced writes: a file with
+    /// any is not closed.
+    slot: Arc<Slot>,
+    path: PathBuf,
+    file_system: FileSystem,
+    /// Held during a sync: the kernel reports lost data once, so of two concurrent calls only one
+    /// would get the error.
+    has_failed_sync: Mutex<bool>,
+}
+
+impl Drop for DataFile {
+    fn drop(&mut self) {
+        self.file_system.open_files.remove(&self.slot);
+    }
+}
+
+impl DataFile {
+    /// The path at which the file was opened.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// The open file, for `sendfile`. It is not closed as long as the caller has this.
+    pub fn handle(&self) -> io::Result<Arc<File>> {
+        self.file_system.open_files.get(&self.slot, || {
+            self.file_system.before(FileOperation::Open, &self.path)?;
+            OpenOptions::new().read(true).write(true).open(&self.path)
+        })
+    }
+
+    /// To be called before the file is renamed or removed. Current readers can continue.
+    pub fn keep_open(&self) {
+        // If it cannot be opened, readers get the error for a deleted file.
+        self.slot.lose_name(self.handle().ok());
+    }
+
+    /// Must be called before the folder is renamed, if the file is no longer read. It is not opened
+    /// again, because another file may soon have its path.
+    pub fn forget_name(&self) {
+        self.slot.lose_name(None);
+    }
+
+    /// In bytes.
+    pub fn length(&self) -> io::Result<u64> {
+        Ok(self.handle()?.metadata()?.len())
+    }
+
+    /// Reads until `buffer` is full or the file ends. Returns the number of bytes.
+    pub fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        self.file_system.before(FileOperation::Read, &self.path)?;
+        let file = self.handle()?;
+        let mut filled = 0;
+        while let Some(rest) = buffer.get_mut(filled..)
+            && !rest.is_empty()
+        {
+            match file.read_at(rest, position.saturating_add(filled as u64)) {
+                Ok(0) => break,
+                Ok(count) => filled += count,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(filled)
+    }
+
+    /// Fills `buffer`, or fails.
+    pub fn read_exact_at(&self, buffer: &mut [u8], position: u64) -> io::Result<()> {
+        if self.read_at(buffer, position)? == buffer.len() {
+            return Ok(());
+        }
+        Err(io::ErrorKind::UnexpectedEof.into())
+    }
+
+    /// After an error, some of the bytes may have been written.
+    pub fn write_all_at(&self, bytes: &[u8], position: u64) -> io::Result<()> {
+        self.write_all_vectored_at(&mut [IoSlice::new(bytes)], position)
+    }
+
+    /// Writes all buffers, one after another, without copying them. After an error, some of the
+    /// bytes may have been written.
+    pub fn write_all_vectored_at(
+        &self,
+        buffers: &mut [IoSlice<'_>],
+        position: u64,
+    ) -> io::Result<()> {
+        self.slot.note_write(|| self.write_buffers(buffers, position))
+    }
+
+    fn write_buffers(&self, mut buffers: &mut [IoSlice<'_>], position: u64) -> io::Result<()> {
+        let file = self.handle()?;
+        if let Some(hook) = &self.file_system.hook {
+            let length = buffers.iter().map(|buffer| buffer.len()).sum();
+            match hook.before(FileOperation::Write, &self.path, length) {
+                Verdict::Proceed => {}
+                Verdict::Fail(error) => return Err(error),
+                Verdict::Short(count, error) => {
+                    let bytes: Vec<u8> = buffers.iter().flat_map(|b| b.iter().copied()).collect();
+                    let part = bytes.get(..count).unwrap_or(&bytes);
+                    file.write_all_at(part, position)?;
+                    return Err(error);
+                }
+            }
+        }
+        let mut position = position;
+        // Drops leading empty buffers: writing only those would look like `WriteZero`.
+        IoSlice::advance_slices(&mut buffers, 0);
+        while !buffers.is_empty() {
+            let some = buffers.get(..BUFFERS_PER_WRITE_MAX).unwrap_or(buffers);
+            match rustix::io::pwritev(&file, some, position) {
+                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+                Ok(count) => {
+                    IoSlice::advance_slices(&mut buffers, count);
+                    position = position.saturating_add(count as u64);
+                }
+                Err(Errno::INTR) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(())
+    }
+
+    /// Truncates the file, or extends it with zeros.
+    pub fn set_length(&self, length: u64) -> io::Result<()> {
+        self.file_system.before(FileOperation::SetLength, &self.path)?;
+        let file = self.handle()?;
+        // After a truncation to length 0, even of an empty file, ext4 starts writeback when the
+        // file is closed (`auto_da_alloc`). For thousands of files that takes seconds.
+        if file.metadata()?.len() == length {
+            return Ok(());
+        }
+        file.set_len(length)
+    }
+
+    /// Cuts off what a failed write has left. Counts as a write that has to be synced.
+    pub fn undo_write(&self, position: u64) -> io::Result<()> {
+        self.slot.note_write(|| self.set_length(position))
+    }
+
+    pub fn has_unsynced_writes(&self) -> bool {
+        self.slot.has_unsynced_writes()
+    }
+
+    /// Reserves disk space for `length` bytes without changing the file's length. Does nothing on
+    /// file systems that cannot do this.
+    pub fn reserve(&self, length: u64) -> io::Result<()> {
+        self.file_system.before(FileOperation::Reserve, &self.path)?;
+        match rustix::fs::fallocate(self.handle()?, FallocateFlags::KEEP_SIZE, 0, length) {
+            Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(()),
+            result => Ok(result?),
+        }
+    }
+
+    /// Drops clean pages from the page cache, so that the next read shows what is on disk: the
+    /// kernel also marks pages as clean that it failed to write. Does nothing on file systems that
+    /// do not support this.
+    pub fn drop_cached(&self) -> io::Result<()> {
+        self.file_system.before(FileOperation::DropCached, &self.path)?;
+        match rustix::fs::fadvise(self.handle()?, 0, None, Advice::DontNeed) {
+            Err(Errno::INVAL | Errno::OPNOTSUPP | Errno::NOSYS) => Ok(()),
+            result => Ok(result?),
+        }
+    }
+
+    /// Syncs the file's data and length. After a failure the data may be lost although the kernel
+    /// would report success the next time, so all later calls fail.
+    pub fn sync_data(&self) -> io::Result<()> {
+        // It was synced before it was closed, and cannot be opened again.
+        if self.slot.is_gone() {
+            return Ok(());
+        }
+        self.file_system.before(FileOperation::SyncData, &self.path)?;
+        let length = match &self.file_system.hook {
+            Some(_) => self.length()?,
+            None => 0,
+        };
+        self.slot.note_sync(|| {
+            let (file, mut has_failed) = (self.handle()?, self.has_failed_sync.lock());
+            if *has_failed {
+                return Err(io::Error::other("an earlier sync of this file has failed"));
+            }
+            file.sync_data().inspect_err(|_| *has_failed = true)
+        })?;
+        if let Some(hook) = &self.file_system.hook {
+            hook.synced(&self.path, length);
+        }
+        Ok(())
+    }
+
+    /// To be called before a sync of the volume, and [`DataFile::end_sync`] after it.
+    pub fn begin_sync(&self) -> BegunSync {
+        let length = match &self.file_system.hook {
+            Some(_) => self.length().unwrap_or(0),
+            None => 0,
+        };
+        BegunSync { writes: self.slot.ended_writes(), length }
+    }
+
+    /// Everything written before [`DataFile::begin_sync`] is on disk.
+    pub fn end_sync(&self, begun: &BegunSync) {
+        self.slot.note_synced(begun.writes);
+        if let Some(hook) = &self.file_system.hook {
+            hook.synced(&self.path, begun.length);
+        }
+    }
+}

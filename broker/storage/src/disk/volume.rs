@@ -1,0 +1,110 @@
+//! Syncs the volume of a log directory as a whole, by `syncfs`. For thousands of files this takes a
+//! fraction of the time of syncing one after another.
+//!
+//! It must promise no less than `fdatasync` for each file. So it is used only on file systems where
+//! it writes data and names, and with kernels that then report data that could not be written since
+//! the folder was opened. A file system that was shut down after errors may report success, so the
+//! folder is synced by itself too, which fails then.
+//!
+//! The kernel reports lost data once, whichever program it belonged to, and treats it as written
+//! from then on. So after the first error `syncfs` is not used any more: each log syncs its own
+//! files, which are open and get their own errors.
+
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+
+use super::files::{DataFile, FileSystem, Syncing};
+use crate::error::StorageError;
+
+/// The `statfs` types of ext4, XFS, Btrfs and tmpfs.
+const FILE_SYSTEMS: [i128; 4] = [0xEF53, 0x5846_5342, 0x9123_683E, 0x0102_1994];
+
+/// The first Linux whose `syncfs` reports errors.
+const KERNEL_MIN: (u32, u32) = (5, 8);
+
+/// From this many logs on, one `syncfs` is faster than a sync of each log.
+const LOGS_MIN: usize = if cfg!(test) { 4 } else { 64 };
+
+#[derive(Debug)]
+pub struct Volume {
+    folder: File,
+    path: PathBuf,
+    file_system: FileSystem,
+    /// One call at a time: of two concurrent callers, only one would get an error.
+    syncing: Mutex<()>,
+    has_failed: AtomicBool,
+}
+
+impl Volume {
+    /// The volume of a folder; `None` if it cannot be synced as a whole.
+    pub fn of(file_system: &FileSystem, path: &Path) -> Option<Self> {
+        let uname = rustix::system::uname();
+        let is_new = version_of(uname.release().to_str().ok()?) >= Some(KERNEL_MIN);
+        let kind = i128::from(rustix::fs::statfs(path).ok()?.f_type);
+        let folder = File::open(path).ok()?;
+        let file_system = file_system.clone();
+        let (path, syncing, has_failed) =
+            (path.to_owned(), Mutex::default(), AtomicBool::default());
+        let volume = Self { folder, path, file_system, syncing, has_failed };
+        (is_new && FILE_SYSTEMS.contains(&kind)).then_some(volume)
+    }
+
+    /// How to sync this many logs that were written to.
+    pub fn syncing(volume: Option<&Self>, logs: usize) -> Syncing {
+        let is_possible = volume.is_some_and(|volume| !volume.has_failed.load(Ordering::Acquire));
+        if logs >= LOGS_MIN && is_possible { Syncing::Later } else { Syncing::Each }
+    }
+
+    /// Syncs everything on the volume.
+    ///
+    /// # Errors
+    /// If anything could not be written since the volume was opened. It may belong to another
+    /// program.
+    pub fn sync(&self) -> io::Result<()> {
+        let _one_at_a_time = self.syncing.lock();
+        if self.has_failed.load(Ordering::Acquire) {
+            return Err(io::Error::other("something on this volume could not be written before"));
+        }
+        let synced = self.file_system.sync_volume(&self.folder, &self.path);
+        self.has_failed.store(synced.is_err(), Ordering::Release);
+        synced
+    }
+}
+
+/// Syncs files of one volume, all at once if they are many.
+pub fn sync_files(volume: Option<&Volume>, files: &[&DataFile]) -> Result<(), StorageError> {
+    let is_together = Volume::syncing(volume, files.len()) == Syncing::Later;
+    if let Some(volume) = volume.filter(|_| is_together) {
+        let begun: Vec<_> = files.iter().map(|file| file.begin_sync()).collect();
+        // After an error, each file finds out whether it is affected.
+        if volume.sync().is_ok() {
+            files.iter().zip(&begun).for_each(|(file, begun)| file.end_sync(begun));
+            return Ok(());
+        }
+    }
+    let sync = |file: &&DataFile| file.sync_data().map_err(StorageError::io("flush", file.path()));
+    files.iter().try_for_each(sync)
+}
+
+fn version_of(release: &str) -> Option<(u32, u32)> {
+    let mut numbers = release.split(|c: char| !c.is_ascii_digit());
+    Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn kernels_tell_their_version() {
+        assert_eq!(version_of("6.18.44-fc"), Some((6, 18)));
+        assert_eq!(version_of("5.8-rc1"), Some((5, 8)));
+        assert_eq!(version_of("strange"), None);
+        assert!(version_of("5.10.0") >= Some(KERNEL_MIN));
+        assert!(version_of("4.19.0") < Some(KERNEL_MIN));
+    }
+}

@@ -1,0 +1,281 @@
+//! Group commit across logs: takes all logs of a directory that wait for a flush, and brings their
+//! new batches to disk with one commit of the [journal](crate::journal). Logs that cannot use the
+//! journal are passed on to the [flusher's](super::flusher) threads.
+//!
+//! A commit runs on the committer's thread, unless a **driver** is attached: a task of the async
+//! runtime, which gets its turn when the connection that asked has appended all that it has read.
+//! While the disk is fast, the driver makes small commits by itself. That saves two wake-ups of
+//! threads, which together take about as long as such a commit. The committer's thread then only
+//! looks now and then whether the disk has stalled.
+//!
+//! The journal has two files, which it fills in turn. A **lap** is one filling of a file.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
+
+use crate::dir::log_dirs::LogDir;
+use crate::journal::format::CommitBuffer;
+use crate::log::Log;
+use crate::log::sync::{JournalOffer, JournaledFlush};
+
+/// A driver commits by itself while recent commits took less than this.
+const FAST_COMMIT: Duration = Duration::from_micros(500);
+
+/// A driver leaves commits of more records than this to the committer's thread: their producers
+/// keep a worker busy, which can append their next requests while the disk writes.
+const DRIVEN_RECORDS_MAX: i64 = 64;
+
+/// How often the committer's thread looks at a driver that commits by itself.
+pub const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// With each commit, `recent_commit_us` decays by one part in this many.
+const DECAY_DIVISOR: u64 = 4;
+
+/// Has a log sync its own files.
+pub(crate) type Fallback = Box<dyn Fn(Arc<Log>) + Send + Sync>;
+
+/// Both methods must be quick, and must not call the committer.
+pub trait CommitDriver: Send + Sync {
+    /// Makes the driver call [`JournalCommitter::drive`] soon.
+    fn wake(&self);
+    /// The driver's thread has been waiting for the disk for longer than [`STALL_CHECK_INTERVAL`].
+    /// The driver wakes another worker of the runtime, so that sockets and timers are still polled.
+    fn report_stall(&self);
+}
+
+#[derive(Default)]
+struct Work {
+    logs: Vec<Arc<Log>>,
+    driver: Option<Arc<dyn CommitDriver>>,
+    /// Counts both the beginnings and the ends of the driver's commits, so it is odd during one.
+    driver_steps: u64,
+    /// The committer's thread wakes each [`STALL_CHECK_INTERVAL`].
+    is_watching: bool,
+    /// The committer's thread is to take `logs`.
+    is_thread_called: bool,
+    is_maintenance_due: bool,
+    is_stopping: bool,
+}
+
+pub struct JournalCommitter {
+    dir: Arc<LogDir>,
+    journal_bytes_max: u64,
+    fallback: Fallback,
+    work: Mutex<Work>,
+    commit_due: Condvar,
+    maintenance_due: Condvar,
+    /// Held during a commit.
+    buffer: Mutex<CommitBuffer>,
+    /// How long the slowest of the recent commits took.
+    recent_commit_us: AtomicU64,
+}
+
+impl JournalCommitter {
+    pub(crate) fn new(dir: Arc<LogDir>, journal_bytes_max: u64, fallback: Fallback) -> Self {
+        Self {
+            dir,
+            journal_bytes_max,
+            fallback,
+            work: Mutex::default(),
+            commit_due: Condvar::new(),
+            maintenance_due: Condvar::new(),
+            buffer: Mutex::default(),
+            recent_commit_us: AtomicU64::new(0),
+        }
+    }
+
+    pub(crate) fn push(&self, log: Arc<Log>) {
+        let mut work = self.work.lock();
+        if work.is_stopping {
+            return;
+        }
+        work.logs.push(log);
+        match &work.driver {
+            // The driver or thread that was woken for the first log takes all of them.
+            _ if work.logs.len() > 1 => {}
+            Some(driver) => driver.wake(),
+            None => self.call_thread(&mut work),
+        }
+    }
+
+    fn call_thread(&self, work: &mut Work) {
+        work.is_thread_called = true;
+        self.commit_due.notify_one();
+    }
+
+    /// Attaches or detaches the driver.
+    pub fn set_driver(&self, driver: Option<Arc<dyn CommitDriver>>) {
+        let mut work = self.work.lock();
+        work.driver = driver;
+        // Logs may be waiting for a driver that is gone now.
+        self.call_thread(&mut work);
+    }
+
+    /// Commits the waiting logs on the caller's thread if that is likely to be quick, or else has
+    /// the committer's thread do it.
+    pub fn drive(&self) {
+        let recent = Duration::from_micros(self.recent_commit_us.load(Ordering::Relaxed));
+        let mut work = self.work.lock();
+        let records = || work.logs.iter().map(|log| log.unflushed_records()).sum::<i64>();
+        let is_fast = recent < FAST_COMMIT && records() <= DRIVEN_RECORDS_MAX;
+        let Some(buffer) = self.buffer.try_lock().filter(|_| is_fast) else {
+            return self.call_thread(&mut work);
+        };
+        work.driver_steps += 1;
+        // The committer's thread starts to watch for a stall.
+        if !std::mem::replace(&mut work.is_watching, true) {
+            self.commit_due.notify_one();
+        }
+        drop(work);
+        self.commit_waiting(buffer);
+        self.work.lock().driver_steps += 1;
+    }
+
+    /// The committer's thread. Returns when it is stopped and no log waits.
+    pub(crate) fn run_commits(&self) {
+        loop {
+            let mut work = self.work.lock();
+            while !work.is_thread_called && !work.is_stopping {
+                self.wait_and_watch(&mut work);
+            }
+            work.is_thread_called = false;
+            let is_stopping = work.is_stopping;
+            drop(work);
+            self.commit_now();
+            if is_stopping {
+                return;
+            }
+        }
+    }
+
+    fn wait_and_watch(&self, work: &mut MutexGuard<'_, Work>) {
+        if !work.is_watching {
+            return self.commit_due.wait(work);
+        }
+        let steps = work.driver_steps;
+        if !self.commit_due.wait_for(work, STALL_CHECK_INTERVAL).timed_out()
+            || work.driver_steps != steps
+        {
+            return;
+        }
+        // The driver is idle, or has been in one commit all the time.
+        work.is_watching = false;
+        if let Some(driver) = work.driver.as_ref().filter(|_| steps % 2 == 1) {
+            driver.report_stall();
+        }
+    }
+
+    /// The thread that retires laps (syncs the segments with entries in a full journal file, so
+    /// that the file can be reused) and prepares files, which takes much longer than a commit.
+    pub(crate) fn run_maintenance(&self) {
+        loop {
+            let mut work = self.work.lock();
+            self.maintenance_due
+                .wait_while(&mut work, |it| !it.is_maintenance_due && !it.is_stopping);
+            if work.is_stopping || self.dir.check_online().is_err() {
+                return;
+            }
+            work.is_maintenance_due = false;
+            drop(work);
+            if let Err(error) = self.dir.journal().maintain(self.journal_bytes_max) {
+                self.dir.fail(&error);
+            }
+        }
+    }
+
+    pub(crate) fn stop(&self) {
+        self.work.lock().is_stopping = true;
+        self.commit_due.notify_all();
+        self.maintenance_due.notify_all();
+    }
+
+    /// Commits the waiting logs on the caller's thread, after any commit that is in progress.
+    pub(crate) fn commit_now(&self) {
+        self.commit_waiting(self.buffer.lock());
+    }
+
+    fn commit_waiting(&self, buffer: MutexGuard<'_, CommitBuffer>) {
+        let logs = std::mem::take(&mut self.work.lock().logs);
+        let mut rest = self.commit_some(buffer, &logs);
+        while !rest.is_empty() {
+            rest = self.commit_some(self.buffer.lock(), rest);
+        }
+    }
+
+    /// Makes one commit. Returns the logs that it had no room for.
+    fn commit_some<'a>(
+        &self,
+        mut buffer: MutexGuard<'_, CommitBuffer>,
+        logs: &'a [Arc<Log>],
+    ) -> &'a [Arc<Log>] {
+        // With too many files open, logs bypass the journal: segments with journaled batches cannot
+        // be closed until they are synced.
+        let is_crowded = self.dir.file_system().is_crowded();
+        let (mut taken, mut ended) = (Vec::with_capacity(logs.len()), Vec::new());
+        let mut rest = logs;
+        buffer.clear();
+        while let Some((log, others)) = rest.split_first() {
+            // Before the offer: a flush requested from here on may be for batches that this commit
+            // misses, so `end` must queue the log again. Without `begin`, it would always do so.
+            log.sync().request().begin();
+            let offer = match is_crowded {
+                true => JournalOffer::Declined,
+                false => log.sync().offer_to_journal(&mut buffer),
+            };
+            match offer {
+                JournalOffer::Taken(flush) => taken.push((log, flush)),
+                JournalOffer::NothingNew => ended.push((log, None)),
+                JournalOffer::NoRoom => break,
+                JournalOffer::Declined => (self.fallback)(log.clone()),
+            }
+            rest = others;
+        }
+        let is_on_disk = !taken.is_empty() && self.write(&mut buffer, &mut taken);
+        for (log, flush) in taken {
+            if is_on_disk {
+                ended.push((log, Some(flush.end())));
+            } else {
+                drop(flush);
+                (self.fallback)(log.clone());
+            }
+        }
+        // No listener is called before all locks are released: it may wait for somebody who closes
+        // a log, or stop the flusher by dropping the last handle on it.
+        drop(buffer);
+        for (log, flushed) in ended {
+            log.sync().notify(flushed);
+            // Another flush was requested during this one.
+            if log.sync().request().end() {
+                self.push(log.clone());
+            }
+        }
+        rest
+    }
+
+    /// Returns whether the commit is on disk.
+    fn write(
+        &self,
+        buffer: &mut CommitBuffer,
+        taken: &mut [(&Arc<Log>, JournaledFlush<'_>)],
+    ) -> bool {
+        let began = Instant::now();
+        let segments = taken.iter().map(|(_, flush)| &flush.journaled);
+        let outcome = self.dir.journal().commit(buffer, segments);
+        taken.iter_mut().for_each(|(_, flush)| flush.note_lap(outcome.lap));
+        // Lap 0 means that nothing was written, so the time says nothing about the disk.
+        if outcome.lap > 0 {
+            let took_us = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
+            let recent_us = self.recent_commit_us.load(Ordering::Relaxed);
+            let recent_us = took_us.max(recent_us - recent_us / DECAY_DIVISOR);
+            self.recent_commit_us.store(recent_us, Ordering::Relaxed);
+        }
+        if outcome.needs_maintenance {
+            self.work.lock().is_maintenance_due = true;
+            self.maintenance_due.notify_one();
+        }
+        outcome.is_on_disk
+    }
+}

@@ -1,0 +1,70 @@
+//! One of the two files that a journal fills in turn. A *commit* is one write and one sync that
+//! make the new batches of many partition logs durable.
+//!
+//! All blocks of the file are written before it is used, so a commit changes neither its length nor
+//! its extents, and a sync has no metadata to write.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use super::format::{AlignedBuffer, BLOCK_BYTES, COMMIT_BYTES_MAX};
+use crate::disk::files::{DataFile, FileSystem};
+
+/// Kafka ignores these files.
+const FILE_NAMES: [&str; 2] = ["journal-0", "journal-1"];
+
+pub fn paths(dir: &Path) -> [PathBuf; 2] {
+    FILE_NAMES.map(|name| dir.join(name))
+}
+
+#[derive(Debug)]
+pub struct JournalFile {
+    file: DataFile,
+    size: u64,
+}
+
+impl JournalFile {
+    /// A file without commits. The caller syncs the folder.
+    pub fn create(file_system: &FileSystem, path: &Path, size: u64) -> io::Result<Self> {
+        let mut created = Self { file: file_system.open_direct(path)?, size: 0 };
+        created.grow(size)?;
+        Ok(created)
+    }
+
+    pub fn path(&self) -> &Path {
+        self.file.path()
+    }
+
+    pub fn size(&self) -> u64 {
+        self.size
+    }
+
+    /// Extends the file to at least `size`. If that fails, it keeps its size and can still be used.
+    pub fn grow(&mut self, size: u64) -> io::Result<()> {
+        let mut zeros = AlignedBuffer::new(COMMIT_BYTES_MAX);
+        let mut end = self.size;
+        while end < size {
+            if let Err(error) = self.file.write_all_at(zeros.bytes(), end) {
+                // The disk may be full. The journal only saves time, so the space goes back to the
+                // partition logs.
+                self.file.set_length(self.size)?;
+                return Err(error);
+            }
+            end += COMMIT_BYTES_MAX as u64;
+        }
+        self.file.sync_data()?;
+        self.size = end;
+        Ok(())
+    }
+
+    /// Brings whole blocks from aligned memory to disk.
+    pub fn write(&self, blocks: &[u8], position: u64) -> io::Result<()> {
+        self.file.write_all_at(blocks, position)?;
+        self.file.sync_data()
+    }
+
+    /// Voids all commits, by overwriting the first.
+    pub fn clear(&self) -> io::Result<()> {
+        self.write(AlignedBuffer::new(BLOCK_BYTES).bytes(), 0)
+    }
+}

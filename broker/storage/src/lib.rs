@@ -1,0 +1,90 @@
+//! Partition logs on disk, in Apache Kafka's file formats. Nothing here is async or reads the wall
+//! clock: times are parameters, and callers that must not block use a thread that may.
+//!
+//! # Files
+//!
+//! In a **log directory** (an entry of `log.dirs`):
+//!
+//! | file | content | see |
+//! |---|---|---|
+//! | `.lock` | locked while a broker uses the directory | [`log_dirs`], [`lock_files`] |
+//! | `meta.properties` | the owner: cluster, broker, directory ID | [`meta_properties`] |
+//! | `.kafka_cleanshutdown` | exists after a clean stop; the broker epoch | [`log_dirs`] |
+//! | `recovery-point-offset-checkpoint` | where recovery starts reading | [`dir_checkpoints`] |
+//! | `replication-offset-checkpoint` | high watermarks | [`dir_checkpoints`] |
+//! | `log-start-offset-checkpoint` | log starts inside a segment | [`dir_checkpoints`] |
+//! | `cleaner-offset-checkpoint` | how far logs are compacted | [`dir_checkpoints`] |
+//! | `segments-at-shutdown` | the segments that a clean stop left | `inventory` |
+//! | `directory-generation` | tells the directory from an older copy | [`generation`] |
+//! | `journal-0`, `journal-1` | recent batches of all logs; none after a clean stop | `journal` |
+//! | `<topic>-<partition>/` | a log | |
+//! | `<topic>-<partition>.<id>-delete/` | a deleted log, perhaps still read | [`log_manager`] |
+//! | `<topic>-<partition>.<id>-stray/` | another topic's log, kept | [`log_manager`] |
+//! | `<topic>-<partition>.<id>-future/` | a copy that is to replace a log | [`log_manager`] |
+//!
+//! In a **log's folder**, where `N` is the base offset of a segment in 20 digits:
+//!
+//! | file | content | see |
+//! |---|---|---|
+//! | `N.log` | record batches (format 2), one after another, without gaps | [`segment`] |
+//! | `N.index` | offset → position, about every `index.interval.bytes` | [`offset_index`] |
+//! | `N.timeindex` | timestamp → offset, as often; the last entry is the largest | [`time_index`] |
+//! | `N.txnindex` | aborted transactions; missing if there are none | [`aborted_index`] |
+//! | `N.snapshot` | the producers as of offset N | [`producers`] |
+//! | `leader-epoch-checkpoint` | where each leader epoch begins | [`leader_epochs`] |
+//! | `partition.metadata` | the topic ID | [`checkpoints`] |
+//! | `missing-offsets` | records that the log has lost | [`checkpoints`] |
+//! | `*.damaged`, `*.kept` | what was taken out of a damaged log, for operators | `kept_files` |
+//! | `*.deleted`, `*.cleaned`, `*.swap`, `*.tmp` | temporary; see | [`temporary_files`] |
+//!
+//! Kafka reads all of this but the journal, and we read what Kafka left, after a clean stop or a
+//! crash. Only after a power cut does Kafka miss something: the records that are in the journal
+//! alone.
+//!
+//! # What is on disk when
+//!
+//! An append writes batches to the page cache. Their order is final then, and they can be read. A
+//! **flush** ([`log_sync`], requested through the [`flusher`]) copies them into the directory's
+//! journal, together with those of other logs, or else syncs the segment files, and the folder if
+//! it has new names. Everything below `flushed_offset` survives a power cut.
+//!
+//! Indexes, snapshots and epochs only repeat what the batches say. [`log::Log::prepare_checkpoint`]
+//! syncs them, after which the **recovery point** may be checkpointed; what lies before it is not
+//! read again after a crash. Behind it, [`recovery`] reads the batches, checks their CRCs, cuts the
+//! log where they stop being valid, and rebuilds the side files.
+//!
+//! A failed sync takes the directory offline until the broker restarts, since it is unknown
+//! what it left on disk. A full disk does not: the append is refused and undone, and a warning is
+//! logged ([`disk_space`]).
+//!
+//! Invalid or missing bytes before the recovery point are damage, not an incomplete write. Such a
+//! log keeps everything that is intact and never assigns an offset twice: an empty batch takes the
+//! place of missing records, and `missing-offsets` names them until they were fetched from another
+//! replica.
+//!
+//! # Modules
+//!
+//! From the bottom up: [`files`] (the only access to the disk), the file formats, [`segment`],
+//! [`segments`], [`producers`] (sequence checks and transactions), [`writer`] (what changes a log),
+//! [`log`] (one partition; it lists its parts), [`recovery`], [`cleaner`], [`log_manager`].
+#![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
+
+pub mod cleaner;
+pub mod dir;
+pub mod disk;
+pub mod error;
+pub mod flush;
+pub mod formats;
+mod journal;
+mod limits;
+pub mod log;
+pub mod log_config;
+pub mod log_manager;
+mod log_manager_config;
+pub mod offsets;
+pub mod recovery;
+pub mod segment;
+pub mod trusted_clock;
+
+#[cfg(test)]
+mod tests;

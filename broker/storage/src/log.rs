@@ -1,0 +1,655 @@
+//! The log of one partition, as the rest of the broker uses it; shared as `Arc<Log>`. It only
+//! connects its parts, each of which owns its state:
+//!
+//! | part | owns | lock |
+//! |---|---|---|
+//! | [`LogWriter`] | what changes records; the producers | the writer's, held for each change |
+//! | [`SegmentList`] | the segments; read without waiting | none |
+//! | [`OffsetTracker`] | start, end, high watermark, flushed offset, recovery point | for moments |
+//! | [`LeaderEpochCache`] | the leader epochs and their file | for moments |
+//! | [`UnstableTransactions`] | what holds back the last stable offset | for moments |
+//! | [`LogSync`] | flushes and checkpoints | its own, held during a flush; appends continue |
+//! | [`CleaningState`] | whether compaction may touch the log | for moments |
+//! | [`LogFolder`] | the place on disk; whether the log is closed | for moments |
+//!
+//! Batches are **flushed** once they are on disk, if only in the journal that the logs of a
+//! directory share, and **synced** once they are on disk in their segment files.
+
+pub mod append_validation;
+pub mod cleaning_state;
+pub mod deleted_files;
+pub mod flush_request;
+pub mod folder;
+pub mod journal_guard;
+pub mod leader_epoch_cache;
+pub mod producers;
+pub mod reader;
+pub mod segments;
+pub mod sync;
+pub mod temporary_files;
+pub mod writer;
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use ottla_common::types::{TopicId, TopicPartition};
+use parking_lot::{Mutex, MutexGuard};
+
+use super::error::{AppendError, StorageError};
+use super::log_config::LogConfig;
+use super::offsets::{LogOffsets, OffsetTracker};
+use super::segment::Segment;
+use crate::dir::log_dirs::LogDir;
+use crate::disk::files::Syncing;
+use crate::formats::checkpoints::OffsetRange;
+use crate::formats::leader_epochs::LeaderEpochs;
+use crate::segment::timestamps::{TimestampSearch, TimestampedOffset};
+pub use append_validation::AppendOrigin;
+use append_validation::validate_for_leader;
+use cleaning_state::CleaningState;
+use folder::LogFolder;
+use leader_epoch_cache::LeaderEpochCache;
+pub use producers::ProducerDescription;
+use producers::verification::{FirstWrite, PlannedWrite};
+use producers::{ProducerStateManager, UnstableTransactions};
+pub use reader::AbortedTransaction;
+use reader::{CommittedRead, LogRead, LogReadError, LogReadRequest};
+use segments::SegmentList;
+pub use sync::FlushListener;
+use sync::LogSync;
+pub use writer::{AppendInfo, LeaderAppend};
+use writer::{LogWriter, RetentionLimits, follower_batches};
+
+/// What recovery found in a log's folder.
+#[derive(Debug)]
+pub(super) struct LoadedLog {
+    pub segments: Vec<Arc<Segment>>,
+    pub producers: ProducerStateManager,
+    pub epochs: LeaderEpochs,
+    /// The epochs differ from those in their file.
+    pub epochs_are_dirty: bool,
+    pub offsets: LogOffsets,
+    /// Records that the log has lost.
+    pub missing: Vec<OffsetRange>,
+}
+
+pub struct Log {
+    folder: Arc<LogFolder>,
+    config: ArcSwap<LogConfig>,
+    writer: Mutex<LogWriter>,
+    segments: Arc<SegmentList>,
+    offsets: Arc<OffsetTracker>,
+    epochs: Arc<LeaderEpochCache>,
+    transactions: Arc<UnstableTransactions>,
+    /// Kept up to date by the writer, and read without its lock.
+    producer_count: Arc<AtomicUsize>,
+    sync: LogSync,
+    cleaning: CleaningState,
+    /// The leader decides what retention deletes.
+    is_follower: AtomicBool,
+    /// Records that recovery found to be lost, in order. Empty batches stand in for them.
+    missing: Mutex<Vec<OffsetRange>>,
+}
+
+type Found = Result<Option<TimestampedOffset>, StorageError>;
+
+impl Log {
+    pub(super) fn new(folder: LogFolder, config: Arc<LogConfig>, loaded: LoadedLog) -> Self {
+        let folder = Arc::new(folder);
+        let segments = Arc::new(SegmentList::new(loaded.segments));
+        let offsets = Arc::new(OffsetTracker::new(loaded.offsets));
+        let epochs = Arc::new(LeaderEpochCache::new(loaded.epochs, loaded.epochs_are_dirty));
+        let transactions = loaded.producers.transactions();
+        let producer_count = loaded.producers.count();
+        let writer = LogWriter::new(
+            folder.clone(),
+            segments.clone(),
+            offsets.clone(),
+            epochs.clone(),
+            loaded.producers,
+        );
+        let sync = LogSync::new(folder.clone(), segments.clone(), offsets.clone(), epochs.clone());
+        Self {
+            folder,
+            config: ArcSwap::new(config),
+            writer: Mutex::new(writer),
+            segments,
+            offsets,
+            epochs,
+            transactions,
+            producer_count,
+            sync,
+            cleaning: CleaningState::default(),
+            is_follower: AtomicBool::new(false),
+            missing: Mutex::new(loaded.missing),
+        }
+    }
+
+    pub fn topic_partition(&self) -> &TopicPartition {
+        self.folder.topic_partition()
+    }
+
+    /// The topic ID in `partition.metadata`.
+    pub fn topic_id(&self) -> Option<TopicId> {
+        self.folder.topic_id()
+    }
+
+    pub(super) fn set_topic_id(&self, topic_id: TopicId) -> Result<(), StorageError> {
+        self.folder.set_topic_id(topic_id)
+    }
+
+    pub fn dir(&self) -> &Arc<LogDir> {
+        self.folder.dir()
+    }
+
+    pub fn folder(&self) -> &Path {
+        self.folder.path()
+    }
+
+    pub fn config(&self) -> Arc<LogConfig> {
+        self.config.load_full()
+    }
+
+    /// Takes effect with the next append.
+    pub fn set_config(&self, config: Arc<LogConfig>) {
+        self.config.store(config);
+    }
+
+    #[cfg(test)]
+    pub(super) fn log_folder(&self) -> &LogFolder {
+        &self.folder
+    }
+
+    pub(super) fn segments(&self) -> &SegmentList {
+        &self.segments
+    }
+
+    pub(super) fn epochs(&self) -> &LeaderEpochCache {
+        &self.epochs
+    }
+
+    pub(super) fn sync(&self) -> &LogSync {
+        &self.sync
+    }
+
+    pub(super) fn cleaning(&self) -> &CleaningState {
+        &self.cleaning
+    }
+
+    /// Locks the log for a change.
+    pub(super) fn writer(&self) -> Result<MutexGuard<'_, LogWriter>, StorageError> {
+        let writer = self.writer.lock();
+        // The log may have been closed, or its disk may have failed, while this waited.
+        self.folder.check_usable()?;
+        Ok(writer)
+    }
+
+    #[cfg(test)]
+    pub(super) fn is_being_written(&self) -> bool {
+        self.writer.is_locked()
+    }
+
+    /// Checks, numbers and writes records. Their order is final when this returns.
+    ///
+    /// # Errors
+    /// If the records are invalid or the disk fails. Nothing was appended then.
+    pub fn append_as_leader(
+        &self,
+        records: Bytes,
+        append: LeaderAppend,
+    ) -> Result<AppendInfo, AppendError> {
+        self.folder.check_usable()?;
+        let config = self.config();
+        let valid = validate_for_leader(records, &config, append.origin, append.now_ms)?;
+        let size_bytes: usize = valid.iter().map(|batch| batch.bytes.len()).sum();
+        let max_bytes = config.segment_bytes as usize;
+        if size_bytes > max_bytes {
+            return Err(AppendError::RecordListTooLarge { size_bytes, max_bytes });
+        }
+        self.writer()?.append_as_leader(valid, &append, &config)
+    }
+
+    /// Whether the transaction that a producer writes in is open here, or else a guard with which
+    /// its first batch may be appended once the transaction coordinator has confirmed it.
+    ///
+    /// # Errors
+    /// If the producer was fenced, or the log cannot be used.
+    pub fn first_write(&self, write: &PlannedWrite) -> Result<FirstWrite, AppendError> {
+        if write.producer_id < 0 || write.producer_epoch < 0 {
+            let (producer_id, producer_epoch) = (write.producer_id, write.producer_epoch);
+            let message = format!(
+                "a transactional batch has producer id {producer_id} and epoch {producer_epoch}: \
+                 neither may be negative"
+            );
+            return Err(AppendError::InvalidRecord { message, record_errors: Vec::new() });
+        }
+        Ok(self.writer()?.producers().first_write(write)?)
+    }
+
+    /// Writes whole batches from the leader, after checking their CRCs. A batch that is cut off at
+    /// the end is ignored.
+    ///
+    /// # Errors
+    /// If a batch is corrupt or does not continue the log, or the disk fails. Batches before that
+    /// one may have been appended.
+    pub fn append_as_follower(
+        &self,
+        records: Bytes,
+        now_ms: i64,
+    ) -> Result<AppendInfo, AppendError> {
+        self.folder.check_usable()?;
+        let batches = follower_batches(records)?;
+        let config = self.config();
+        self.writer()?.append_as_follower(&batches, &config, now_ms)
+    }
+
+    /// Whole batches from an offset on. Never waits for an append.
+    ///
+    /// # Errors
+    /// If the offset is not in the log, or the disk fails.
+    pub fn read(&self, request: LogReadRequest) -> Result<LogRead, LogReadError> {
+        let log_start_offset = self.check_readable(request.offset)?;
+        self.read_from(&self.segments.load(), log_start_offset, request)
+    }
+
+    /// [`Log::read`] with the aborted transactions that the reader must know. Both come from the
+    /// same segments, because compaction removes records and their entries in the index.
+    ///
+    /// # Errors
+    /// If the offset is not in the log, or the disk fails.
+    pub fn read_committed(&self, request: LogReadRequest) -> Result<CommittedRead, LogReadError> {
+        let log_start_offset = self.check_readable(request.offset)?;
+        let segments = self.segments.load();
+        let read = self.read_from(&segments, log_start_offset, request)?;
+        let aborted = match read.region.is_some() {
+            true => reader::aborted_transactions(&segments, request.offset, read.next_offset),
+            false => Vec::new(),
+        };
+        Ok(CommittedRead { read, aborted })
+    }
+
+    /// Returns the log start offset.
+    fn check_readable(&self, offset: i64) -> Result<i64, LogReadError> {
+        self.folder.check_usable()?;
+        let LogOffsets { start, end, .. } = self.offsets();
+        if offset < start || offset > end {
+            let (log_start_offset, log_end_offset) = (start, end);
+            return Err(LogReadError::OffsetOutOfRange {
+                offset,
+                log_start_offset,
+                log_end_offset,
+            });
+        }
+        Ok(start)
+    }
+
+    fn read_from(
+        &self,
+        segments: &[Arc<Segment>],
+        log_start_offset: i64,
+        request: LogReadRequest,
+    ) -> Result<LogRead, LogReadError> {
+        let read = reader::read(segments, log_start_offset, request);
+        read.map_err(|error| LogReadError::Storage(self.folder.read_failed(error)))
+    }
+
+    /// About how many bytes lie between two offsets; see [`reader::bytes_between`].
+    pub fn bytes_between(&self, offset: i64, upper_bound: i64) -> u64 {
+        reader::bytes_between(&self.segments.load(), offset, upper_bound)
+    }
+
+    /// The aborted transactions that a reader of `from..to` must know, by first offset.
+    #[cfg(test)]
+    pub(super) fn aborted_transactions(
+        &self,
+        from: i64,
+        to: i64,
+    ) -> Result<Vec<AbortedTransaction>, StorageError> {
+        self.folder.check_usable()?;
+        Ok(reader::aborted_transactions(&self.segments.load(), from, to))
+    }
+
+    /// The first record with a timestamp of at least `timestamp`.
+    pub fn offset_for_timestamp(
+        &self,
+        timestamp: i64,
+    ) -> Result<Option<TimestampedOffset>, StorageError> {
+        self.search_timestamps(|search| search.first_at_least(timestamp))
+    }
+
+    /// The first record with the largest timestamp (ListOffsets -3, KIP-734).
+    pub fn offset_of_max_timestamp(&self) -> Result<Option<TimestampedOffset>, StorageError> {
+        self.search_timestamps(|search| search.first_of_largest())
+    }
+
+    fn search_timestamps(&self, search: impl FnOnce(&TimestampSearch<'_>) -> Found) -> Found {
+        self.folder.check_usable()?;
+        let start_offset = self.log_start_offset();
+        let found = search(&TimestampSearch { segments: &self.segments.load(), start_offset });
+        found.map_err(|error| self.folder.read_failed(error))
+    }
+
+    /// All offsets at one moment.
+    pub fn offsets(&self) -> LogOffsets {
+        self.offsets.get()
+    }
+
+    /// The first offset that may be read.
+    pub fn log_start_offset(&self) -> i64 {
+        self.offsets().start
+    }
+
+    /// The offset that the next record will get.
+    pub fn log_end_offset(&self) -> i64 {
+        self.offsets().end
+    }
+
+    /// Everything before this offset is on disk.
+    pub fn flushed_offset(&self) -> i64 {
+        self.offsets().flushed
+    }
+
+    /// The high watermark; after a start, the one in the last checkpoint.
+    pub fn high_watermark(&self) -> i64 {
+        self.offsets().high_watermark
+    }
+
+    /// Moves the high watermark forward, at most to the log's end, and returns it. Only truncation
+    /// moves it back.
+    pub fn set_high_watermark(&self, high_watermark: i64) -> i64 {
+        let high_watermark = self.offsets.advance_high_watermark(high_watermark);
+        self.transactions.advance_high_watermark(high_watermark);
+        high_watermark
+    }
+
+    /// `read_committed` consumers read up to here: to the high watermark, or to the start of the
+    /// oldest transaction that is open or whose marker is not below the high watermark.
+    pub fn last_stable_offset(&self) -> i64 {
+        // In this order: a transaction that begins in between begins above this high watermark.
+        let LogOffsets { start, high_watermark, .. } = self.offsets();
+        let first_unstable = self.transactions.first_unstable_offset();
+        // The first records of an open transaction may be deleted.
+        high_watermark.min(first_unstable.unwrap_or(high_watermark)).max(start)
+    }
+
+    /// How many transactions are open here.
+    pub fn open_transactions(&self) -> usize {
+        self.transactions.open_count()
+    }
+
+    /// Whether a transaction has been open here for longer than `max_age_ms`, by the timestamps of
+    /// its records.
+    pub fn has_late_transactions(&self, now_ms: i64, max_age_ms: i64) -> bool {
+        self.transactions.has_late(now_ms, max_age_ms)
+    }
+
+    /// The log start offset if the directory's checkpoint has to name it: recovery takes the base
+    /// offset of the first segment otherwise.
+    pub fn start_within_segment(&self) -> Option<i64> {
+        let start = self.log_start_offset();
+        let first = self.segments.load().first().map(|segment| segment.base_offset());
+        (first != Some(start)).then_some(start)
+    }
+
+    pub fn size_bytes(&self) -> u64 {
+        self.segments.size_bytes()
+    }
+
+    pub fn latest_leader_epoch(&self) -> Option<i32> {
+        self.epochs.latest()
+    }
+
+    /// The leader epoch that an offset was appended in.
+    pub fn leader_epoch_for_offset(&self, offset: i64) -> Option<i32> {
+        self.epochs.epoch_for_offset(offset)
+    }
+
+    /// The largest epoch not above `leader_epoch`, and where it ends; (-1, -1) if unknown
+    /// (KIP-101).
+    pub fn end_offset_for_leader_epoch(&self, leader_epoch: i32) -> (i32, i64) {
+        self.epochs.end_offset_for(leader_epoch, self.log_end_offset()).unwrap_or((-1, -1))
+    }
+
+    /// On becoming leader: the epoch starts at the log's end.
+    pub fn assign_leader_epoch(&self, leader_epoch: i32) -> Result<(), StorageError> {
+        self.writer()?.assign_leader_epoch(leader_epoch);
+        Ok(())
+    }
+
+    /// The producers that the log remembers, by ID.
+    pub fn active_producers(&self) -> Vec<ProducerDescription> {
+        self.writer.lock().producers().describe()
+    }
+
+    /// How many producers the log remembers. Never waits for an append.
+    pub fn producer_count(&self) -> usize {
+        self.producer_count.load(Ordering::Relaxed)
+    }
+
+    /// Forgets producers that have written nothing for this long.
+    pub fn expire_producers(&self, now_ms: i64, producer_id_expiration_ms: i64) {
+        self.writer.lock().producers().expire(now_ms, producer_id_expiration_ms);
+    }
+
+    /// Cuts everything from `offset` on, and a batch that `offset` is inside of.
+    ///
+    /// # Errors
+    /// If the disk fails; the directory is offline then.
+    pub fn truncate_to(&self, offset: i64) -> Result<(), StorageError> {
+        self.writer()?.truncate_to(offset, &self.config())
+    }
+
+    /// Deletes all records. The next one gets `offset`.
+    ///
+    /// # Errors
+    /// If the disk fails; the directory is offline then.
+    pub fn truncate_fully_and_start_at(&self, offset: i64) -> Result<(), StorageError> {
+        self.writer()?.reset(offset)
+    }
+
+    /// Moves the log's start forward (DeleteRecords). Returns the log start offset, which is on
+    /// disk then, or `None` if `offset` is above the high watermark.
+    pub fn advance_log_start_offset(&self, offset: i64) -> Result<Option<i64>, StorageError> {
+        self.folder.check_usable()?;
+        // Committed records may not be on disk yet. The new start will be, and must not lie beyond
+        // the end of the log after a power cut.
+        if offset > self.offsets().synced && offset <= self.high_watermark() {
+            self.flush()?;
+        }
+        self.writer()?.delete_records(offset)
+    }
+
+    /// Whether this replica follows a leader, which then decides what retention deletes.
+    pub fn set_follower(&self, is_follower: bool) {
+        self.is_follower.store(is_follower, Ordering::Release);
+    }
+
+    /// Applies retention.ms, retention.bytes and the log start offset. Returns how many segments
+    /// were deleted; none while the log is being compacted.
+    pub fn delete_old_segments(&self, now_ms: i64) -> Result<usize, StorageError> {
+        self.delete_segments(now_ms, true)
+    }
+
+    /// [`Log::delete_old_segments`] without retention.ms, for as long as the clock is not trusted.
+    pub fn delete_excess_segments(&self, now_ms: i64) -> Result<usize, StorageError> {
+        self.delete_segments(now_ms, false)
+    }
+
+    fn delete_segments(&self, now_ms: i64, by_age: bool) -> Result<usize, StorageError> {
+        let mut writer = self.writer()?;
+        if self.cleaning.is_in_progress() {
+            return Ok(0);
+        }
+        let config = self.config();
+        let decides = config.cleanup_delete && !self.is_follower.load(Ordering::Acquire);
+        let max_age_ms =
+            (decides && by_age && config.retention_ms >= 0).then_some(config.retention_ms);
+        let max_bytes = u64::try_from(config.retention_bytes).ok().filter(|_| decides);
+        writer.delete_old_segments(RetentionLimits { max_age_ms, max_bytes }, &config, now_ms)
+    }
+
+    /// Removes the files of deleted segments that no reader should need any more.
+    pub fn remove_deleted_files(&self, now_ms: i64) {
+        let delay_ms = self.config().file_delete_delay_ms;
+        self.segments.deleted().remove_due(self.folder.file_system(), now_ms, delay_ms);
+    }
+
+    /// Records that the log has lost, in order. Empty batches replace them.
+    pub fn missing_offsets(&self) -> Vec<OffsetRange> {
+        self.missing.lock().clone()
+    }
+
+    /// Whether the log has lost all records that it once had, and has no new ones.
+    pub fn has_lost_all(&self) -> bool {
+        let (missing, offsets) = (self.missing.lock(), self.offsets());
+        missing.iter().any(|range| range.first <= offsets.start && range.next >= offsets.end)
+    }
+
+    /// Truncates a log that lacks records, so that they are fetched from the leader again. The
+    /// records after them are kept beside the log.
+    ///
+    /// # Errors
+    /// If the disk fails; the directory is offline then.
+    pub fn refetch_missing(&self) -> Result<(), StorageError> {
+        let mut writer = self.writer()?;
+        writer.refetch_missing(&self.missing_offsets(), &self.config())?;
+        self.missing.lock().clear();
+        Ok(())
+    }
+
+    /// Calls `listener` whenever [`Log::flushed_offset`] has advanced, until the log is closed. The
+    /// partition uses it to advance its high watermark, which answers `acks=all`.
+    pub fn on_flush(&self, listener: FlushListener) {
+        self.sync.add_listener(listener);
+    }
+
+    /// Syncs everything appended so far in the segment files, on the caller's thread, and returns
+    /// the flushed offset. Most callers ask the [`Flusher`](crate::flush::flusher::Flusher) instead.
+    ///
+    /// # Errors
+    /// If the disk fails. The directory is offline then, and the flush is not retried: we do not
+    /// know what the failed call left on disk, and the next one might succeed without writing it.
+    pub fn flush(&self) -> Result<i64, StorageError> {
+        self.sync.flush()?;
+        Ok(self.flushed_offset())
+    }
+
+    /// Has the log's entries in the journal retired, which may take as long as syncing all logs of
+    /// the directory. Callers do this before they take a lock that appends wait for.
+    pub fn retire_journal_entries(&self) -> Result<(), StorageError> {
+        self.folder.leave_journal().map(drop)
+    }
+
+    pub fn unflushed_records(&self) -> i64 {
+        self.sync.unflushed_records()
+    }
+
+    /// Whether `flush.ms` asks for a flush now.
+    pub fn is_flush_due(&self, now_ms: i64) -> bool {
+        self.sync.is_due(now_ms, self.config().flush_ms)
+    }
+
+    /// Brings to disk what recovery needs for everything before the synced offset, besides the
+    /// batches. Returns the recovery point, which may then be checkpointed.
+    ///
+    /// # Errors
+    /// If the disk fails; the directory is offline then, unless it is only full.
+    pub fn prepare_checkpoint(&self) -> Result<i64, StorageError> {
+        Ok(self.sync.begin_checkpoint(&self.writer, Syncing::Each)?.end())
+    }
+
+    /// [`Log::prepare_checkpoint`] for many logs at once: the caller syncs the volume in between.
+    pub(super) fn begin_checkpoint(
+        &self,
+        syncing: Syncing,
+    ) -> Result<sync::BegunCheckpoint<'_>, StorageError> {
+        self.sync.begin_checkpoint(&self.writer, syncing)
+    }
+
+    /// Closes the log with everything on disk. Returns the recovery point, which is the log's end.
+    ///
+    /// # Errors
+    /// If the disk fails; the log has to be recovered then.
+    pub fn close(&self) -> Result<i64, StorageError> {
+        self.close_with(Syncing::Each)
+    }
+
+    /// With [`Syncing::Later`], the recovery point counts once the caller has synced the volume.
+    pub(super) fn close_with(&self, syncing: Syncing) -> Result<i64, StorageError> {
+        self.folder.check_usable()?;
+        // Nothing is appended after this, so the indexes and the snapshot below are final.
+        self.stop()?;
+        let finished = self.writer.lock().finish(syncing == Syncing::Each);
+        finished.map_err(|error| self.folder.failed(error))?;
+        match syncing {
+            Syncing::Each => self.sync.flush_closed()?,
+            // The caller's sync of the volume covers the batches.
+            Syncing::Later => drop(self.sync.note_synced(&self.offsets())),
+        }
+        let recovery_point = self.sync.checkpoint_closed(&self.writer, syncing)?;
+        // All of them, without their delay: a closed log has no new readers.
+        self.remove_deleted_files(i64::MAX);
+        Ok(recovery_point)
+    }
+
+    /// Closes the log without completing its files. When this returns, no flush, checkpoint or
+    /// journal entry uses the files' paths, and the folder may be renamed.
+    ///
+    /// # Errors
+    /// If the directory is offline. The log is closed all the same.
+    pub(super) fn withdraw(&self) -> Result<(), StorageError> {
+        let stopped = self.stop();
+        self.sync.wait_until_idle();
+        stopped
+    }
+
+    /// From now on nothing is appended, read or flushed.
+    fn stop(&self) -> Result<(), StorageError> {
+        {
+            // An append that is in progress ends first.
+            let _writer = self.writer.lock();
+            self.folder.close();
+        }
+        self.sync.remove_listeners();
+        // Syncs the batches that are only in the journal, and drops their entries there. A replay
+        // could otherwise write into the files of a later log of this name.
+        self.folder.leave_journal().map(drop)
+    }
+
+    pub fn is_closed(&self) -> bool {
+        self.folder.is_closed()
+    }
+
+    pub(super) fn check_usable(&self) -> Result<(), StorageError> {
+        self.folder.check_usable()
+    }
+
+    /// Takes the directory offline for a disk failure. Returns the error for passing on.
+    pub fn failed(&self, error: StorageError) -> StorageError {
+        self.folder.failed(error)
+    }
+
+    /// To be called before the folder of a closed log is renamed: from then on, another log's files
+    /// could have these names.
+    pub(super) fn forget_names(&self) {
+        for segment in self.segments.load().iter() {
+            segment.forget_names();
+        }
+    }
+
+    /// While a copy grows in another directory, the log is not compacted.
+    pub(super) fn set_moving(&self, is_moving: bool) {
+        // Compacted segments that are being put in place get there first.
+        let _writer = self.writer.lock();
+        self.cleaning.set_moving(is_moving);
+    }
+}
+
+impl std::fmt::Debug for Log {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Log").field("folder", &self.folder()).finish_non_exhaustive()
+    }
+}

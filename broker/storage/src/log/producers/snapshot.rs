@@ -1,0 +1,203 @@
+//! The format of `<offset>.snapshot`: all producers of a log as of that offset, so that recovery
+//! need not read the log from its start.
+//!
+//! Big-endian: version (i16, 1), CRC-32C of the rest (u32), number of entries (i32), then 46 bytes
+//! for each producer: producer ID (i64), producer epoch (i16), last sequence (i32), last offset
+//! (i64), last offset minus first offset of the last batch (i32), timestamp (i64), coordinator
+//! epoch (i32), first offset of the open transaction (i64). -1 stands for "none".
+//!
+//! This is Apache Kafka's format, with one addition after the entries, where Kafka does not look:
+//! for each producer, the sequence number before which we do not know what was appended (i32, -1 if
+//! we know everything). Without it, a batch that was never appended could pass for an old duplicate
+//! after a restart.
+
+use std::path::{Path, PathBuf};
+
+use bytes::{Buf, BufMut};
+use ottla_protocol::crc32c;
+
+use super::entry::{BatchMetadata, Known, ProducerEntry, RestoredProducer};
+use super::state::Producers;
+use crate::disk::files::FileSystem;
+use crate::error::StorageError;
+use crate::segment::segment_file;
+
+const VERSION: i16 = 1;
+const CRC_COVERS_FROM: usize = 6;
+const ENTRY_BYTES: usize = 46;
+/// Our addition, for each entry.
+const ADDED_BYTES: usize = 4;
+
+pub const SNAPSHOT_SUFFIX: &str = ".snapshot";
+
+pub fn snapshot_file(folder: &Path, offset: i64) -> PathBuf {
+    segment_file(folder, offset, SNAPSHOT_SUFFIX)
+}
+
+fn encode(producers: &Producers) -> Vec<u8> {
+    let entries = producers.entries();
+    let mut bytes = Vec::with_capacity(4 + entries.len() * (ENTRY_BYTES + ADDED_BYTES));
+    bytes.put_i32(i32::try_from(entries.len()).unwrap_or(i32::MAX));
+    for (&producer_id, entry) in entries {
+        let nothing =
+            BatchMetadata { last_sequence: -1, last_offset: -1, ..BatchMetadata::default() };
+        let batch = entry.last_batch().unwrap_or(&nothing);
+        bytes.put_i64(producer_id);
+        bytes.put_i16(entry.producer_epoch);
+        bytes.put_i32(batch.last_sequence);
+        bytes.put_i64(batch.last_offset);
+        bytes.put_i32(batch.offset_delta);
+        bytes.put_i64(entry.last_timestamp);
+        bytes.put_i32(entry.coordinator_epoch);
+        bytes.put_i64(entry.current_txn_first_offset.unwrap_or(-1));
+    }
+    for entry in entries.values() {
+        bytes.put_i32(entry.unknown_before().unwrap_or(-1));
+    }
+    let mut file = Vec::with_capacity(CRC_COVERS_FROM + bytes.len());
+    file.put_i16(VERSION);
+    file.put_u32(crc32c::checksum(&bytes));
+    file.extend_from_slice(&bytes);
+    file
+}
+
+fn decode(mut bytes: &[u8]) -> Result<Producers, String> {
+    if bytes.len() < CRC_COVERS_FROM + 4 {
+        return Err(format!("it has {} bytes", bytes.len()));
+    }
+    let version = bytes.get_i16();
+    if version != VERSION {
+        return Err(format!("its version is {version}, not {VERSION}"));
+    }
+    if bytes.get_u32() != crc32c::checksum(bytes) {
+        return Err("its CRC is wrong".to_owned());
+    }
+    let count = usize::try_from(bytes.get_i32()).unwrap_or(usize::MAX);
+    let is_kafkas = count.checked_mul(ENTRY_BYTES) == Some(bytes.len());
+    if !is_kafkas && count.checked_mul(ENTRY_BYTES + ADDED_BYTES) != Some(bytes.len()) {
+        return Err(format!("it says it has {count} entries and has {} bytes", bytes.len()));
+    }
+    let (mut bytes, mut added) = bytes.split_at(count * ENTRY_BYTES);
+    let mut producers = Producers::default();
+    while bytes.has_remaining() {
+        let producer_id = bytes.get_i64();
+        let producer_epoch = bytes.get_i16();
+        let (last_sequence, last_offset) = (bytes.get_i32(), bytes.get_i64());
+        let (offset_delta, timestamp) = (bytes.get_i32(), bytes.get_i64());
+        let batch = BatchMetadata { last_sequence, last_offset, offset_delta, timestamp };
+        let last_batch = (last_offset >= 0).then_some(batch);
+        let coordinator_epoch = bytes.get_i32();
+        let first_offset = bytes.get_i64();
+        let restored = RestoredProducer {
+            producer_epoch,
+            coordinator_epoch,
+            last_timestamp: timestamp,
+            current_txn_first_offset: (first_offset >= 0).then_some(first_offset),
+            last_batch,
+            unknown_before: match is_kafkas {
+                true => Known::No,
+                false => Known::Yes(Some(added.get_i32()).filter(|sequence| *sequence >= 0)),
+            },
+        };
+        producers.insert(producer_id, ProducerEntry::restored(restored));
+    }
+    Ok(producers)
+}
+
+/// Writes a snapshot without syncing it. The CRC detects one that was cut short.
+pub fn write(
+    file_system: &FileSystem,
+    folder: &Path,
+    offset: i64,
+    producers: &Producers,
+) -> Result<(), StorageError> {
+    let path = snapshot_file(folder, offset);
+    let write = || {
+        let file = file_system.open(&path)?;
+        file.set_length(0)?;
+        file.write_all_at(&encode(producers), 0)
+    };
+    write().map_err(StorageError::io("write", &path))
+}
+
+/// Reads a snapshot. Returns `Ok(Err(what))` if it is damaged.
+pub fn read(
+    file_system: &FileSystem,
+    folder: &Path,
+    offset: i64,
+) -> Result<Result<Producers, String>, StorageError> {
+    let path = snapshot_file(folder, offset);
+    let content = file_system.read(&path).map_err(StorageError::io("read", &path))?;
+    Ok(content.map_or_else(|| Err("it is gone".to_owned()), |content| decode(&content)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::error::ProducerError;
+    use ottla_protocol::record_batch::BatchHeader;
+
+    #[test]
+    fn producers_survive_their_file_and_damage_is_noticed() {
+        let folder = tempfile::tempdir().unwrap();
+        let files = FileSystem::real();
+        let mut producers = Producers::default();
+        for producer_id in 0..3 {
+            let header = BatchHeader {
+                base_offset: 5 * producer_id,
+                last_offset_delta: 4,
+                attributes: 0x10,
+                producer_id,
+                producer_epoch: 2,
+                base_sequence: 0,
+                max_timestamp: 99,
+                ..BatchHeader::default()
+            };
+            producers.append(&header, None);
+        }
+        write(&files, folder.path(), 15, &producers).unwrap();
+        let path = folder.path().join("00000000000000000015.snapshot");
+        let good = std::fs::read(&path).unwrap();
+        assert_eq!(good.len(), 2 + 4 + 4 + 3 * (46 + 4));
+        assert_eq!(read(&files, folder.path(), 15).unwrap(), Ok(producers));
+        for position in 0..good.len() {
+            let mut bad = good.clone();
+            bad[position] ^= 4;
+            std::fs::write(&path, &bad).unwrap();
+            assert!(read(&files, folder.path(), 15).unwrap().is_err(), "byte {position}");
+            std::fs::write(&path, &good[..position]).unwrap();
+            assert!(read(&files, folder.path(), 15).unwrap().is_err(), "cut at {position}");
+        }
+        assert!(read(&files, folder.path(), 16).unwrap().is_err());
+    }
+
+    fn batch(base_sequence: i32, base_offset: i64) -> BatchHeader {
+        BatchHeader { base_offset, producer_id: 7, base_sequence, ..BatchHeader::default() }
+    }
+
+    /// Clients take DUPLICATE_SEQUENCE_NUMBER for success.
+    #[test]
+    fn a_batch_that_was_never_appended_is_no_duplicate_after_a_restart() {
+        let mut producers = Producers::default();
+        // The producer had expired, so the log knows it from the middle of its sequence on.
+        for number in 0..8 {
+            producers.append(&batch(50 + number, i64::from(number)), None);
+        }
+        let file = encode(&producers);
+        let restored = decode(&file).unwrap();
+        let check = |producers: &Producers, sequence| {
+            producers.entries()[&7].check(&batch(sequence, 9), true)
+        };
+        assert!(matches!(check(&restored, 40), Err(ProducerError::OutOfOrderSequence { .. })));
+        assert!(matches!(check(&restored, 51), Err(ProducerError::DuplicateSequence { .. })));
+        assert!(check(&restored, 58).is_ok());
+
+        // Files written by Kafka lack our addition.
+        let body = &file[CRC_COVERS_FROM..file.len() - ADDED_BYTES];
+        let kafkas = [&VERSION.to_be_bytes()[..], &crc32c::checksum(body).to_be_bytes(), body];
+        let restored = decode(&kafkas.concat()).unwrap();
+        assert!(matches!(check(&restored, 40), Err(ProducerError::OutOfOrderSequence { .. })));
+        assert!(matches!(check(&restored, 51), Err(ProducerError::OutOfOrderSequence { .. })));
+        assert!(check(&restored, 58).is_ok());
+    }
+}

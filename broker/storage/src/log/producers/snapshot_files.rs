@@ -1,0 +1,123 @@
+//! Tracks the producer snapshots (`<offset>.snapshot`) in a log's folder. Recovery and truncation
+//! rebuild the producer state from a snapshot and the batches after it, instead of the whole log.
+//!
+//! Writing a snapshot does not fsync it. `LogSync` does that later, for the offsets in `unsynced`.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use tracing::warn;
+
+use super::super::segments::segments_from;
+use super::snapshot::{self, snapshot_file};
+use super::state::{ProducerState, Producers};
+use crate::disk::files::FileSystem;
+use crate::error::StorageError;
+use crate::segment::{DELETED_SUFFIX, Segment};
+
+/// A snapshot, and the offset that it was taken at.
+#[derive(Debug, Default)]
+struct ProducerSnapshot {
+    offset: i64,
+    producers: Producers,
+}
+
+#[derive(Debug)]
+pub struct SnapshotFiles {
+    file_system: FileSystem,
+    folder: PathBuf,
+    offsets: BTreeSet<i64>,
+    /// The offsets of snapshots that were written and may still need an fsync.
+    unsynced: BTreeSet<i64>,
+}
+
+impl SnapshotFiles {
+    /// `offsets` are those of the files in the folder.
+    pub fn new(file_system: FileSystem, folder: PathBuf, offsets: BTreeSet<i64>) -> Self {
+        Self { file_system, folder, offsets, unsynced: BTreeSet::new() }
+    }
+
+    pub fn contains(&self, offset: i64) -> bool {
+        self.offsets.contains(&offset)
+    }
+
+    pub fn write(&mut self, offset: i64, producers: &Producers) -> Result<(), StorageError> {
+        snapshot::write(&self.file_system, &self.folder, offset, producers)?;
+        self.offsets.insert(offset);
+        self.unsynced.insert(offset);
+        Ok(())
+    }
+
+    /// The newest snapshot at `offset` or before it; no producers at offset 0 if there is none.
+    /// Removes damaged ones.
+    fn newest_until(&mut self, offset: i64) -> Result<ProducerSnapshot, StorageError> {
+        while let Some(&offset) = self.offsets.range(..=offset).next_back() {
+            match snapshot::read(&self.file_system, &self.folder, offset)? {
+                Ok(producers) => return Ok(ProducerSnapshot { offset, producers }),
+                Err(what) => {
+                    let file = snapshot_file(&self.folder, offset);
+                    warn!(file = %file.display(), %what, "removing a damaged producer snapshot");
+                    self.remove(offset)?;
+                }
+            }
+        }
+        Ok(ProducerSnapshot::default())
+    }
+
+    /// Rebuilds the producer state: loads the newest snapshot at or before `offset`, then replays
+    /// the batches from there to the end of `segments`, even if that is after `offset`.
+    pub fn replay(
+        &mut self,
+        segments: &[Arc<Segment>],
+        offset: i64,
+    ) -> Result<ProducerState, StorageError> {
+        let snapshot = self.newest_until(offset)?;
+        let mut state = ProducerState::new(snapshot.producers);
+        for segment in segments_from(segments, snapshot.offset) {
+            state.replay(segment, snapshot.offset)?;
+        }
+        Ok(state)
+    }
+
+    fn remove(&mut self, offset: i64) -> Result<(), StorageError> {
+        let path = snapshot_file(&self.folder, offset);
+        self.file_system.remove(&path).map_err(StorageError::io("remove", &path))?;
+        self.offsets.remove(&offset);
+        self.unsynced.remove(&offset);
+        Ok(())
+    }
+
+    /// Deletes the snapshots whose offsets match. After a truncation, a snapshot beyond the log's
+    /// end must go: it describes batches that no longer exist, and a later replay could load it.
+    pub fn remove_if(&mut self, is_unwanted: impl Fn(i64) -> bool) -> Result<(), StorageError> {
+        let unwanted: Vec<i64> =
+            self.offsets.iter().copied().filter(|&offset| is_unwanted(offset)).collect();
+        unwanted.into_iter().try_for_each(|offset| self.remove(offset))
+    }
+
+    /// Renames the snapshot of a segment that is being deleted. Returns the file to remove later.
+    pub fn rename_deleted(&mut self, offset: i64) -> Result<Option<PathBuf>, StorageError> {
+        if !self.offsets.remove(&offset) {
+            return Ok(None);
+        }
+        self.unsynced.remove(&offset);
+        let from = snapshot_file(&self.folder, offset);
+        if !self.file_system.exists(&from) {
+            return Ok(None);
+        }
+        let mut to = from.clone().into_os_string();
+        to.push(DELETED_SUFFIX);
+        let renamed = self.file_system.rename(&from, to.as_ref());
+        renamed.map_err(StorageError::io("rename", &from))?;
+        Ok(Some(to.into()))
+    }
+
+    pub fn unsynced(&self) -> &BTreeSet<i64> {
+        &self.unsynced
+    }
+
+    pub fn note_synced(&mut self, offset: i64) {
+        self.unsynced.remove(&offset);
+    }
+}

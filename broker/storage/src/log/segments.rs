@@ -1,0 +1,199 @@
+//! The segments of one log, oldest first. The last one is active: appends go there.
+//!
+//! Readers take the whole list at once ([`SegmentList`]) and never wait. Only the log's writer
+//! changes it, through its [`SegmentWriter`], which keeps files and list in step.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+
+use super::deleted_files::DeletedFiles;
+use super::folder::LogFolder;
+use crate::error::StorageError;
+use crate::log_config::LogConfig;
+use crate::segment::batch_scan::ScannedBatch;
+use crate::segment::{SEGMENT_SUFFIXES, Segment, segment_file};
+
+/// The segments from the one on that may hold `offset`.
+pub(crate) fn segments_from(segments: &[Arc<Segment>], offset: i64) -> &[Arc<Segment>] {
+    let after = segments.partition_point(|segment| segment.base_offset() <= offset);
+    segments.get(after.saturating_sub(1)..).unwrap_or_default()
+}
+
+/// Never empty.
+#[derive(Debug)]
+pub(crate) struct SegmentList {
+    segments: ArcSwap<Vec<Arc<Segment>>>,
+    /// Files of segments that have left the list and wait for their removal.
+    deleted: DeletedFiles,
+}
+
+impl SegmentList {
+    pub fn new(segments: Vec<Arc<Segment>>) -> Self {
+        Self { segments: ArcSwap::from_pointee(segments), deleted: DeletedFiles::default() }
+    }
+
+    /// For short use: many of these at once make each slower.
+    pub fn load(&self) -> arc_swap::Guard<Arc<Vec<Arc<Segment>>>> {
+        self.segments.load()
+    }
+
+    /// For use over calls to the disk.
+    pub fn load_full(&self) -> Arc<Vec<Arc<Segment>>> {
+        self.segments.load_full()
+    }
+
+    pub fn active(&self) -> Arc<Segment> {
+        let segments = self.load();
+        let Some(active) = segments.last() else { panic!("a log has no active segment") };
+        active.clone()
+    }
+
+    pub fn size_bytes(&self) -> u64 {
+        self.load().iter().map(|segment| segment.size()).sum()
+    }
+
+    pub fn deleted(&self) -> &DeletedFiles {
+        &self.deleted
+    }
+}
+
+/// Changes the list. There is one for each log, behind the writer's lock.
+#[derive(Debug)]
+pub(crate) struct SegmentWriter {
+    folder: Arc<LogFolder>,
+    list: Arc<SegmentList>,
+}
+
+impl SegmentWriter {
+    pub fn new(folder: Arc<LogFolder>, list: Arc<SegmentList>) -> Self {
+        Self { folder, list }
+    }
+
+    pub fn list(&self) -> &SegmentList {
+        &self.list
+    }
+
+    fn store(&mut self, segments: Vec<Arc<Segment>>) {
+        self.list.segments.store(Arc::new(segments));
+    }
+
+    /// Creates a segment after the active one and makes it active.
+    pub fn add(
+        &mut self,
+        config: &LogConfig,
+        base_offset: i64,
+        now_ms: i64,
+    ) -> Result<Arc<Segment>, StorageError> {
+        let segment = Arc::new(self.create(config, base_offset, now_ms)?);
+        self.folder.note_changed_names();
+        let mut segments = self.list.load().as_ref().clone();
+        segments.push(segment.clone());
+        self.store(segments);
+        Ok(segment)
+    }
+
+    /// Creates all files of a new segment, or none: when the disk is full, the log continues in the
+    /// active segment, and a file left here would later pass for that one's end.
+    fn create(
+        &self,
+        config: &LogConfig,
+        base_offset: i64,
+        now_ms: i64,
+    ) -> Result<Segment, StorageError> {
+        let (file_system, path) = (self.folder.file_system(), self.folder.path());
+        let create = || {
+            let segment = Segment::create(file_system, path, base_offset, now_ms)?;
+            if config.preallocate {
+                segment.file().reserve(u64::from(config.segment_bytes))?;
+            }
+            Ok(segment)
+        };
+        create().map_err(StorageError::io("create a segment in", path)).inspect_err(|_| {
+            for suffix in SEGMENT_SUFFIXES {
+                let file = segment_file(path, base_offset, suffix);
+                let removed = file_system.remove(&file);
+                if let Err(error) = removed.map_err(StorageError::io("remove", &file)) {
+                    self.folder.dir().fail(&error);
+                }
+            }
+            // The names may have reached the disk, and must be gone from it before the log grows
+            // past them.
+            self.folder.note_changed_names();
+        })
+    }
+
+    /// Cuts all batches from `offset` on, and the batch that `offset` is inside of. Returns the
+    /// first batch that was cut.
+    pub fn truncate_to(
+        &mut self,
+        offset: i64,
+        index_interval_bytes: u32,
+    ) -> Result<Option<ScannedBatch>, StorageError> {
+        let segments = self.list.load_full();
+        let kept = segments.partition_point(|segment| segment.base_offset() <= offset).max(1);
+        let (kept, removed) = segments.split_at(kept.min(segments.len()));
+        self.store(kept.to_vec());
+        // Newest first, so that a crash in between leaves no hole.
+        for segment in removed.iter().rev() {
+            self.delete(segment, 0)?;
+        }
+        self.list.active().truncate_to(offset, index_interval_bytes)
+    }
+
+    /// Deletes the files of all segments. [`SegmentWriter::restart_at`] has to follow.
+    pub fn delete_all(&mut self) -> Result<(), StorageError> {
+        let segments = self.list.load_full();
+        segments.iter().rev().try_for_each(|segment| self.delete(segment, 0))
+    }
+
+    /// Replaces all segments by an empty one.
+    pub fn restart_at(&mut self, base_offset: i64) -> Result<(), StorageError> {
+        let (file_system, path) = (self.folder.file_system(), self.folder.path());
+        // The folder has just been changed, so this is about now.
+        let now_ms = file_system.modified_ms(path).unwrap_or(0);
+        let created = Segment::create(file_system, path, base_offset, now_ms);
+        let segment = created.map_err(StorageError::io("create a segment in", path))?;
+        self.folder.note_changed_names();
+        self.store(vec![Arc::new(segment)]);
+        Ok(())
+    }
+
+    /// Takes the oldest segments out of the list, but never the active one. The caller deletes
+    /// their files.
+    pub fn take_oldest(&mut self, count: usize) -> Vec<Arc<Segment>> {
+        let mut oldest = self.list.load().to_vec();
+        let kept = oldest.split_off(count.min(oldest.len().saturating_sub(1)));
+        self.store(kept);
+        oldest
+    }
+
+    /// Puts `segment` in the place of `sources`, which must be in the list next to one another.
+    pub fn replace(&mut self, sources: &[Arc<Segment>], segment: Arc<Segment>) {
+        let mut segments = self.list.load().to_vec();
+        if let Some(place) = self.position_of(sources) {
+            segments.splice(place..place + sources.len(), [segment]);
+        }
+        self.store(segments);
+    }
+
+    /// Where these segments are in the list; `None` if one of them is gone or is active.
+    pub fn position_of(&self, sources: &[Arc<Segment>]) -> Option<usize> {
+        let segments = self.list.load();
+        let (_active, closed) = segments.split_last()?;
+        let first = sources.first()?;
+        let place = closed.iter().position(|segment| Arc::ptr_eq(segment, first))?;
+        let present = closed.get(place..place.checked_add(sources.len())?)?;
+        let are_same = present.iter().zip(sources).all(|(one, other)| Arc::ptr_eq(one, other));
+        are_same.then_some(place)
+    }
+
+    /// Renames the files of a segment, and has them removed at `due_ms`. Readers that have
+    /// them open can continue.
+    pub fn delete(&self, segment: &Segment, due_ms: i64) -> Result<(), StorageError> {
+        let renamed: Vec<PathBuf> = segment.rename_deleted().map_err(segment.error("rename"))?;
+        self.list.deleted.add(renamed, due_ms);
+        Ok(())
+    }
+}

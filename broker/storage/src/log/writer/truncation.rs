@@ -1,0 +1,157 @@
+//! Cutting off a log's end, as a follower does whose leader has another history, and starting over.
+//!
+//! `leave_journal` drops the log's entries from the directory's journal and keeps new ones out
+//! while its result is held. Otherwise a replay after a crash would bring the cut batches back.
+
+use std::sync::Arc;
+
+use tracing::{info, warn};
+
+use super::super::segments::segments_from;
+use super::LogWriter;
+use crate::error::StorageError;
+use crate::formats::checkpoints::{OffsetRange, write_missing_offsets};
+use crate::formats::leader_epochs::LeaderEpochs;
+use crate::log_config::LogConfig;
+use crate::segment::Segment;
+use crate::segment::kept_files::{keep_batches, keep_segment};
+
+impl LogWriter {
+    /// Cuts everything from `offset` on, and a batch that `offset` is inside of. If that lowers the
+    /// high watermark, it is logged: it may only happen after an unclean election.
+    pub fn truncate_to(&mut self, offset: i64, config: &LogConfig) -> Result<(), StorageError> {
+        let (offsets, log) = (self.offsets.get(), self.folder.topic_partition());
+        if offset >= offsets.end {
+            // This log may have led an epoch without writing anything. Its leader does not know
+            // that epoch: kept here, the two logs would seem to diverge for ever.
+            self.epochs.truncate_from_end(offsets.end);
+            return Ok(());
+        }
+        if offset < offsets.start {
+            return self.reset(offset);
+        }
+        if offset < offsets.high_watermark {
+            let high_watermark = offsets.high_watermark;
+            warn!(
+                %log, offset, high_watermark,
+                "truncating below the high watermark: committed records are lost"
+            );
+        }
+        info!(%log, offset, end = offsets.end, "truncating the log");
+        self.cut_from(offset, config)
+    }
+
+    /// Cuts the log at the first of its `missing` records, so that they are fetched from the leader
+    /// again. The records behind them are kept beside the log.
+    pub fn refetch_missing(
+        &mut self,
+        missing: &[OffsetRange],
+        config: &LogConfig,
+    ) -> Result<(), StorageError> {
+        let Some(first) = missing.first() else { return Ok(()) };
+        let (log, offset) = (self.folder.topic_partition(), first.first);
+        warn!(%log, offset, "truncating the log to fetch missing records again");
+        let segments = self.segments.list().load_full();
+        let holds_first = segments.first().is_some_and(|s| s.base_offset() <= offset);
+        let mut cut = || {
+            self.keep_behind(&segments, first)?;
+            match holds_first && offset >= self.offsets.get().start {
+                true => self.cut_from(offset, config)?,
+                false => self.reset(offset)?,
+            }
+            // As long as this file is there, the next start does all of this again.
+            write_missing_offsets(self.folder.file_system(), self.folder.path(), &[])
+        };
+        cut().inspect_err(|error| self.folder.dir().fail(error))
+    }
+
+    /// Keeps the records behind the missing ones, in files that are not segments.
+    fn keep_behind(
+        &self,
+        segments: &[Arc<Segment>],
+        missing: &OffsetRange,
+    ) -> Result<(), StorageError> {
+        let (file_system, folder) = (self.folder.file_system(), self.folder.path());
+        for segment in segments {
+            if segment.size() == 0 || segment.end_offset() <= missing.next {
+                continue;
+            }
+            if segment.base_offset() > missing.first {
+                keep_segment(file_system, folder, segment)?;
+                continue;
+            }
+            let behind = segment.find_batch(missing.next);
+            if let Some(behind) = behind.map_err(|e| e.into_storage_error(segment.file()))? {
+                keep_batches(file_system, folder, segment, &behind)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn cut_from(&mut self, offset: i64, config: &LogConfig) -> Result<(), StorageError> {
+        let offset = self.start_of_batch(offset)?;
+        let folder = self.folder.clone();
+        let _outside_journal = folder.leave_journal()?;
+        // First stop readers from looking there, and checkpoints from vouching for it.
+        self.offsets.truncate(offset);
+        // A failure from here on leaves the log in a state that only recovery can repair.
+        self.folder
+            .dir()
+            .checkpoints()
+            .lower_recovery_point(self.folder.topic_partition(), offset)
+            .and_then(|()| self.cut(offset, config))
+            .inspect_err(|error| self.folder.dir().fail(error))
+    }
+
+    /// The start of the batch that `offset` is inside of. The recovery point must not lie behind
+    /// the new end of the log: the records in between would seem to be lost.
+    fn start_of_batch(&self, offset: i64) -> Result<i64, StorageError> {
+        let segments = self.segments.list().load_full();
+        let Some(segment) = segments_from(&segments, offset).first() else { return Ok(offset) };
+        let batch = segment
+            .find_batch(offset)
+            .map_err(|error| self.folder.read_failed(error.into_storage_error(segment.file())))?;
+        let start = batch.map_or(offset, |batch| batch.header.base_offset.min(offset));
+        Ok(start.max(self.offsets.get().start))
+    }
+
+    fn cut(&mut self, offset: i64, config: &LogConfig) -> Result<(), StorageError> {
+        let cut = self.segments.truncate_to(offset, config.index_interval_bytes)?;
+        // Only whole batches are cut, so the log may end before `offset`.
+        let offset = match cut {
+            Some(cut) if cut.header.base_offset < offset => {
+                cut.header.base_offset.max(self.offsets.get().start)
+            }
+            _ => offset,
+        };
+        self.offsets.truncate(offset);
+        self.epochs.truncate_from_end(offset);
+        self.producers.truncate_and_reload(offset, &self.segments.list().load_full())?;
+        // Removed segments and snapshots must not come back after a power cut, when the log has
+        // grown again.
+        self.folder.note_changed_names();
+        Ok(())
+    }
+
+    /// Deletes all records. The next one gets `offset`.
+    pub fn reset(&mut self, offset: i64) -> Result<(), StorageError> {
+        let folder = self.folder.clone();
+        let (dir, log) = (folder.dir(), folder.topic_partition());
+        let _outside_journal = folder.leave_journal()?;
+        info!(%log, offset, "deleting all records of the log and starting over");
+        // Before the checkpoints are cleared, so that none vouches for the deleted records again.
+        self.offsets.begin_reset();
+        dir.checkpoints().forget(log).map_err(|error| folder.failed(error))?;
+        self.segments
+            .delete_all()
+            .and_then(|()| self.producers.remove_snapshots())
+            .and_then(|()| self.segments.restart_at(offset))
+            .inspect_err(|error| dir.fail(error))?;
+        self.producers.clear();
+        self.epochs.replace(LeaderEpochs::default());
+        self.offsets.reset(offset);
+        // A concurrent checkpoint may have written the old recovery point.
+        let lowered = dir.checkpoints().lower_recovery_point(log, offset);
+        lowered.inspect_err(|error| dir.fail(error))
+    }
+}

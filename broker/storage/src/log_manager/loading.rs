@@ -1,0 +1,285 @@
+//! Opens a log directory and, on several threads, all logs in it. [`crate::log_manager`] calls this
+//! once for each directory when the broker starts.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use ottla_common::types::{TopicPartition, Uuid};
+use tracing::{error, info, warn};
+
+use crate::dir::dir_checkpoints::DirCheckpoints;
+use crate::dir::log_dirs::LogDir;
+use crate::dir::open_options::OpenOptions;
+use crate::disk::files::{FileSystem, Syncing};
+use crate::disk::folder_names::{
+    DELETE_SUFFIX, FUTURE_SUFFIX, STRAY_SUFFIX, parse_folder, parse_unique,
+};
+use crate::disk::parallel;
+use crate::error::StorageError;
+use crate::log::Log;
+use crate::log_manager_config::LogManagerConfig;
+use crate::recovery;
+
+/// The outcome of opening one log.
+struct OpenedLog {
+    topic_partition: TopicPartition,
+    /// Shared from the start: lists of thousands of logs by value would take megabytes.
+    log: Result<Arc<Log>, StorageError>,
+}
+
+pub(crate) struct LoadedDir {
+    pub dir: Arc<LogDir>,
+    /// The last run closed the directory cleanly.
+    pub was_clean: bool,
+    /// We know which logs are in the directory, even if not all could be opened.
+    pub is_complete: bool,
+    pub logs: Vec<Arc<Log>>,
+    /// Copies that are to replace logs.
+    pub futures: Vec<Log>,
+    /// Logs that cannot be opened, and why.
+    pub damaged: BTreeMap<TopicPartition, String>,
+    /// Folders of logs that no topic owns. They are kept and not served.
+    pub stray: Vec<PathBuf>,
+    /// Folders that are still to be removed.
+    pub deleted: Vec<PathBuf>,
+}
+
+/// Locks a directory, checks its owner, and gives it an ID if it has none.
+pub(crate) fn open_dir(
+    config: &LogManagerConfig,
+    path: &Path,
+) -> Result<Arc<LogDir>, StorageError> {
+    let dir = LogDir::open(&config.file_system, path)?;
+    let mut properties = dir.properties();
+    properties.check(path, config.broker_id, config.cluster_id)?;
+    properties.broker_id = Some(config.broker_id);
+    if let Some(cluster_id) = config.cluster_id {
+        properties.cluster_id = Some(cluster_id.to_string());
+    }
+    if properties.directory_id.is_none() {
+        let random = Uuid::random().map_err(|error| std::io::Error::other(error.to_string()));
+        properties.directory_id = Some(random.map_err(StorageError::io("name", path))?);
+    }
+    dir.set_properties(properties)?;
+    Ok(Arc::new(dir))
+}
+
+/// Opens all logs of a directory. If its disk fails, the directory goes offline; the result still
+/// holds the logs that were opened.
+pub(crate) fn load(config: &LogManagerConfig, dir: Arc<LogDir>, now_ms: i64) -> LoadedDir {
+    let mut loaded = LoadedDir {
+        dir: dir.clone(),
+        was_clean: false,
+        is_complete: true,
+        logs: Vec::new(),
+        futures: Vec::new(),
+        damaged: BTreeMap::new(),
+        stray: Vec::new(),
+        deleted: Vec::new(),
+    };
+    if let Err(error) = load_logs(config, &mut loaded, now_ms) {
+        error!(directory = %dir.path().display(), %error, "cannot open the logs of a directory");
+        dir.fail(&error);
+        loaded.was_clean = false;
+        loaded.is_complete = false;
+    }
+    loaded
+}
+
+/// The folder of a log that is out of service or not yet in service.
+struct NamedFolder {
+    topic_partition: TopicPartition,
+    path: PathBuf,
+}
+
+#[derive(Default)]
+struct Folders {
+    logs: Vec<TopicPartition>,
+    futures: Vec<NamedFolder>,
+    deleted: Vec<NamedFolder>,
+}
+
+/// Classifies the folders of a directory by name, and adds stray and deleted ones to `loaded`.
+fn list_folders(file_system: &FileSystem, loaded: &mut LoadedDir) -> Result<Folders, StorageError> {
+    let dir = loaded.dir.path();
+    let mut folders = Folders::default();
+    let entries = file_system.list(dir).map_err(StorageError::io("list", dir))?;
+    for entry in entries.into_iter().filter(|entry| entry.is_folder) {
+        let (name, path) = (entry.name.as_str(), dir.join(&entry.name));
+        if name.ends_with(DELETE_SUFFIX) {
+            if let Some(topic_partition) = parse_unique(name, DELETE_SUFFIX) {
+                folders.deleted.push(NamedFolder { topic_partition, path: path.clone() });
+            }
+            loaded.deleted.push(path);
+        } else if name.ends_with(STRAY_SUFFIX) {
+            loaded.stray.push(path);
+        } else if let Some(topic_partition) = parse_unique(name, FUTURE_SUFFIX) {
+            folders.futures.push(NamedFolder { topic_partition, path });
+        } else if let Some(topic_partition) = parse_folder(name) {
+            folders.logs.push(topic_partition);
+        } else if name != "lost+found" {
+            warn!(folder = %path.display(), "ignoring a folder that is not that of a log");
+        }
+    }
+    Ok(folders)
+}
+
+fn load_logs(
+    config: &LogManagerConfig,
+    loaded: &mut LoadedDir,
+    now_ms: i64,
+) -> Result<(), StorageError> {
+    let dir = loaded.dir.clone();
+    let checkpoints = dir.checkpoints().load()?;
+    loaded.was_clean = dir.take_clean_shutdown()?;
+    if !loaded.was_clean {
+        // Before any log is opened: flushed batches may be in the journal alone.
+        dir.journal().replay(&checkpoints.recovery_points)?;
+    }
+    let Folders { mut logs, futures, deleted } = list_folders(&config.file_system, loaded)?;
+    let present: BTreeSet<&TopicPartition> =
+        logs.iter().chain(futures.iter().map(|folder| &folder.topic_partition)).collect();
+    for NamedFolder { topic_partition, path } in &deleted {
+        // The checkpoint files may still name the deleted log. If a log or a copy has the same
+        // name, the entries are its own.
+        if !present.contains(topic_partition) {
+            dir.checkpoints().forget_deleted(topic_partition, path);
+        }
+    }
+    if !loaded.was_clean && !logs.is_empty() {
+        info!(directory = %dir.path().display(), logs = logs.len(), "recovering after a crash");
+    }
+    let lost = lost_logs(config, loaded, &checkpoints, &logs)?;
+    logs.extend(lost);
+    let was_clean = loaded.was_clean;
+    let is_same_boot = dir.generation().is_same_boot();
+    // Recovery treats records missing before `known_end` as lost. Generation 0 (see `generation`)
+    // means that only other programs, such as Kafka, have used the directory. They may leave a
+    // recovery point beyond the end of a log.
+    let has_known_ends = dir.generation().number() > 0;
+    // After a crash every log needs a sync. For many, one sync of the whole volume is faster.
+    let syncing = dir.syncing(if was_clean { 0 } else { logs.len() });
+    let options = |topic_partition: &TopicPartition| {
+        let options = OpenOptions::new(&checkpoints, topic_partition, now_ms);
+        let known_end = if has_known_ends { options.recovery_point } else { 0 };
+        OpenOptions { was_clean, is_same_boot, known_end, syncing, ..options }
+    };
+    for folder in futures {
+        // The recovery point may be that of a log of the same name.
+        let options = options(&folder.topic_partition);
+        let options = OpenOptions { syncing: Syncing::Each, known_end: 0, ..options };
+        load_future(config, loaded, folder, options);
+    }
+    let mut opened = open_logs(config, &dir, logs, options);
+    end_syncing(&dir, syncing, &mut opened);
+    for OpenedLog { topic_partition, log } in opened {
+        if log.is_err() {
+            // The next start must recover this log, even after a clean stop.
+            dir.note_unclean();
+        }
+        match log {
+            Ok(log) => loaded.logs.push(log),
+            Err(error @ StorageError::Corrupt { .. }) => {
+                error!(log = %topic_partition, %error, "the log is damaged and not served");
+                loaded.damaged.insert(topic_partition, error.to_string());
+            }
+            Err(error) => {
+                error!(log = %topic_partition, %error, "cannot open the log");
+                // Takes the directory offline, unless it only lacks space or file handles.
+                dir.fail_unless_shortage(&error);
+                loaded.damaged.insert(topic_partition, error.to_string());
+            }
+        }
+    }
+    // Every log has been compared with the list of segments that a clean stop left.
+    dir.forget_segments()
+}
+
+fn open_logs(
+    config: &LogManagerConfig,
+    dir: &Arc<LogDir>,
+    logs: Vec<TopicPartition>,
+    options: impl Fn(&TopicPartition) -> OpenOptions + Sync,
+) -> Vec<OpenedLog> {
+    parallel::map(logs, config.recovery_threads_per_dir, |topic_partition| {
+        let (options, default_config) = (options(&topic_partition), config.default_config.clone());
+        let log = recovery::open(dir, topic_partition.clone(), default_config, options);
+        OpenedLog { topic_partition, log: log.map(Arc::new) }
+    })
+}
+
+/// Logs whose folders somebody has removed: records of them were on disk, and they were neither
+/// deleted nor moved. They are opened empty, and continue at their recovery point.
+fn lost_logs(
+    config: &LogManagerConfig,
+    loaded: &LoadedDir,
+    checkpoints: &DirCheckpoints,
+    found: &[TopicPartition],
+) -> Result<Vec<TopicPartition>, StorageError> {
+    let dir = &loaded.dir;
+    if dir.generation().number() == 0 {
+        // The checkpoints are those of another program, and may name logs that it deleted.
+        return Ok(Vec::new());
+    }
+    let found: BTreeSet<&TopicPartition> = found.iter().collect();
+    let renamed = loaded.deleted.iter().chain(&loaded.stray).filter_map(|path| {
+        let (partition, _) = path.file_name()?.to_str()?.rsplit_once('.')?;
+        parse_folder(partition)
+    });
+    let renamed: BTreeSet<TopicPartition> = renamed.collect();
+    let mut lost = Vec::new();
+    for (topic_partition, recovery_point) in &checkpoints.recovery_points {
+        let name = topic_partition.to_string();
+        let is_elsewhere =
+            || config.dirs.iter().any(|dir| config.file_system.exists(&dir.join(&name)));
+        if *recovery_point == 0 || found.contains(topic_partition) || is_elsewhere() {
+            continue;
+        }
+        if renamed.contains(topic_partition) {
+            // The last run crashed before it removed the log from the checkpoints.
+            dir.checkpoints().forget(topic_partition)?;
+            continue;
+        }
+        let folder = dir.path().join(name);
+        let (folder, end_offset) = (folder.display(), recovery_point);
+        error!(%folder, end_offset, "the folder of a log is gone");
+        lost.push(topic_partition.clone());
+    }
+    Ok(lost)
+}
+
+/// Syncs the volume if that was left for later; if it fails, each log by itself.
+fn end_syncing(dir: &LogDir, syncing: Syncing, opened: &mut [OpenedLog]) {
+    let Err(error) = dir.end_syncing(syncing) else { return };
+    warn!(directory = %dir.path().display(), %error, "syncing each log by itself");
+    for OpenedLog { log, .. } in opened {
+        if let Ok(recovered) = log
+            && let Err(error) = recovered.sync().sync_recovered()
+        {
+            *log = Err(error);
+        }
+    }
+}
+
+/// Opens the unfinished copy of a log that is moving to this directory.
+fn load_future(
+    config: &LogManagerConfig,
+    loaded: &mut LoadedDir,
+    folder: NamedFolder,
+    options: OpenOptions,
+) {
+    let NamedFolder { topic_partition, path } = folder;
+    let default_config = config.default_config.clone();
+    let opened =
+        recovery::open_in(&loaded.dir, path.clone(), topic_partition, default_config, options);
+    match opened {
+        Ok(log) => loaded.futures.push(log),
+        Err(error) => {
+            // The copy can be made again.
+            warn!(folder = %path.display(), %error, "deleting an unfinished copy of a log");
+            loaded.dir.fail_unless_shortage(&error);
+            loaded.deleted.push(path);
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Copies a log into another one, as a follower would: for a log that moves to another directory of
+//! the same broker.
+
+use crate::error::{AppendError, StorageError};
+use crate::log::Log;
+use crate::log::reader::{LogReadError, LogReadRequest, read_region};
+
+#[derive(Debug, thiserror::Error)]
+pub enum CopyError {
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    #[error(transparent)]
+    Append(#[from] AppendError),
+}
+
+impl Log {
+    /// Appends records that only `source` has, and truncates those that only this log has. Returns
+    /// the bytes appended, about `max_bytes` at most; 0 if the logs are the same.
+    ///
+    /// # Errors
+    /// If a disk fails, or one of the logs is closed.
+    pub fn catch_up_with(
+        &self,
+        source: &Log,
+        max_bytes: usize,
+        now_ms: i64,
+    ) -> Result<usize, CopyError> {
+        self.truncate_to_common(source)?;
+        let offset = self.log_end_offset();
+        let read = source.read(LogReadRequest {
+            offset,
+            max_bytes,
+            min_one_batch: true,
+            upper_bound: i64::MAX,
+        });
+        let region = match read {
+            Ok(read) => read.region,
+            // Records were deleted or truncated meanwhile. Not 0, so that the caller calls again.
+            Err(LogReadError::OffsetOutOfRange { .. }) => return Ok(1),
+            Err(LogReadError::Storage(error)) => return Err(error.into()),
+        };
+        let Some(region) = region else {
+            self.set_high_watermark(source.high_watermark());
+            return Ok(0);
+        };
+        let bytes = read_region(&region).map_err(StorageError::io("read", source.folder()))?;
+        let size = bytes.len();
+        self.append_as_follower(bytes, now_ms)?;
+        self.set_high_watermark(source.high_watermark());
+        self.advance_log_start_offset(source.log_start_offset().min(self.high_watermark()))?;
+        Ok(size)
+    }
+
+    /// Cuts this log where it diverges from `source`, by leader epochs as a follower does
+    /// (KIP-101). Starts over if `source` has deleted the records that would come next.
+    fn truncate_to_common(&self, source: &Log) -> Result<(), StorageError> {
+        let from = source.offsets();
+        if self.log_end_offset() < from.start {
+            return self.truncate_fully_and_start_at(from.start);
+        }
+        let Some(latest) = self.latest_leader_epoch() else {
+            let is_empty = self.log_start_offset() == self.log_end_offset();
+            return match is_empty || self.log_end_offset() <= from.end {
+                true => Ok(()),
+                false => self.truncate_to(from.end),
+            };
+        };
+        let (epoch, end_offset) = source.end_offset_for_leader_epoch(latest);
+        let end_offset = match epoch {
+            // The source does not know the epoch, so no record is known to be common.
+            ..0 => from.start,
+            _ if epoch == latest => end_offset,
+            _ => self.end_offset_for_leader_epoch(epoch).1.min(end_offset),
+        };
+        match end_offset < self.log_end_offset() {
+            true => self.truncate_to(end_offset),
+            false => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,310 @@
+//! Opens a log. What a clean stop left is used as it is; after a crash, everything behind the
+//! recovery point is read, checked, and cut where it stops being valid.
+//!
+//! What lies before the recovery point was on disk. Invalid or missing batches there are damage,
+//! not an incomplete write, and everything else is kept (see [`damage`]). Side files (indexes,
+//! epochs, snapshots) only repeat what the batches say, and are rebuilt if they are damaged.
+
+mod damage;
+mod indexes;
+mod unchecked;
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use ottla_common::types::{TopicId, TopicPartition};
+use ottla_protocol::record_batch::BatchHeader;
+use tracing::{debug, info, warn};
+
+use super::error::StorageError;
+use super::log::{LoadedLog, Log};
+use super::log_config::LogConfig;
+use super::offsets::LogOffsets;
+use super::segment::{Segment, segment_file};
+use crate::dir::inventory::KnownSegment;
+use crate::dir::log_dirs::LogDir;
+use crate::dir::open_options::OpenOptions;
+use crate::disk::files::{FileSystem, Syncing};
+use crate::formats::checkpoints::{
+    Content, MISSING_OFFSETS_FILE, OffsetRange, PARTITION_METADATA_FILE, read_epochs,
+    read_missing_offsets, read_topic_id, write_missing_offsets,
+};
+use crate::formats::leader_epochs::LeaderEpochs;
+use crate::log::folder::LogFolder;
+use crate::log::producers::{ProducerState, ProducerStateManager, SnapshotFiles};
+use crate::log::temporary_files;
+use crate::log::temporary_files::FolderContents;
+use crate::segment::batch_scan::{BatchScan, SEQUENTIAL_PIECE_BYTES};
+
+/// Opens or creates the log of a partition.
+///
+/// # Errors
+/// If the disk fails, or the log is damaged beyond repair.
+pub fn open(
+    dir: &Arc<LogDir>,
+    topic_partition: TopicPartition,
+    config: Arc<LogConfig>,
+    options: OpenOptions,
+) -> Result<Log, StorageError> {
+    let folder = dir.path().join(topic_partition.to_string());
+    open_in(dir, folder, topic_partition, config, options)
+}
+
+/// Opens or creates a log in a folder that is not named for its partition.
+///
+/// # Errors
+/// If the disk fails, or the log is damaged beyond repair.
+pub(super) fn open_in(
+    dir: &Arc<LogDir>,
+    folder: PathBuf,
+    topic_partition: TopicPartition,
+    config: Arc<LogConfig>,
+    options: OpenOptions,
+) -> Result<Log, StorageError> {
+    let file_system = dir.file_system();
+    let is_new = !file_system.exists(&folder);
+    if is_new {
+        file_system.create_folder(&folder).map_err(StorageError::io("create", &folder))?;
+    }
+    let recover = |options| {
+        let recovery = Recovery {
+            file_system: file_system.clone(),
+            folder: &folder,
+            config: &config,
+            options,
+            known_segments: dir.known_segments(&topic_partition),
+            missing: RefCell::default(),
+        };
+        recovery.run(is_new)
+    };
+    let recovered = match recover(options) {
+        Err(error @ StorageError::Corrupt { .. }) => {
+            warn!(%error, "a log is damaged: reading all of it, to keep what is intact");
+            recover(options.distrusting())?
+        }
+        recovered => recovered?,
+    };
+    let Recovered { topic_id, has_new_files, log } = recovered;
+    let folder = LogFolder::new(topic_partition, dir.clone(), folder, topic_id, has_new_files);
+    Ok(Log::new(folder, config, log))
+}
+
+struct Recovered {
+    topic_id: Option<TopicId>,
+    /// Names in the folder, or its own, may not be on disk.
+    has_new_files: bool,
+    log: LoadedLog,
+}
+
+/// Where a log starts and ends after recovery.
+struct Bounds {
+    start: i64,
+    end: i64,
+}
+
+struct Recovery<'a> {
+    file_system: FileSystem,
+    folder: &'a Path,
+    config: &'a LogConfig,
+    options: OpenOptions,
+    /// The segments that a clean stop left, if that is known.
+    known_segments: Vec<KnownSegment>,
+    /// Records that the log has lost.
+    missing: RefCell<Vec<OffsetRange>>,
+}
+
+impl Recovery<'_> {
+    fn run(&self, is_new: bool) -> Result<Recovered, StorageError> {
+        self.missing.replace(self.known_missing()?);
+        let contents = temporary_files::resolve(&self.file_system, self.folder)?;
+        let mut segments = self.open_segments(&contents)?;
+        let (file_system, folder) = (self.file_system.clone(), self.folder.to_owned());
+        let mut snapshots = SnapshotFiles::new(file_system, folder, contents.snapshots);
+        let stored_epochs = self.load_epochs(&segments)?;
+        let mut epochs = stored_epochs.epochs.clone();
+        // Three passes: repair segments that differ from what a clean stop left, take those before
+        // the recovery point as they are, and read the rest.
+        self.compare_with_known(&segments, &epochs)?;
+        let first_unchecked = self.adopt_checked(&segments, &mut snapshots)?;
+        let mut producers =
+            self.read_unchecked(&mut segments, first_unchecked, &mut snapshots, &mut epochs)?;
+        // After a clean stop, or if the whole volume is synced, unchanged files are on disk.
+        let may_be_unsynced = !self.options.was_clean && self.options.syncing == Syncing::Each;
+        let epochs_are_dirty =
+            stored_epochs.are_rebuilt || may_be_unsynced || epochs != stored_epochs.epochs;
+
+        let Bounds { start, end } =
+            self.settle_bounds(&mut segments, &mut producers, &mut snapshots, &epochs)?;
+        let has_new_files = is_new || segments.is_empty() || may_be_unsynced;
+        self.add_active_segment(&mut segments, end)?;
+        // Each segment keeps its snapshot, as rolling makes them, and so does the log's end.
+        let bases: BTreeSet<i64> = segments.iter().map(|segment| segment.base_offset()).collect();
+        snapshots.remove_if(|offset| offset != end && !bases.contains(&offset))?;
+        epochs.truncate_from_end(end);
+        epochs.truncate_from_start(start);
+        let mut offsets = LogOffsets::opened(start, self.options.high_watermark, end);
+        // The rebuilt side files are not synced yet; the next checkpoint advances this.
+        offsets.recovery_point = start.max(end.min(self.options.recovery_point));
+        let mut producers = ProducerStateManager::new(producers, snapshots);
+        producers.find_unreplicated(&segments, offsets.high_watermark)?;
+        let log = LoadedLog {
+            segments,
+            producers,
+            epochs,
+            epochs_are_dirty,
+            offsets,
+            missing: self.forget_missing_before(start)?,
+        };
+        Ok(Recovered { topic_id: self.load_topic_id(start == end)?, has_new_files, log })
+    }
+
+    /// Decides where the log starts and ends. It never ends before an offset that it has reached
+    /// once: a new record must not get the offset of a lost one.
+    fn settle_bounds(
+        &self,
+        segments: &mut Vec<Arc<Segment>>,
+        producers: &mut ProducerState,
+        snapshots: &mut SnapshotFiles,
+        epochs: &LeaderEpochs,
+    ) -> Result<Bounds, StorageError> {
+        let first = segments.first().map_or(0, |segment| segment.base_offset());
+        let mut start = self.options.log_start_offset.max(first);
+        let mut end = segments.last().map_or(first, |segment| segment.end_offset());
+        if end < start {
+            // The records after the start are lost. The log continues where its readers expect it.
+            warn!(folder = %self.folder.display(), start, end, "the log ends before its start");
+            self.take_out(segments)?;
+            segments.clear();
+            snapshots.remove_if(|_| true)?;
+            *producers = ProducerState::default();
+            end = start;
+        }
+        let known_end = self.options.known_end;
+        if end < known_end {
+            match segments.last() {
+                Some(last) => self.fill(last, known_end, epochs)?,
+                None => {
+                    self.note_missing(OffsetRange { first: end, next: known_end })?;
+                    start = known_end;
+                }
+            }
+            end = known_end;
+        }
+        Ok(Bounds { start, end })
+    }
+
+    /// Creates a segment at the log's end, unless the last one reaches it.
+    fn add_active_segment(
+        &self,
+        segments: &mut Vec<Arc<Segment>>,
+        end: i64,
+    ) -> Result<(), StorageError> {
+        if segments.last().is_some_and(|last| last.end_offset() >= end) {
+            return Ok(());
+        }
+        if let Some(last) = segments.last() {
+            last.seal().map_err(last.error("close the indexes of"))?;
+        }
+        let created = Segment::create(&self.file_system, self.folder, end, self.options.now_ms);
+        let segment = created.map_err(StorageError::io("create a segment in", self.folder))?;
+        segments.push(Arc::new(segment));
+        Ok(())
+    }
+
+    /// What earlier starts found to be missing.
+    fn known_missing(&self) -> Result<Vec<OffsetRange>, StorageError> {
+        match read_missing_offsets(&self.file_system, self.folder)? {
+            Content::Missing => Ok(Vec::new()),
+            Content::Found(missing) => Ok(missing),
+            Content::Damaged(what) => {
+                // Without this file, the gaps would pass for complete data.
+                let path = self.folder.join(MISSING_OFFSETS_FILE);
+                Err(StorageError::Corrupt { path, what })
+            }
+        }
+    }
+
+    /// Forgets missing records before the log's start, which would be deleted by now. Returns the
+    /// others.
+    fn forget_missing_before(&self, start: i64) -> Result<Vec<OffsetRange>, StorageError> {
+        let mut missing = self.missing.take();
+        let count = missing.len();
+        // A range that ends right at the start stays: it marks a log that has lost all its records.
+        missing.retain(|range| range.next >= start);
+        if missing.len() < count {
+            write_missing_offsets(&self.file_system, self.folder, &missing)?;
+        }
+        Ok(missing)
+    }
+
+    fn load_topic_id(&self, is_empty: bool) -> Result<Option<TopicId>, StorageError> {
+        match read_topic_id(&self.file_system, self.folder)? {
+            Content::Found(topic_id) => Ok(Some(topic_id)),
+            Content::Missing => Ok(None),
+            // The file is synced with the first records.
+            Content::Damaged(_) if is_empty => Ok(None),
+            Content::Damaged(what) => {
+                // Without the topic ID we cannot tell whose records these are.
+                let path = self.folder.join(PARTITION_METADATA_FILE);
+                Err(StorageError::Corrupt { path, what })
+            }
+        }
+    }
+
+    fn open_segments(&self, contents: &FolderContents) -> Result<Vec<Arc<Segment>>, StorageError> {
+        let open = |&base_offset: &i64| {
+            let now_ms = self.options.now_ms;
+            let opened = Segment::open(&self.file_system, self.folder, base_offset, now_ms);
+            let path = segment_file(self.folder, base_offset, ".log");
+            opened.map(Arc::new).map_err(StorageError::io("open", &path))
+        };
+        contents.base_offsets.iter().map(open).collect()
+    }
+
+    fn is_empty(&self, segments: &[Arc<Segment>]) -> Result<bool, StorageError> {
+        for segment in segments {
+            if segment.file().length().map_err(segment.error("read"))? > 0 {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Reads the epochs from their file, or else from all batches.
+    fn load_epochs(&self, segments: &[Arc<Segment>]) -> Result<StoredEpochs, StorageError> {
+        let folder = self.folder.display();
+        match read_epochs(&self.file_system, self.folder)? {
+            Content::Found(epochs) => return Ok(StoredEpochs { epochs, are_rebuilt: false }),
+            Content::Missing if self.is_empty(segments)? => return Ok(StoredEpochs::default()),
+            // Usual after a crash: the file is first written by the next checkpoint.
+            Content::Missing => debug!(%folder, "rebuilding the missing leader epoch file"),
+            Content::Damaged(what) => info!(%folder, %what, "rebuilding the leader epoch file"),
+        }
+        let mut epochs = LeaderEpochs::default();
+        for segment in segments {
+            let length = segment.file().length().map_err(segment.error("read"))?;
+            let mut scan = BatchScan::new(segment.file(), 0, length, SEQUENTIAL_PIECE_BYTES);
+            // Invalid batches are handled later.
+            while let Ok(Some(batch)) = scan.next_batch() {
+                note_epoch(&mut epochs, &batch.header);
+            }
+        }
+        Ok(StoredEpochs { epochs, are_rebuilt: true })
+    }
+}
+
+#[derive(Default)]
+struct StoredEpochs {
+    epochs: LeaderEpochs,
+    /// The file was missing or damaged.
+    are_rebuilt: bool,
+}
+
+fn note_epoch(epochs: &mut LeaderEpochs, header: &BatchHeader) {
+    let leader_epoch = header.partition_leader_epoch;
+    if epochs.latest().is_none_or(|latest| leader_epoch > latest.leader_epoch) {
+        epochs.assign(leader_epoch, header.base_offset);
+    }
+}

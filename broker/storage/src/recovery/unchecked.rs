@@ -1,0 +1,214 @@
+//! The segments behind the recovery point: their batches may be incomplete after a crash. All of
+//! them are read, and the log is cut where they stop being valid.
+
+use std::sync::Arc;
+
+use tracing::warn;
+
+use super::super::error::StorageError;
+use super::super::segment::Segment;
+use super::damage::Failure;
+use super::{Recovery, note_epoch};
+use crate::disk::files::Syncing;
+use crate::formats::leader_epochs::LeaderEpochs;
+use crate::log::producers::{ProducerState, SnapshotFiles};
+use crate::segment::batch_scan::{BatchScan, SEQUENTIAL_PIECE_BYTES, ScanError, ScannedBatch};
+
+impl Recovery<'_> {
+    /// Reads the segments from number `first` on, unless a clean stop left them. Returns the
+    /// producers as of the log's end.
+    pub(super) fn read_unchecked(
+        &self,
+        segments: &mut Vec<Arc<Segment>>,
+        first: usize,
+        snapshots: &mut SnapshotFiles,
+        epochs: &mut LeaderEpochs,
+    ) -> Result<ProducerState, StorageError> {
+        let Some(first_segment) = segments.get(first).cloned() else {
+            return Ok(ProducerState::default());
+        };
+        let resumed = self.options.was_clean && self.try_resume(&first_segment)?;
+        let known_end = match resumed {
+            true => first_segment.end_offset(),
+            false => first_segment.base_offset(),
+        };
+        // Later snapshots may describe batches that are about to be cut.
+        snapshots.remove_if(|offset| offset > known_end)?;
+        let replayed =
+            if resumed { segments.as_slice() } else { segments.get(..first).unwrap_or(&[]) };
+        let mut producers = snapshots.replay(replayed, known_end)?;
+        let mut number = if resumed { segments.len() } else { first };
+        while let Some(segment) = segments.get(number).cloned() {
+            if number > first {
+                snapshots.write(segment.base_offset(), producers.producers())?;
+            }
+            let failure = self.rescan(&segment, &mut producers, epochs)?;
+            let is_cut = failure.is_some();
+            // Whether missing bytes were once complete. If so, this is damage: what follows is
+            // kept, and `fill` puts an empty batch in the gap. If not, the log ends here.
+            let mut was_whole = self.options.is_same_boot;
+            if let Some(failure) = failure {
+                let later = segments.get(number + 1..).unwrap_or_default();
+                let damage = self.assess(&segment, &failure, later)?;
+                was_whole = damage.was_whole;
+                if was_whole && let Some(next) = damage.next {
+                    let repaired = self.repair(&segment, failure.position, &next, epochs)?;
+                    segments.splice(number..=number, [repaired]);
+                    // The repaired segment is read again from its beginning.
+                    let before = segments.get(..number).unwrap_or_default();
+                    producers = snapshots.replay(before, segment.base_offset())?;
+                    continue;
+                }
+                let cut = segment.file().set_length(failure.position);
+                cut.map_err(segment.error("truncate"))?;
+            }
+            if self.options.syncing == Syncing::Each {
+                segment.sync_data().map_err(segment.error("flush"))?;
+            }
+            number += 1;
+            let Some(next) = segments.get(number).cloned() else {
+                if is_cut && was_whole {
+                    self.fill(&segment, self.options.recovery_point, epochs)?;
+                }
+                break;
+            };
+            if !is_cut && !self.lost_its_end(&segment, &next) {
+                segment.seal().map_err(segment.error("close the indexes of"))?;
+            } else if was_whole && segment.end_offset() <= next.base_offset() {
+                self.fill(&segment, next.base_offset(), epochs)?;
+                segment.seal().map_err(segment.error("close the indexes of"))?;
+            } else {
+                self.take_out(segments.get(number..).unwrap_or_default())?;
+                segments.truncate(number);
+            }
+        }
+        if !resumed && self.options.syncing == Syncing::Each {
+            self.file_system
+                .sync_folder(self.folder)
+                .map_err(StorageError::io("flush", self.folder))?;
+        }
+        Ok(producers)
+    }
+
+    /// Continues the newest segment as a clean stop left it. Returns `false` if it is not so.
+    fn try_resume(&self, segment: &Segment) -> Result<bool, StorageError> {
+        let length = segment.file().length().map_err(segment.error("read"))?;
+        let is_sane = {
+            let state = segment.state().read();
+            // Batches that the offset index lacks are found by reading on from its last entry. That
+            // does not work for the time index.
+            let has_times = state.time_index.count() > 0 || state.offset_index.count() == 0;
+            let is_sane = state.offset_index.is_sane(length).and_then(|is_sane| {
+                Ok(is_sane && has_times && state.time_index.is_sane(i64::MAX)?)
+            });
+            is_sane.map_err(segment.error("read the indexes of"))?
+        };
+        if !is_sane || segment.state().read().aborted.is_damaged() {
+            return Ok(false);
+        }
+        match segment.resume(self.config.index_interval_bytes) {
+            Ok(()) => Ok(true),
+            Err(error @ StorageError::Io { .. }) => Err(error),
+            Err(error) => {
+                warn!(%error, "the newest segment is not as a clean stop leaves it");
+                Ok(false)
+            }
+        }
+    }
+
+    /// Reads a segment from its beginning, rebuilds its indexes, and checks the CRCs behind the
+    /// recovery point. Returns where it stops being valid, if it does.
+    fn rescan(
+        &self,
+        segment: &Segment,
+        producers: &mut ProducerState,
+        epochs: &mut LeaderEpochs,
+    ) -> Result<Option<Failure>, StorageError> {
+        if !self.options.was_clean {
+            // The last run may have ended because a flush failed. Data that did not reach the disk
+            // is then still in the page cache, and would pass for safe.
+            segment.file().drop_cached().map_err(segment.error("read"))?;
+        }
+        let length = segment.file().length().map_err(segment.error("read"))?;
+        {
+            let mut state = segment.state().write();
+            state.reset(segment.base_offset()).map_err(segment.error("reset the indexes of"))?;
+        }
+        self.reset_aborted(segment)?;
+        let mut scan = BatchScan::new(segment.file(), 0, length, SEQUENTIAL_PIECE_BYTES);
+        loop {
+            match self.next_checked(&mut scan, segment) {
+                Ok(None) => return Ok(None),
+                Err(ScanError::Io(source)) => return Err(segment.error("read")(source)),
+                Err(ScanError::Invalid { position, what }) => {
+                    return Ok(Some(Failure { position, what }));
+                }
+                Ok(Some(batch)) => self.add(segment, &batch, producers, epochs)?,
+            }
+        }
+    }
+
+    /// Whether a segment ends before the next one begins: unsynced data at the end of a file may be
+    /// lost without a trace. The next segments must then go, or the log would have a hole.
+    /// (Compaction, which leaves gaps on purpose, moves the recovery point past them first.)
+    fn lost_its_end(&self, segment: &Segment, next: &Segment) -> bool {
+        let end_offset = segment.end_offset();
+        if self.options.was_clean || self.options.recovery_point_is_lost {
+            // The gap may be one that compaction left.
+            return false;
+        }
+        let gap = next.base_offset().saturating_sub(end_offset);
+        // A larger gap is one that the segment's indexes could not span, so the log rolled there.
+        let is_hole = gap != 0 && gap <= i64::from(i32::MAX);
+        if is_hole {
+            let (file, next) = (segment.file().path().display(), next.base_offset());
+            warn!(%file, end_offset, next, "the end of a segment was not completely written");
+        }
+        is_hole
+    }
+
+    fn next_checked(
+        &self,
+        scan: &mut BatchScan<'_>,
+        segment: &Segment,
+    ) -> Result<Option<ScannedBatch>, ScanError> {
+        let Some(batch) = scan.next_batch()? else { return Ok(None) };
+        let position = batch.position;
+        let invalid = |what: String| Err(ScanError::Invalid { position, what });
+        let (end_offset, can_hold) = {
+            let state = segment.state().read();
+            (state.end_offset, state.offset_index.can_hold(batch.header.last_offset()))
+        };
+        if batch.header.base_offset < end_offset || !can_hold {
+            return invalid(format!(
+                "a record batch of offset {} follows offset {}",
+                batch.header.base_offset,
+                end_offset - 1
+            ));
+        }
+        if batch.header.last_offset() >= self.options.recovery_point
+            && !scan.has_right_crc(&batch)?
+        {
+            return invalid(format!("the CRC of the batch of offset {}", batch.header.base_offset));
+        }
+        Ok(Some(batch))
+    }
+
+    fn add(
+        &self,
+        segment: &Segment,
+        batch: &ScannedBatch,
+        producers: &mut ProducerState,
+        epochs: &mut LeaderEpochs,
+    ) -> Result<(), StorageError> {
+        note_epoch(epochs, &batch.header);
+        let aborted = producers.append_scanned(segment, batch)?;
+        let interval = self.config.index_interval_bytes;
+        let added = segment.state().write().add_batch(&batch.header, batch.position, interval);
+        added.map_err(segment.error("index"))?;
+        match aborted {
+            Some(entry) => segment.append_aborted(entry).map_err(segment.error("index")),
+            None => Ok(()),
+        }
+    }
+}

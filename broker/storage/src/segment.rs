@@ -1,0 +1,464 @@
+//! One segment of a log: a `.log` file of record batches, one after another, and its indexes.
+//!
+//! The log's writer appends to the newest segment only, the active one; fetches and flushes use all
+//! segments meanwhile. They share [`SegmentState`], whose lock is not held while batches are
+//! written.
+
+pub mod aborted_index;
+pub mod batch_scan;
+pub mod index_file;
+pub mod kept_files;
+pub mod known_batches;
+pub mod offset_index;
+pub mod state;
+pub mod time_index;
+pub mod timestamps;
+
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::io::{self, IoSlice};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use aborted_index::{AbortedEntry, AbortedIndex};
+use batch_scan::{BatchScan, LOOKUP_PIECE_BYTES, ScanError, ScannedBatch};
+use known_batches::KnownBatches;
+use offset_index::OffsetIndex;
+use ottla_protocol::record_batch::BatchHeader;
+use parking_lot::{Mutex, RwLock};
+use state::{SegmentIndexes, SegmentState};
+use time_index::TimeIndex;
+
+use super::error::{StorageError, is_too_many_open};
+use super::log_config::LogConfig;
+use crate::disk::files::{DataFile, FileSystem};
+
+/// The files of a segment, the batches first. Each is named for the base offset, in 20 digits.
+pub const SEGMENT_SUFFIXES: [&str; 4] = [".log", ".index", ".timeindex", ".txnindex"];
+
+/// Follows the usual name of a file that is about to be removed.
+pub const DELETED_SUFFIX: &str = ".deleted";
+/// Follows the usual names of a compacted segment that is not complete.
+pub const CLEANED_SUFFIX: &str = ".cleaned";
+/// Follows the usual names of a compacted segment that is complete and has not replaced its
+/// sources.
+pub const SWAP_SUFFIX: &str = ".swap";
+
+pub fn segment_file(folder: &Path, base_offset: i64, suffix: &str) -> PathBuf {
+    folder.join(format!("{base_offset:020}{suffix}"))
+}
+
+/// Why batches were not appended.
+#[derive(Debug)]
+pub struct AppendFailure {
+    pub source: io::Error,
+    /// The segment is as it was before the append.
+    pub is_undone: bool,
+}
+
+/// The end of a run of batches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BatchesEnd {
+    pub position: u64,
+    pub next_offset: i64,
+}
+
+/// Names the files of a segment that is being opened.
+#[derive(Clone, Copy)]
+struct SegmentName<'a> {
+    folder: &'a Path,
+    base_offset: i64,
+    /// [`CLEANED_SUFFIX`] for the output of compaction, empty for a segment of the log.
+    extra_suffix: &'a str,
+}
+
+impl SegmentName<'_> {
+    fn file(&self, suffix: &str) -> PathBuf {
+        segment_file(self.folder, self.base_offset, &format!("{suffix}{}", self.extra_suffix))
+    }
+}
+
+#[derive(Debug)]
+pub struct Segment {
+    base_offset: i64,
+    folder: PathBuf,
+    file_system: FileSystem,
+    file: DataFile,
+    state: RwLock<SegmentState>,
+    /// The positions at which the next fetches probably begin. Locked after `state`.
+    known: Mutex<KnownBatches>,
+    /// The indexes are on disk. The recovery point may not pass them before.
+    indexes_synced: AtomicBool,
+}
+
+impl Segment {
+    /// Opens or creates the files. Nothing is checked, and the state is that of an empty segment;
+    /// [`Segment::adopt`] or recovery fill it in.
+    pub fn open(
+        file_system: &FileSystem,
+        folder: &Path,
+        base_offset: i64,
+        now_ms: i64,
+    ) -> io::Result<Self> {
+        Self::open_as(file_system, SegmentName { folder, base_offset, extra_suffix: "" }, now_ms)
+    }
+
+    fn open_as(file_system: &FileSystem, name: SegmentName<'_>, now_ms: i64) -> io::Result<Self> {
+        let base_offset = name.base_offset;
+        let file = file_system.open(&name.file(".log"))?;
+        let offset_file = file_system.open(&name.file(".index"))?;
+        let time_file = file_system.open(&name.file(".timeindex"))?;
+        let indexes = SegmentIndexes {
+            offset_index: OffsetIndex::open(offset_file, base_offset)?,
+            time_index: TimeIndex::open(time_file, base_offset)?,
+            aborted: AbortedIndex::open(file_system, &name.file(".txnindex"))?,
+        };
+        Ok(Self {
+            base_offset,
+            folder: name.folder.to_owned(),
+            file_system: file_system.clone(),
+            file,
+            state: RwLock::new(SegmentState::new(indexes, base_offset, now_ms)),
+            known: Mutex::default(),
+            indexes_synced: AtomicBool::new(false),
+        })
+    }
+
+    /// A new, empty segment. Overwrites files of the same names.
+    pub fn create(
+        file_system: &FileSystem,
+        folder: &Path,
+        base_offset: i64,
+        now_ms: i64,
+    ) -> io::Result<Self> {
+        Self::create_as(file_system, SegmentName { folder, base_offset, extra_suffix: "" }, now_ms)
+    }
+
+    /// A new segment for the output of compaction. It is not part of the log yet.
+    pub fn create_cleaned(
+        file_system: &FileSystem,
+        folder: &Path,
+        base_offset: i64,
+        now_ms: i64,
+    ) -> io::Result<Self> {
+        let name = SegmentName { folder, base_offset, extra_suffix: CLEANED_SUFFIX };
+        Self::create_as(file_system, name, now_ms)
+    }
+
+    fn create_as(file_system: &FileSystem, name: SegmentName<'_>, now_ms: i64) -> io::Result<Self> {
+        let segment = Self::open_as(file_system, name, now_ms)?;
+        segment.file.set_length(0)?;
+        {
+            let mut state = segment.state.write();
+            state.reset(name.base_offset)?;
+            state.aborted = AbortedIndex::create(file_system, &name.file(".txnindex"))?;
+        }
+        Ok(segment)
+    }
+
+    /// Uses the files of a closed segment, whose batches end at `end_offset`, as they are, and
+    /// counts its indexes as synced. The caller rebuilds them if they may be wrong.
+    pub fn adopt(&self, end_offset: i64) -> io::Result<()> {
+        let mut state = self.state.write();
+        state.size = self.file.length()?;
+        state.end_offset = end_offset;
+        if let Some(last) = state.time_index.last()? {
+            state.max = last;
+        }
+        self.indexes_synced.store(true, Ordering::Release);
+        Ok(())
+    }
+
+    /// Makes a closed segment ready for appends, which need the indexes in memory.
+    pub fn activate(&self) -> io::Result<()> {
+        self.indexes_synced.store(false, Ordering::Release);
+        self.state.write().load()
+    }
+
+    /// The smallest offset that may be in the segment, which is named for it.
+    pub fn base_offset(&self) -> i64 {
+        self.base_offset
+    }
+
+    /// The `.log` file.
+    pub fn file(&self) -> &DataFile {
+        &self.file
+    }
+
+    pub fn state(&self) -> &RwLock<SegmentState> {
+        &self.state
+    }
+
+    pub fn size(&self) -> u64 {
+        self.state.read().size
+    }
+
+    /// The offset after the last batch.
+    pub fn end_offset(&self) -> i64 {
+        self.state.read().end_offset
+    }
+
+    /// The largest timestamp, -1 if there is none.
+    pub fn max_timestamp(&self) -> i64 {
+        self.state.read().max.timestamp
+    }
+
+    /// When the newest record was written: its timestamp, or else when the file was modified.
+    pub fn newest_ms(&self) -> i64 {
+        match self.max_timestamp() {
+            timestamp if timestamp >= 0 => timestamp,
+            // If the time is unknown, the segment counts as new, so that retention keeps it.
+            _ => self.file_system.modified_ms(self.file.path()).unwrap_or(i64::MAX),
+        }
+    }
+
+    /// For `map_err`: an error of one of the segment's files.
+    pub fn error(&self, action: &'static str) -> impl FnOnce(io::Error) -> StorageError {
+        StorageError::io(action, self.file.path())
+    }
+
+    /// Whether a batch should begin a new segment. A single batch may exceed `segment.bytes`: an
+    /// empty segment only rolls if its indexes cannot express the batch's offsets.
+    pub fn should_roll(&self, batch: &BatchHeader, config: &LogConfig, now_ms: i64) -> bool {
+        let state = self.state.read();
+        let size = state.size.saturating_add(batch.size_bytes() as u64);
+        let age_max_ms = config.segment_age_max_ms();
+        let jitter_max_ms = config.segment_jitter_ms.min(age_max_ms);
+        let jitter_ms = roll_jitter_ms(&self.folder, self.base_offset, jitter_max_ms);
+        state.size > 0
+            && (size > u64::from(config.segment_bytes)
+                || state.age_ms(batch, now_ms) > age_max_ms - jitter_ms
+                || state.offset_index.is_full(config.segment_index_bytes)
+                || state.time_index.is_full(config.segment_index_bytes))
+            || !state.offset_index.can_hold(batch.last_offset())
+    }
+
+    /// Writes batches at the end: all of them or, if it fails, none, unless the failure says that
+    /// it could not be undone.
+    pub fn append(
+        &self,
+        headers: &[BatchHeader],
+        buffers: &mut [IoSlice<'_>],
+        index_interval_bytes: u32,
+    ) -> Result<(), AppendFailure> {
+        let (position, is_loaded) = {
+            let state = self.state.read();
+            (state.size, state.is_loaded())
+        };
+        if !is_loaded {
+            // The segment was closed, and the one that was to follow could not be created.
+            self.activate().map_err(|source| AppendFailure { source, is_undone: true })?;
+        }
+        if let Err(source) = self.file.write_all_vectored_at(buffers, position) {
+            // A file that could not be opened was not written to.
+            let is_undone = is_too_many_open(&source) || self.file.undo_write(position).is_ok();
+            return Err(AppendFailure { source, is_undone });
+        }
+        let mut state = self.state.write();
+        if let Some(&header) = headers.first() {
+            self.known.lock().note_append(ScannedBatch { position, header });
+        }
+        let mut position = position;
+        for header in headers {
+            // Index entries go to memory, which does not fail.
+            let added = state.add_batch(header, position, index_interval_bytes);
+            added.map_err(|source| AppendFailure { source, is_undone: false })?;
+            position += header.size_bytes() as u64;
+        }
+        Ok(())
+    }
+
+    /// Adds an aborted transaction whose marker is in this segment.
+    pub fn append_aborted(&self, entry: AbortedEntry) -> io::Result<()> {
+        self.state.write().aborted.append(&self.file_system, entry)
+    }
+
+    /// The first batch whose last offset is at least `offset`.
+    pub fn find_batch(&self, offset: i64) -> Result<Option<ScannedBatch>, ScanError> {
+        let (start, size) = {
+            let state = self.state.read();
+            if offset >= state.end_offset {
+                return Ok(None);
+            }
+            if let Some(known) = self.known.lock().find(offset) {
+                return Ok(Some(known));
+            }
+            (state.offset_index.lookup(offset)?, state.size)
+        };
+        let mut scan =
+            BatchScan::new(&self.file, u64::from(start.position), size, LOOKUP_PIECE_BYTES);
+        while let Some(batch) = scan.next_batch()? {
+            if batch.header.last_offset() >= offset {
+                return Ok(Some(batch));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Changes when the segment is truncated.
+    pub fn version(&self) -> u64 {
+        self.known.lock().version()
+    }
+
+    /// The end of the run of whole batches that begins with `first`, lies before `upper_bound`, and
+    /// has at most `max_bytes`; the first batch may be larger. `version` is [`Segment::version`]
+    /// from before `first` was found.
+    pub fn batches_end(
+        &self,
+        first: &ScannedBatch,
+        max_bytes: usize,
+        upper_bound: i64,
+        version: u64,
+    ) -> Result<BatchesEnd, ScanError> {
+        let limit = first.position.saturating_add(max_bytes as u64);
+        let (start, size, end_offset) = {
+            let state = self.state.read();
+            if limit >= state.size && upper_bound >= state.end_offset {
+                return Ok(BatchesEnd { position: state.size, next_offset: state.end_offset });
+            }
+            // Skips the batches that the index shows to be within both limits.
+            let by_position = state.offset_index.lookup_position(limit)?.position;
+            let by_offset = state.offset_index.lookup(upper_bound.saturating_sub(1))?.position;
+            (u64::from(by_position.min(by_offset)), state.size, state.end_offset)
+        };
+        let start = start.max(first.end());
+        let (mut position, mut next_offset) = (start, None);
+        let mut scan = BatchScan::new(&self.file, start, size, LOOKUP_PIECE_BYTES);
+        while let Some(batch) = scan.next_batch()? {
+            if batch.end() > limit || batch.header.last_offset() >= upper_bound {
+                // Without a batch in the run so far, the run ends where this one begins.
+                next_offset = next_offset.or(Some(batch.header.base_offset));
+                // The reader's next fetch begins with this batch.
+                self.known.lock().note_read_end(first.position, batch, version);
+                break;
+            }
+            (position, next_offset) = (batch.end(), Some(batch.header.next_offset()));
+        }
+        let next_offset = next_offset.unwrap_or(end_offset).min(upper_bound);
+        Ok(BatchesEnd { position, next_offset })
+    }
+
+    /// Cuts all batches with offsets from `offset` on, and makes the segment active. Returns the
+    /// first batch that was cut.
+    pub fn truncate_to(
+        &self,
+        offset: i64,
+        index_interval_bytes: u32,
+    ) -> Result<Option<ScannedBatch>, StorageError> {
+        let cut = self.find_batch(offset).map_err(|e| e.into_storage_error(&self.file))?;
+        self.activate().map_err(self.error("load the indexes of"))?;
+        let mut state = self.state.write();
+        if let Some(cut) = &cut {
+            self.file.set_length(cut.position).map_err(self.error("truncate"))?;
+            self.known.lock().clear();
+            // Otherwise a crash could bring back the old end, partly overwritten by newer batches.
+            self.file.sync_data().map_err(self.error("flush"))?;
+            state.size = cut.position;
+        }
+        state.offset_index.truncate_to(offset).map_err(self.error("truncate the index of"))?;
+        state.time_index.truncate_to(offset).map_err(self.error("truncate the index of"))?;
+        let aborted = &mut state.aborted;
+        aborted.truncate_to(&self.file_system, offset).map_err(self.error("truncate"))?;
+        state.rescan_tail(&self.file, self.base_offset, index_interval_bytes)?;
+        Ok(cut)
+    }
+
+    /// Continues a segment that was active when the log was closed cleanly.
+    pub fn resume(&self, index_interval_bytes: u32) -> Result<(), StorageError> {
+        self.activate().map_err(self.error("load the indexes of"))?;
+        let mut state = self.state.write();
+        state.size = self.file.length().map_err(self.error("read"))?;
+        state.rescan_tail(&self.file, self.base_offset, index_interval_bytes)
+    }
+
+    /// Completes the indexes and frees their memory, after the last append.
+    pub fn seal(&self) -> io::Result<()> {
+        let mut state = self.state.write();
+        let max = state.max;
+        state.time_index.entries_mut().load()?;
+        // A restart takes the largest timestamp from the last entry, see `adopt`.
+        state.time_index.push(max)?;
+        state.offset_index.entries_mut().seal()?;
+        state.time_index.entries_mut().seal()
+    }
+
+    /// Whether a flush has to sync the file, if the log is synced up to `synced_offset`.
+    pub fn needs_sync(&self, synced_offset: i64) -> bool {
+        self.end_offset() > synced_offset || self.file.has_unsynced_writes()
+    }
+
+    pub fn sync_data(&self) -> io::Result<()> {
+        self.file.sync_data()
+    }
+
+    /// Syncs the indexes of a closed segment, once.
+    pub fn sync_indexes(&self) -> io::Result<()> {
+        if self.indexes_synced.load(Ordering::Acquire) {
+            return Ok(());
+        }
+        // A closed segment has no writer that could wait for this lock.
+        let state = self.state.read();
+        state.offset_index.entries().sync()?;
+        state.time_index.entries().sync()?;
+        state.aborted.sync(&self.file_system)?;
+        self.indexes_synced.store(true, Ordering::Release);
+        Ok(())
+    }
+
+    /// Keeps new readers from opening the files by their paths. Call it before the folder is
+    /// renamed: another log may soon have these paths.
+    pub fn forget_names(&self) {
+        self.for_each_file(DataFile::forget_name);
+    }
+
+    /// Calls `each` for the files that are opened when they are read. `.txnindex` is in memory.
+    fn for_each_file(&self, each: fn(&DataFile)) {
+        let state = self.state.read();
+        each(&self.file);
+        each(state.offset_index.entries().file());
+        each(state.time_index.entries().file());
+    }
+
+    /// Renames the files to `*.deleted`, and returns them, to be removed when no reader needs them.
+    pub fn rename_deleted(&self) -> io::Result<Vec<PathBuf>> {
+        // Fetches that have found a batch here can still read it.
+        self.for_each_file(DataFile::keep_open);
+        let mut renamed = Vec::new();
+        for suffix in SEGMENT_SUFFIXES {
+            let from = segment_file(&self.folder, self.base_offset, suffix);
+            if self.file_system.exists(&from) {
+                let to = segment_file(
+                    &self.folder,
+                    self.base_offset,
+                    &format!("{suffix}{DELETED_SUFFIX}"),
+                );
+                self.file_system.rename(&from, &to)?;
+                renamed.push(to);
+            }
+        }
+        Ok(renamed)
+    }
+}
+
+/// How much earlier than `segment.ms` a segment rolls, so that partitions that were created
+/// together do not roll together. Less than `jitter_max_ms`, and always the same for a segment.
+fn roll_jitter_ms(folder: &Path, base_offset: i64, jitter_max_ms: i64) -> i64 {
+    if jitter_max_ms <= 0 {
+        return 0;
+    }
+    let mut hasher = DefaultHasher::new();
+    (folder, base_offset).hash(&mut hasher);
+    fastrand::Rng::with_seed(hasher.finish()).i64(0..jitter_max_ms)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn partitions_that_began_together_do_not_roll_together() {
+        let jitter_ms = |number| roll_jitter_ms(Path::new(&format!("t-{number}")), 0, 100);
+        assert!((0..100).all(|number| (0..100).contains(&jitter_ms(number))));
+        assert!((1..100).any(|number| jitter_ms(number) != jitter_ms(0)));
+        assert_eq!(roll_jitter_ms(Path::new("t-0"), 0, 0), 0);
+    }
+}

@@ -1,0 +1,102 @@
+//! Exchanges logs with Apache Kafka's own tools and broker. `OTTLA_FOREIGN_DIR` names a folder to
+//! write one to, or a data directory of Kafka to read. Without it, both use a temporary folder.
+
+use ottla_common::types::BrokerId;
+use ottla_protocol::compression::Compression;
+use ottla_protocol::records::EndTransactionMarker;
+
+use super::*;
+use crate::log_manager::{LogManager, LogManagerConfig};
+use crate::recovery;
+
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok()
+}
+
+/// A log with everything that a log can hold.
+fn write(path: &Path) -> i64 {
+    let dir = Arc::new(LogDir::open(&FileSystem::real(), path).unwrap());
+    let config = LogConfig { segment_bytes: 40_000, ..LogConfig::default() };
+    let key = TopicPartition::new("t", 0);
+    let log = recovery::open(&dir, key, Arc::new(config), crashed(0)).unwrap();
+    for number in 0..60_i32 {
+        let options = BatchOptions {
+            compression: Compression::ALL[number as usize % 5],
+            producer_id: 9,
+            producer_epoch: 0,
+            base_sequence: number * 20,
+            ..BatchOptions::default()
+        };
+        let timestamp = NOW_MS + i64::from(number) * 1000;
+        append_in(&log, records(options, 20, timestamp, 100), number / 20).unwrap();
+        let transaction = BatchOptions {
+            producer_id: 4,
+            producer_epoch: 0,
+            base_sequence: number * 2,
+            transactional: true,
+            ..BatchOptions::default()
+        };
+        append_in(&log, records(transaction, 2, timestamp, 300), number / 20).unwrap();
+        let marker = EndTransactionMarker { commit: number % 3 != 0, coordinator_epoch: 1 };
+        let append = append_of(number / 20, AppendOrigin::Coordinator);
+        let batch = marker.batch(BatchOptions { base_sequence: -1, ..transaction }, timestamp);
+        log.append_as_leader(batch.unwrap(), append).unwrap();
+        log.set_high_watermark(log.log_end_offset());
+    }
+    log.close().unwrap();
+    log.log_end_offset()
+}
+
+/// Opens all logs of a data directory, reads them completely, and prints what is in them.
+fn read(path: &Path) -> i64 {
+    let broker_id = variable("OTTLA_FOREIGN_BROKER").map_or(1, |id| id.parse().unwrap());
+    let config = LogManagerConfig::new(vec![path.to_owned()], BrokerId(broker_id));
+    let manager = LogManager::open(config, NOW_MS).unwrap();
+    println!("clean: {}, damaged: {:?}", manager.was_clean_start(), manager.damaged());
+    let mut all = 0;
+    for log in manager.logs() {
+        let batches = read_all(&log, log.log_start_offset());
+        let records = batches.iter().flat_map(|b| b.records(RecordLimits::default()));
+        let records: i64 = records.map(|record| record.map(|_| 1).unwrap()).sum();
+        all += records;
+        let (key, id) = (log.topic_partition(), log.topic_id());
+        let producers = log.active_producers().len();
+        println!(
+            "{key} {id:?}: {} batches, {records} records, {producers} producers",
+            batches.len()
+        );
+        println!("{:?} {:?}", log.offsets(), log.offset_of_max_timestamp().unwrap());
+        if variable("OTTLA_FOREIGN_APPEND").as_deref() == Some(&key.topic) {
+            let epoch = log.latest_leader_epoch().unwrap_or(0);
+            for number in 0..100 {
+                append_in(&log, plain(5, NOW_MS + number), epoch).unwrap();
+            }
+        }
+    }
+    manager.close(1);
+    all
+}
+
+#[test]
+fn a_log_can_hold_everything_that_kafka_writes() {
+    match variable("OTTLA_FOREIGN_DIR") {
+        Some(path) => assert!(write(Path::new(&path)) > 0),
+        None => {
+            let folder = folder();
+            assert_eq!(write(folder.path()), 60 * 23);
+        }
+    }
+}
+
+#[test]
+fn a_whole_directory_is_read() {
+    match variable("OTTLA_FOREIGN_DIR") {
+        Some(path) => assert!(read(Path::new(&path)) > 0),
+        None => {
+            let folder = folder();
+            let written = write(folder.path());
+            assert_eq!(read(folder.path()), written);
+            assert_eq!(read(folder.path()), written, "after a clean stop");
+        }
+    }
+}

@@ -1,0 +1,286 @@
+//! The journal: when it is used, what it restores, and what happens when it fails.
+
+use ottla_common::types::{BrokerId, TopicId};
+
+use super::*;
+use crate::flush::journal_committer::JournalCommitter;
+use crate::log_manager::{LogManager, LogManagerConfig};
+
+const JOURNAL_BYTES_MAX: u64 = 256 * 1024;
+const SEGMENT: &str = "t-0/00000000000000000000.log";
+
+pub(super) fn config(dir: &Path, file_system: FileSystem) -> LogManagerConfig {
+    let config = LogManagerConfig::new(vec![dir.to_owned()], BrokerId(1));
+    LogManagerConfig {
+        file_system,
+        recovery_threads_per_dir: 1,
+        flush_threads_per_dir: 1,
+        ..config
+    }
+}
+
+/// Logs with a journal whose work is done on the test's thread.
+pub(super) struct Journaled {
+    pub manager: Arc<LogManager>,
+    committer: JournalCommitter,
+}
+
+impl Journaled {
+    pub fn open(dir: &Path, file_system: FileSystem) -> Self {
+        let manager = LogManager::open(config(dir, file_system), NOW_MS).unwrap();
+        let fallback = Box::new(|log: Arc<Log>| {
+            let _ = log.flush();
+            log.sync().request().end();
+        });
+        let dir = manager.dirs()[0].clone();
+        Self { manager, committer: JournalCommitter::new(dir, JOURNAL_BYTES_MAX, fallback) }
+    }
+
+    pub fn create(&self, partition: i32) {
+        let config = Arc::new(LogConfig { segment_bytes: 12_000, ..LogConfig::default() });
+        let (name, id) = (TopicPartition::new("t", partition), TopicId::random().unwrap());
+        self.manager.get_or_create(&name, id, config, NOW_MS).unwrap().flush().unwrap();
+    }
+
+    pub fn log(&self, partition: i32) -> Arc<Log> {
+        self.manager.any_log(&TopicPartition::new("t", partition)).unwrap()
+    }
+
+    pub fn commit(&self, partitions: &[i32]) {
+        let logs: Vec<_> = partitions.iter().map(|partition| self.log(*partition)).collect();
+        logs.iter().for_each(|log| self.committer.push(log.clone()));
+        self.committer.commit_now();
+        logs.iter().for_each(|log| assert_eq!(log.unflushed_records(), 0));
+    }
+
+    pub fn maintain(&self) {
+        self.manager.dirs()[0].journal().maintain(JOURNAL_BYTES_MAX).unwrap();
+    }
+
+    fn write(&self, partition: i32, timestamp: i64) {
+        append(&self.log(partition), plain(2, timestamp)).unwrap();
+        self.commit(&[partition]);
+    }
+}
+
+/// Three empty logs and a journal that is ready.
+fn start() -> (tempfile::TempDir, Arc<Faults>, Journaled) {
+    let (dir, faults) = (folder(), Arc::new(Faults::default()));
+    let broker = Journaled::open(dir.path(), FileSystem::with_hook(faults.clone()));
+    (0..3).for_each(|partition| broker.create(partition));
+    broker.maintain();
+    faults.calls.lock().clear();
+    (dir, faults, broker)
+}
+
+fn journal_syncs(faults: &Faults) -> usize {
+    let syncs = |name| faults.count(FileOperation::SyncData, name);
+    syncs("journal-0") + syncs("journal-1")
+}
+
+fn has_journal(dir: &Path) -> bool {
+    dir.join("journal-0").exists() || dir.join("journal-1").exists()
+}
+
+fn reopened_end(dir: &Path) -> i64 {
+    Journaled::open(dir, FileSystem::real()).log(0).log_end_offset()
+}
+
+/// Two batches of t-0 are only in the journal.
+fn after_a_power_cut() -> tempfile::TempDir {
+    let (dir, _, broker) = start();
+    broker.write(0, NOW_MS);
+    broker.write(0, NOW_MS + 10);
+    drop(broker);
+    std::fs::write(dir.path().join(SEGMENT), b"").unwrap();
+    dir
+}
+
+/// Runs a broker on the directory that does not know the journal.
+fn without_the_journal(dir: &Path, run: impl FnOnce(Journaled)) {
+    let names = ["journal-0", "journal-1"].map(|name| dir.join(name));
+    let kept = names.clone().map(|path| std::fs::read(path).unwrap());
+    names.iter().for_each(|path| std::fs::remove_file(path).unwrap());
+    run(Journaled::open(dir, FileSystem::real()));
+    names.iter().zip(kept).for_each(|(path, bytes)| std::fs::write(path, bytes).unwrap());
+}
+
+#[test]
+fn one_sync_flushes_many_logs() {
+    let (_dir, faults, broker) = start();
+    for partition in 0..3 {
+        append(&broker.log(partition), plain(2, NOW_MS)).unwrap();
+    }
+    broker.commit(&[0, 1, 2]);
+    assert_eq!((journal_syncs(&faults), faults.count(FileOperation::SyncData, ".log")), (1, 0));
+    let log = broker.log(0);
+    assert_eq!(log.prepare_checkpoint().unwrap(), 0, "the segment is not on disk");
+    broker.manager.checkpoint();
+    assert_eq!(log.offsets().recovery_point, 2);
+}
+
+#[test]
+fn large_writes_and_new_segments_are_synced_in_their_own_files() {
+    let (_dir, faults, broker) = start();
+    let log = broker.log(0);
+    append(&log, records(BatchOptions::default(), 1, NOW_MS, 11_900)).unwrap();
+    broker.commit(&[0]);
+    broker.write(0, NOW_MS);
+    assert_eq!((log.segments().load().len(), journal_syncs(&faults)), (2, 0));
+    broker.write(0, NOW_MS);
+    assert_eq!(journal_syncs(&faults), 1);
+}
+
+#[test]
+fn replay_restores_what_the_segments_lost_and_removes_the_journal() {
+    let dir = after_a_power_cut();
+    assert_eq!(reopened_end(dir.path()), 4);
+    assert!(!has_journal(dir.path()));
+}
+
+#[test]
+fn a_clean_stop_leaves_no_journal() {
+    let (dir, _, broker) = start();
+    broker.write(0, NOW_MS);
+    assert!(has_journal(dir.path()));
+    broker.manager.close(1);
+    assert!(!has_journal(dir.path()));
+}
+
+#[test]
+fn replay_does_not_undo_a_truncation() {
+    let (dir, _, broker) = start();
+    broker.write(0, NOW_MS);
+    broker.write(0, NOW_MS + 10);
+    broker.log(0).truncate_to(2).unwrap();
+    drop(broker);
+    assert_eq!(reopened_end(dir.path()), 2);
+}
+
+#[test]
+fn replay_leaves_alone_what_another_program_wrote_after_the_crash() {
+    for stops_cleanly in [false, true] {
+        let dir = after_a_power_cut();
+        without_the_journal(dir.path(), |other| {
+            append(&other.log(0), plain(1, NOW_MS + 500)).unwrap();
+            if stops_cleanly {
+                other.manager.close(1);
+            }
+        });
+        let written = std::fs::read(dir.path().join(SEGMENT)).unwrap();
+        assert_eq!(reopened_end(dir.path()), 1);
+        assert_eq!(std::fs::read(dir.path().join(SEGMENT)).unwrap(), written);
+        assert!(!has_journal(dir.path()));
+    }
+}
+
+#[test]
+fn replay_writes_nothing_into_another_topic_of_the_same_name() {
+    let dir = after_a_power_cut();
+    without_the_journal(dir.path(), |other| {
+        other.manager.delete(&TopicPartition::new("t", 0)).unwrap();
+        other.create(0);
+    });
+    assert_eq!(reopened_end(dir.path()), 0);
+}
+
+#[test]
+fn a_replay_that_fails_keeps_the_journal_for_the_next_start() {
+    let (dir, faults) = (after_a_power_cut(), Arc::new(Faults::default()));
+    faults.fail(FileOperation::Write, ".log", io::ErrorKind::StorageFull);
+    let manager = LogManager::open(config(dir.path(), FileSystem::with_hook(faults)), NOW_MS);
+    let manager = manager.unwrap();
+    assert!(!manager.has_online_dir());
+    manager.close(1);
+    drop(manager);
+    assert_eq!(reopened_end(dir.path()), 4);
+}
+
+#[test]
+fn logs_sync_their_own_files_while_the_journal_cannot_be_written() {
+    let (dir, faults, broker) = start();
+    // The second failure is that of clearing the file, which is then removed.
+    for _ in 0..2 {
+        faults.fail(FileOperation::Write, "journal-1", io::ErrorKind::StorageFull);
+    }
+    broker.write(0, NOW_MS);
+    broker.maintain();
+    broker.write(0, NOW_MS);
+    assert!(broker.manager.has_online_dir() && !dir.path().join("journal-1").exists());
+    assert_eq!((broker.log(0).offsets().synced, journal_syncs(&faults)), (4, 0));
+
+    broker.manager.checkpoint();
+    broker.maintain();
+    broker.write(0, NOW_MS);
+    assert_eq!(broker.log(0).offsets().synced, 4, "the journal is used again");
+    drop(broker);
+    assert_eq!(reopened_end(dir.path()), 6);
+}
+
+#[test]
+fn a_segment_that_cannot_be_synced_takes_the_directory_offline_and_keeps_the_journal() {
+    let (dir, faults, broker) = start();
+    broker.write(0, NOW_MS);
+    faults.fail(FileOperation::SyncData, ".log", io::ErrorKind::Other);
+    broker.manager.checkpoint();
+    assert!(!broker.manager.has_online_dir());
+    broker.manager.close(1);
+    drop(broker);
+    std::fs::write(dir.path().join(SEGMENT), b"").unwrap();
+    assert_eq!(reopened_end(dir.path()), 2);
+}
+
+#[test]
+fn an_undone_append_is_synced_before_the_journal_takes_its_place() {
+    let (_dir, faults, broker) = start();
+    faults.cut_short(".log", 200, io::ErrorKind::StorageFull);
+    assert!(append(&broker.log(0), plain(2, NOW_MS)).is_err());
+    broker.commit(&[0]);
+    assert_eq!(faults.count(FileOperation::SyncData, ".log"), 1);
+}
+
+#[test]
+fn retiring_does_not_open_a_segment_that_its_log_has_synced() {
+    let (_dir, faults, broker) = start();
+    broker.write(0, NOW_MS);
+    broker.log(0).flush().unwrap();
+    broker.manager.dirs()[0].empty_journal().unwrap();
+    assert_eq!(faults.count(FileOperation::SyncData, ".log"), 1);
+}
+
+#[test]
+fn files_that_fill_up_grow_to_their_limit() {
+    let (dir, _, broker) = start();
+    for round in 0..200 {
+        broker.write(round % 3, NOW_MS);
+        broker.maintain();
+    }
+    let size = |name| std::fs::metadata(dir.path().join(name)).unwrap().len();
+    assert_eq!(size("journal-0") + size("journal-1"), JOURNAL_BYTES_MAX);
+}
+
+#[test]
+fn concurrent_writers_are_flushed_by_the_threads() {
+    let dir = folder();
+    let config = config(dir.path(), FileSystem::real());
+    let config = LogManagerConfig { journal_bytes_max: JOURNAL_BYTES_MAX, ..config };
+    let manager = LogManager::open(config, NOW_MS).unwrap();
+    std::thread::scope(|scope| {
+        for partition in 0..4 {
+            let manager = &manager;
+            scope.spawn(move || {
+                let log = manager::create(manager, partition, TopicId::random().unwrap());
+                for round in 1..=200 {
+                    append(&log, plain(1, NOW_MS)).unwrap();
+                    manager::flush(manager, &log);
+                    if round % 50 == 0 {
+                        log.truncate_to(log.log_end_offset() - 5).unwrap();
+                    }
+                }
+            });
+        }
+    });
+    assert!(has_journal(dir.path()));
+    drop(manager);
+    assert_eq!(reopened_end(dir.path()), 180);
+}

@@ -1,0 +1,36 @@
+//! Kafka's wire protocol, and a connection to a broker.
+//!
+//! [`messages`] holds a struct for every request, response and stored record, generated from
+//! `schema/`. [`wire`] has the primitives of the encoding, [`frame`] delimits messages on a
+//! connection, [`request`] and [`response`] add the headers, and [`error_code`] lists the error
+//! codes. [`record_batch`], [`records`] and [`compression`] encode what topics hold,
+//! and [`metadata_age`] is Ottla's addition to DescribeCluster. [`client`] is a connection to one
+//! broker; the crate `ottla-client` builds producers, consumers and an admin client on it.
+//!
+//! A frame is received as one `Bytes`, which decoded strings, bytes and records share. It is sent
+//! as a list of segments that refer to large bytes and files. So the codec never copies record
+//! batches.
+
+#![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
+
+pub mod compression;
+pub mod crc32c;
+pub mod error_code;
+pub mod frame;
+pub mod messages;
+pub mod metadata_age;
+pub mod open_listeners;
+pub mod record_batch;
+pub mod records;
+pub mod request;
+pub mod response;
+pub mod traffic;
+pub mod uuid;
+pub mod varint;
+pub mod wire;
+
+pub use error_code::ErrorCode;
+pub use messages::ApiKey;
+pub use request::ApiRequest;
+pub use response::ApiResponse;
+pub use wire::{Decode, Encode};

@@ -1,0 +1,330 @@
+//! Kafka's command-line tools. If this program is called by the name of one of them, it accepts the
+//! tool's flags and prints the tool's output, so that commands from books and scripts work
+//! unchanged.
+//!
+//! There is one file for each tool, with its flags and texts; `commands` does the work.
+
+mod acls;
+mod client_options;
+mod configs;
+mod console_consumer;
+mod console_producer;
+mod consumer_groups;
+mod credentials;
+mod delegation_tokens;
+mod delete_records;
+mod dump_log;
+mod features;
+mod get_offsets;
+mod groups;
+mod inspection;
+mod leader_election;
+mod metadata_quorum;
+mod perf;
+mod quotas;
+mod reassign_partitions;
+mod server_start;
+mod server_stop;
+mod storage;
+mod topics;
+mod transactions;
+
+use std::ffi::OsString;
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use clap::Parser;
+use clap::error::{ContextKind, ContextValue};
+use ottla_common::kafka_client::ClientError;
+use ottla_protocol::error_code::ErrorCode;
+use regex::Regex;
+
+use crate::context;
+use crate::output::{Output, misuse};
+use server_stop::{Server, stop};
+
+/// Finds a tool by the name of the program: `kafka-topics` or `bin/kafka-topics.sh`.
+pub fn tool_name(program: &Path) -> Option<&'static str> {
+    let name = program.file_name()?.to_str()?;
+    let name = name.strip_suffix(".sh").unwrap_or(name);
+    crate::commands::kafka_links::KAFKA_TOOLS.into_iter().find(|tool| *tool == name)
+}
+
+/// Runs a tool. Kafka's tools exit with 0 or 1.
+pub fn run(tool: &'static str, arguments: Vec<OsString>) -> ExitCode {
+    let program = arguments.first().map(PathBuf::from).unwrap_or_default();
+    let done = match tool {
+        "kafka-server-start" => server_start::start_broker(arguments),
+        "zookeeper-server-start" => server_start::start_coordinator(arguments),
+        "kafka-server-stop" => parse::<server_stop::BrokerStop>(arguments)
+            .and_then(|flags| flags.map_or(Ok(()), |_| stop(Server::Broker, &program))),
+        "zookeeper-server-stop" => parse::<server_stop::CoordinatorStop>(arguments)
+            .and_then(|flags| flags.map_or(Ok(()), |_| stop(Server::Coordinator, &program))),
+        "kafka-storage" => {
+            parse(arguments).and_then(|flags| flags.map_or(Ok(()), |flags| storage::run(&flags)))
+        }
+        tool => context::block_on(run_client(tool, arguments)),
+    };
+    match done {
+        Err(error) if error.downcast_ref::<AlreadyPrinted>().is_some() => ExitCode::FAILURE,
+        done => match crate::output::exit_code(tool, done) {
+            code if code == ExitCode::SUCCESS => code,
+            _ => ExitCode::FAILURE,
+        },
+    }
+}
+
+async fn run_client(tool: &'static str, arguments: Vec<OsString>) -> anyhow::Result<()> {
+    match tool {
+        "kafka-acls" => with(arguments, async |flags| acls::run(&flags).await).await,
+        "kafka-broker-api-versions" => {
+            with(arguments, async |flags| inspection::broker_api_versions(&flags).await).await
+        }
+        "kafka-cluster" => with(arguments, async |flags| inspection::cluster(&flags).await).await,
+        "kafka-configs" => {
+            // `--entity-default` becomes an empty `--entity-name`, to keep its order among the
+            // names.
+            let arguments = configs::with_defaults_named(arguments);
+            with(arguments, async |flags| configs::run(&flags).await).await
+        }
+        "kafka-console-consumer" => {
+            with(arguments, async |flags| console_consumer::run(&flags).await).await
+        }
+        "kafka-console-producer" => {
+            with(arguments, async |flags| console_producer::run(&flags).await).await
+        }
+        "kafka-consumer-groups" => {
+            with(arguments, async |flags| consumer_groups::run(&flags).await).await
+        }
+        "kafka-consumer-perf-test" => {
+            with(arguments, async |flags| perf::consumer(&flags).await).await
+        }
+        "kafka-delegation-tokens" => {
+            with(arguments, async |flags| delegation_tokens::run(&flags).await).await
+        }
+        "kafka-delete-records" => {
+            with(arguments, async |flags| delete_records::run(&flags).await).await
+        }
+        "kafka-dump-log" => with(arguments, async |flags| dump_log::run(&flags)).await,
+        "kafka-features" => with(arguments, async |flags| features::run(&flags).await).await,
+        "kafka-get-offsets" => with(arguments, async |flags| get_offsets::run(&flags).await).await,
+        "kafka-groups" => with(arguments, async |flags| groups::run(&flags).await).await,
+        "kafka-leader-election" => {
+            with(arguments, async |flags| leader_election::run(&flags).await).await
+        }
+        "kafka-log-dirs" => with(arguments, async |flags| inspection::log_dirs(&flags).await).await,
+        "kafka-metadata-quorum" => {
+            with(arguments, async |flags| metadata_quorum::run(&flags).await).await
+        }
+        "kafka-producer-perf-test" => {
+            with(arguments, async |flags| perf::producer(&flags).await).await
+        }
+        "kafka-reassign-partitions" => {
+            with(arguments, async |flags| reassign_partitions::run(&flags).await).await
+        }
+        "kafka-topics" => with(arguments, async |flags| topics::run(&flags).await).await,
+        "kafka-transactions" => {
+            with(arguments, async |flags| transactions::run(&flags).await).await
+        }
+        other => Err(anyhow::anyhow!("{other} is not offered")),
+    }
+}
+
+/// An error that was printed already, in the tool's own format.
+#[derive(Debug, thiserror::Error)]
+#[error("already shown")]
+pub struct AlreadyPrinted;
+
+/// The flags with which tools before Kafka 3 connected.
+const FORMER_FLAGS: [&str; 2] = ["--broker-list", "--zookeeper"];
+
+/// Parses a tool's flags. Returns `None` after printing the help.
+fn parse<T: Parser>(arguments: Vec<OsString>) -> anyhow::Result<Option<T>> {
+    match T::try_parse_from(arguments) {
+        Ok(parsed) => Ok(Some(parsed)),
+        // Clap reports `--help` and `--version` as errors too, but for standard output.
+        Err(error) if error.use_stderr() => {
+            if let Some(ContextValue::String(flag)) = error.get(ContextKind::InvalidArg)
+                && FORMER_FLAGS.contains(&flag.as_str())
+            {
+                return Err(misuse(format!(
+                    "{flag} is not an option of this tool: name the brokers with \
+                     --bootstrap-server HOST:9092"
+                )));
+            }
+            error.print()?;
+            Err(AlreadyPrinted.into())
+        }
+        Err(help) => {
+            help.print()?;
+            Ok(None)
+        }
+    }
+}
+
+/// Runs `tool` with the parsed flags, unless they ask for the help or the version.
+async fn with<T: Parser>(
+    arguments: Vec<OsString>,
+    tool: impl AsyncFnOnce(T) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    match parse(arguments)? {
+        Some(flags) => tool(flags).await,
+        None => Ok(()),
+    }
+}
+
+/// Fails if an option was given that does not apply to this action, with the message of Kafka's
+/// tools. `options` has the name of each, whether it was given, and the actions that accept it.
+pub fn check_options(action: &str, options: &[(&str, bool, &[&str])]) -> anyhow::Result<()> {
+    let refused = options.iter().find(|(_, given, actions)| *given && !actions.contains(&action));
+    match refused {
+        Some((option, ..)) => {
+            Err(misuse(format!("Option \"[{option}]\" can't be used with option \"[{action}]\"")))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Prints a line as text: these tools have no JSON output.
+pub fn print(line: impl Display) -> anyhow::Result<()> {
+    Output { json: false }.line(line)
+}
+
+/// Prints a table as several tools do: columns as wide as their longest cell, and a tab after each.
+pub fn print_table<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> anyhow::Result<()> {
+    let mut widths = head.map(str::len);
+    for row in rows {
+        for (width, cell) in widths.iter_mut().zip(row) {
+            *width = cell.len().max(*width);
+        }
+    }
+    let output = Output { json: false };
+    let head = head.map(str::to_owned);
+    for row in std::iter::once(&head).chain(rows) {
+        let cells = row.iter().zip(widths).map(|(cell, width)| format!("{cell:<width$}\t"));
+        output.line(cells.collect::<String>())?;
+    }
+    Ok(())
+}
+
+/// Regular expressions for topics, separated by commas.
+pub struct TopicPattern(Regex);
+
+impl TopicPattern {
+    pub fn new(text: &str) -> anyhow::Result<Self> {
+        let text = text.trim().replace(',', "|").replace(['"', '\'', ' '], "");
+        let pattern = Regex::new(&format!("^(?:{text})$"));
+        pattern
+            .map(Self)
+            .map_err(|error| misuse(format!("{text:?} is not a regular expression: {error}")))
+    }
+
+    pub fn matches(&self, topic: &str) -> bool {
+        self.0.is_match(topic)
+    }
+}
+
+/// The text that most tools print for an error: the broker's message, if it sent one.
+pub fn message_of(error: &ClientError) -> String {
+    match error {
+        ClientError::Refused { message: Some(message), .. } => message.clone(),
+        error => error.to_string(),
+    }
+}
+
+/// The text of the exception that Kafka's Java client would throw: its class, and the client's own
+/// message instead of the broker's.
+pub fn exception_of(error: &ClientError) -> String {
+    match error.code().and_then(exception) {
+        Some((class, words)) => format!("org.apache.kafka.common.errors.{class}: {words}"),
+        None => message_of(error),
+    }
+}
+
+/// Like [`exception_of`], but with the broker's message, if it sent one.
+pub fn exception_with_message(error: &ClientError) -> String {
+    match (error.code().and_then(exception), error) {
+        (Some((class, _)), ClientError::Refused { message: Some(message), .. }) => {
+            format!("org.apache.kafka.common.errors.{class}: {message}")
+        }
+        _ => exception_of(error),
+    }
+}
+
+/// The message of [`exception_of`], without the class.
+pub fn exception_message(error: &ClientError) -> String {
+    match error.code().and_then(exception) {
+        Some((_, words)) => words.to_owned(),
+        None => message_of(error),
+    }
+}
+
+/// The class and message of the Java client's exception, for the codes that tools may receive.
+fn exception(code: ErrorCode) -> Option<(&'static str, &'static str)> {
+    Some(match code {
+        ErrorCode::GroupIdNotFound => ("GroupIdNotFoundException", "The group id does not exist."),
+        ErrorCode::NonEmptyGroup => ("GroupNotEmptyException", "The group is not empty."),
+        ErrorCode::GroupSubscribedToTopic => (
+            "GroupSubscribedToTopicException",
+            "Deleting offsets of a topic is forbidden while the consumer group is actively \
+             subscribed to it.",
+        ),
+        ErrorCode::OffsetOutOfRange => (
+            "OffsetOutOfRangeException",
+            "The requested offset is not within the range of offsets maintained by the server.",
+        ),
+        ErrorCode::UnknownTopicOrPartition => {
+            ("UnknownTopicOrPartitionException", "This server does not host this topic-partition.")
+        }
+        _ => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::*;
+
+    #[test]
+    fn no_tool_has_two_flags_of_one_name() {
+        for command in [
+            acls::Acls::command(),
+            configs::Configs::command(),
+            console_consumer::ConsoleConsumer::command(),
+            console_producer::ConsoleProducer::command(),
+            consumer_groups::ConsumerGroups::command(),
+            delegation_tokens::DelegationTokens::command(),
+            dump_log::DumpLog::command(),
+            features::Features::command(),
+            groups::Groups::command(),
+            inspection::BrokerApiVersions::command(),
+            inspection::Cluster::command(),
+            delete_records::DeleteRecords::command(),
+            get_offsets::GetOffsets::command(),
+            inspection::LogDirs::command(),
+            leader_election::LeaderElection::command(),
+            metadata_quorum::MetadataQuorum::command(),
+            perf::ConsumerPerf::command(),
+            perf::ProducerPerf::command(),
+            reassign_partitions::ReassignPartitions::command(),
+            server_stop::BrokerStop::command(),
+            server_stop::CoordinatorStop::command(),
+            storage::Storage::command(),
+            topics::Topics::command(),
+            transactions::Transactions::command(),
+        ] {
+            command.debug_assert();
+        }
+    }
+
+    #[test]
+    fn former_flags_name_the_present_one() {
+        for flag in FORMER_FLAGS {
+            let line = ["kafka-topics", flag, "localhost:2181", "--list"].map(OsString::from);
+            let error = parse::<topics::Topics>(line.into()).unwrap_err().to_string();
+            assert!(error.starts_with(flag) && error.contains("--bootstrap-server"), "{error}");
+        }
+    }
+}

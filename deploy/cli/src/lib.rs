@@ -1,0 +1,34 @@
+//! The `ottla` command: a whole cluster in one process, and the operator's tools.
+//!
+//! Called under the name of one of Kafka's tools, it takes that tool's flags and prints what that
+//! tool prints.
+//!
+//! Modules from the bottom up: `output`, `files`, `secrets`, `properties`, `context`, `commands`,
+//! `kafka_tools`. A command builds its own runtime ([`context::block_on`]), because the servers
+//! have theirs.
+
+mod commands;
+mod context;
+mod files;
+mod kafka_tools;
+mod output;
+mod properties;
+mod secrets;
+
+use std::ffi::OsString;
+use std::path::Path;
+use std::process::ExitCode;
+
+use clap::Parser;
+
+/// Runs the command that the process was started with.
+pub fn run() -> ExitCode {
+    // `ottla dev` runs servers, and `ottla bench` thousands of clients.
+    ottla_common::process::open_files::raise_limit();
+    let arguments: Vec<OsString> = std::env::args_os().collect();
+    let program = arguments.first().map(Path::new).unwrap_or(Path::new("ottla"));
+    if let Some(tool) = kafka_tools::tool_name(program) {
+        return kafka_tools::run(tool, arguments);
+    }
+    output::exit_code("ottla", commands::run(commands::Arguments::parse_from(arguments)))
+}

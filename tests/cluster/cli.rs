@@ -1,0 +1,6 @@
+//! `ottla dev` and the command line, as processes.
+
+mod dev;
+mod import;
+mod operators;
+mod records;

@@ -1,0 +1,5 @@
+//! Our clients of coordinators and brokers against real servers.
+
+mod bootstrap;
+mod coordination_client;
+mod kafka_client;

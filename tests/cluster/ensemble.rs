@@ -1,0 +1,6 @@
+//! Coordinator ensembles: start, changes of members, and recovery from backups.
+
+mod members;
+mod recovery;
+mod restored_tree;
+mod start;

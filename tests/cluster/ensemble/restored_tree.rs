@@ -1,0 +1,203 @@
+//! A coordinator is restored from an old backup while its clients are running. They notice it, and
+//! the brokers repair the tree.
+//!
+//! An image is a broker's immutable view of the cluster's metadata, built from the coordinator's
+//! tree of znodes. The repair writes back what the last image has and the tree has lost; `history`
+//! counts the repairs.
+
+use std::path::Path;
+use std::time::Duration;
+
+use ottla_client::admin::{Admin, NewTopic};
+use ottla_client::cluster::{Cluster, ClusterOptions};
+use ottla_client::consumer::{Consumer, ConsumerOptions, Position};
+use ottla_client::producer::{Acks, Producer, ProducerOptions, ProducerRecord};
+use ottla_common::coordination::client::{Client, ClientConfig};
+use ottla_common::coordination::protocol::CreateMode;
+use ottla_common::coordination::subscription::{Subscription, SubscriptionEvent};
+use ottla_common::types::TopicPartition;
+use ottla_metadata::image::MetadataImage;
+use ottla_protocol::records::RecordLimits;
+use ottla_tests::brokers::Brokers;
+use ottla_tests::proxy::Proxy;
+
+/// The timeout for everything that a test waits for.
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+const SHORT_SESSIONS: (&str, &str) = ("coordinator.session.timeout.ms", "2000");
+
+async fn connect(brokers: &Brokers) -> Cluster {
+    let bootstrap = brokers.bootstrap();
+    let servers: Vec<&str> = bootstrap.split(',').collect();
+    Cluster::connect(&servers, ClusterOptions::default()).await.unwrap()
+}
+
+async fn create_topic(brokers: &Brokers, name: &str, replicas: i16) {
+    let admin = Admin::new(connect(brokers).await);
+    admin.create_topic(&NewTopic::new(name, 1, replicas)).await.unwrap();
+}
+
+async fn produce(brokers: &Brokers, topic: &str, values: std::ops::Range<usize>) {
+    let options = ProducerOptions { acks: Acks::All, ..ProducerOptions::default() };
+    let producer = Producer::new(connect(brokers).await, options).unwrap();
+    for value in values {
+        let text = value.to_string();
+        let record =
+            ProducerRecord { topic, value: Some(text.as_bytes()), ..ProducerRecord::default() };
+        producer.send(record).await.unwrap().await.unwrap();
+    }
+    producer.close(TIMEOUT).await;
+}
+
+async fn read(brokers: &Brokers, topic: &str, count: usize) -> Vec<usize> {
+    let mut consumer = Consumer::new(connect(brokers).await, ConsumerOptions::default());
+    consumer.assign(TopicPartition::new(topic, 0), Position::Earliest);
+    let mut values = Vec::new();
+    while values.len() < count {
+        let fetched = consumer.poll(TIMEOUT).await.unwrap();
+        assert!(!fetched.is_empty(), "only {} of {count} records arrived", values.len());
+        for record in fetched.iter().flat_map(|part| part.records(RecordLimits::default())) {
+            let text = record.unwrap().value.unwrap();
+            values.push(std::str::from_utf8(&text).unwrap().parse().unwrap());
+        }
+    }
+    values
+}
+
+fn copy_folder(from: &Path, to: &Path) -> anyhow::Result<()> {
+    std::fs::create_dir_all(to)?;
+    for entry in std::fs::read_dir(from)? {
+        let entry = entry?;
+        match entry.file_type()?.is_dir() {
+            true => copy_folder(&entry.path(), &to.join(entry.file_name()))?,
+            false => drop(std::fs::copy(entry.path(), to.join(entry.file_name()))?),
+        }
+    }
+    Ok(())
+}
+
+/// Whether every partition has a leader and `in_sync` in-sync replicas.
+fn is_whole(image: &MetadataImage, in_sync: usize) -> bool {
+    let mut partitions = image.topics.values().flat_map(|topic| &topic.partitions);
+    partitions.all(|part| part.leader.is_some() && part.isr.len() == in_sync)
+}
+
+/// Restarts the coordinator with the data of `copy`.
+async fn restore(brokers: &mut Brokers, copy: &Path) {
+    let replace = |folder: &Path| {
+        std::fs::remove_dir_all(folder)?;
+        copy_folder(copy, folder)
+    };
+    brokers.restart_coordinator(replace).await.unwrap();
+}
+
+async fn until_repaired(brokers: &Brokers, in_sync: usize) {
+    for id in brokers.ids() {
+        let image = &brokers.broker(id).parts().image;
+        let is_repaired =
+            |image: &MetadataImage| image.history.value.repairs == 1 && is_whole(image, in_sync);
+        let repaired = image.wait_until(TIMEOUT, is_repaired).await;
+        assert!(repaired.is_some(), "broker {id} shows {:?}", image.load());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn brokers_write_back_what_a_restored_coordinator_lacks() {
+    let properties = [SHORT_SESSIONS, ("min.insync.replicas", "2")];
+    let mut brokers = Brokers::start(3, &properties).await.unwrap();
+    create_topic(&brokers, "old", 3).await;
+    produce(&brokers, "old", 0..20).await;
+    let copy = tempfile::tempdir().unwrap();
+    brokers.restart_coordinator(|folder| copy_folder(folder, copy.path())).await.unwrap();
+
+    // Changes that the copy lacks: a topic with records, and other leaders and in-sync replicas.
+    create_topic(&brokers, "new", 3).await;
+    produce(&brokers, "new", 0..20).await;
+    for id in 1..=3 {
+        brokers.stop_broker(id).await.unwrap();
+        produce(&brokers, "old", 20 * (id as usize)..20 * (id as usize) + 20).await;
+        brokers.start_broker(id).await.unwrap();
+        let image = &brokers.broker(id).parts().image;
+        assert!(image.wait_until(TIMEOUT, |image| is_whole(image, 3)).await.is_some());
+    }
+    let before = brokers.broker(1).parts().image.load();
+
+    restore(&mut brokers, copy.path()).await;
+    until_repaired(&brokers, 3).await;
+    let after = brokers.broker(1).parts().image.load();
+    assert!(after.zxid < before.zxid, "the tree is not older");
+    assert!(after.controller_epoch.value > before.controller_epoch.value);
+    let last_id = |image: &MetadataImage| image.producer_ids.as_ref().map(|ids| ids.value.last);
+    assert!(last_id(&after) >= last_id(&before), "producer ids would be assigned twice");
+    for (name, topic) in &before.topics {
+        let repaired = &after.topics[name];
+        assert_eq!(repaired.id, topic.id, "{name}");
+        let epoch = |topic: &ottla_metadata::image::TopicImage| topic.partitions[0].leader_epoch;
+        assert!(epoch(repaired) > epoch(topic), "{name}");
+    }
+    produce(&brokers, "new", 20..40).await;
+    produce(&brokers, "old", 80..100).await;
+    assert_eq!(read(&brokers, "new", 40).await, (0..40).collect::<Vec<_>>());
+    assert_eq!(read(&brokers, "old", 100).await, (0..100).collect::<Vec<_>>());
+    brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn brokers_restore_the_tree_of_an_empty_coordinator() {
+    let mut brokers = Brokers::start(1, &[SHORT_SESSIONS]).await.unwrap();
+    create_topic(&brokers, "t", 1).await;
+    produce(&brokers, "t", 0..10).await;
+    let before = brokers.broker(1).parts().image.load();
+    restore(&mut brokers, tempfile::tempdir().unwrap().path()).await;
+    until_repaired(&brokers, 1).await;
+    let after = brokers.broker(1).parts().image.load();
+    assert_eq!(after.cluster_id, before.cluster_id);
+    assert_eq!(after.topics["t"].id, before.topics["t"].id);
+    produce(&brokers, "t", 10..20).await;
+    assert_eq!(read(&brokers, "t", 20).await, (0..20).collect::<Vec<_>>());
+    // A broker can start with the repaired tree.
+    brokers.stop_broker(1).await.unwrap();
+    brokers.start_broker(1).await.unwrap();
+    assert_eq!(read(&brokers, "t", 20).await, (0..20).collect::<Vec<_>>());
+    brokers.stop().await;
+}
+
+async fn client_at(address: std::net::SocketAddr) -> Client {
+    let config = ClientConfig::new(vec![address.to_string()], "restored tree test");
+    Client::connect(config).await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_subscription_starts_over_after_a_restore_even_if_the_zxid_is_higher() {
+    let mut brokers = Brokers::start(0, &[]).await.unwrap();
+    let proxy = Proxy::start(brokers.coordinator).await.unwrap();
+    // The copy contains the client's session, so only the subscription can notice the restore.
+    let client = client_at(proxy.address()).await;
+    let mut subscription = Subscription::open(&client, "/");
+    assert!(matches!(subscription.next().await, Some(SubscriptionEvent::Snapshot { .. })));
+    let copy = tempfile::tempdir().unwrap();
+    brokers.restart_coordinator(|folder| copy_folder(folder, copy.path())).await.unwrap();
+    client.create("/lost", Vec::new(), CreateMode::Persistent).await.unwrap();
+    let is_lost = |event: &SubscriptionEvent| match event {
+        SubscriptionEvent::Snapshot { nodes, .. } => nodes.iter().any(|node| node.path == "/lost"),
+        SubscriptionEvent::Changes { changes, .. } => changes.iter().any(|c| c.path == "/lost"),
+    };
+    while !is_lost(&subscription.next().await.unwrap()) {}
+
+    // Keeps the client away until other writes have taken the zxid past the one that it has seen.
+    proxy.hold_requests(true);
+    restore(&mut brokers, copy.path()).await;
+    let other = client_at(brokers.coordinator).await;
+    for number in 0..50 {
+        let path = format!("/other-{number}");
+        other.create(&path, Vec::new(), CreateMode::Persistent).await.unwrap();
+    }
+    proxy.hold_requests(false);
+    let event = tokio::time::timeout(TIMEOUT, subscription.next()).await.unwrap().unwrap();
+    let SubscriptionEvent::Snapshot { nodes, .. } = event else { panic!("no snapshot: {event:?}") };
+    assert!(nodes.iter().any(|node| node.path == "/other-0"));
+    assert!(nodes.iter().all(|node| node.path != "/lost"));
+    client.close().await;
+    other.close().await;
+    brokers.stop().await;
+}

@@ -1,0 +1,5 @@
+//! Dynamic configuration, quotas and monitoring.
+
+mod dynamic_configs;
+mod monitoring;
+mod quotas;

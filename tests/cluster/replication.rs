@@ -1,0 +1,6 @@
+//! Replication between several brokers while some of them fail.
+
+mod acknowledged;
+mod good_copies;
+mod lost_coordinators;
+mod resignation;

@@ -1,0 +1,4 @@
+//! TLS and logins between the servers of a cluster.
+
+mod coordinator_login;
+mod tls;

@@ -1,0 +1,5 @@
+//! Log directories of running brokers, and data of earlier releases.
+
+mod log_dirs;
+mod open_files;
+mod released_data;

@@ -1,0 +1,79 @@
+//! Runs `ottla dev` under a low limit on open files. A log has three files for each segment, so the
+//! broker must raise its soft limit and close idle files to serve many partitions.
+
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use ottla_tests::process::{DevProcess, ottla_binary, printed};
+
+/// Writes a script that runs `ottla` after it has set the limits with `ulimit`.
+fn with_limits(folder: &Path, limits: &str) -> PathBuf {
+    let program = folder.join("ottla-with-limits");
+    let ottla = ottla_binary().unwrap();
+    let script = format!("#!/bin/sh\n{limits}\nexec {} \"$@\"\n", ottla.display());
+    std::fs::write(&program, script).unwrap();
+    std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).unwrap();
+    program
+}
+
+#[test]
+fn the_soft_limit_is_raised_to_the_hard_limit() {
+    let dir = tempfile::tempdir().unwrap();
+    let program = with_limits(dir.path(), "ulimit -Sn 200");
+    let dev = DevProcess::start_by(&program, &dir.path().join("data"), &[]).unwrap();
+    let limits = std::fs::read_to_string(format!("/proc/{}/limits", dev.pid())).unwrap();
+    let files = limits.lines().find_map(|line| line.strip_prefix("Max open files")).unwrap();
+    let (soft, hard) = files.trim().split_once(char::is_whitespace).unwrap();
+    assert_eq!(hard.split_whitespace().next(), Some(soft));
+    let ottla =
+        |arguments: &[&str], input: &str| printed(&dev.ottla(arguments, input).unwrap()).unwrap();
+    ottla(&["topics", "create", "many", "-p", "300"], "");
+    let described = ottla(&["topics", "describe", "many", "--json"], "");
+    assert_eq!(described.matches("\"leader\":1").count(), 300, "{described}");
+    ottla(&["produce", "many", "-p", "299"], "there is room\n");
+}
+
+/// In page-cache mode, writes do not wait for the disk, and a file whose data is not on the disk
+/// yet stays open. The broker must flush logs so that it can close their files.
+#[test]
+fn more_partitions_can_be_written_than_files_can_be_open() {
+    let dir = tempfile::tempdir().unwrap();
+    let program = with_limits(dir.path(), "ulimit -n 300");
+    let mut dev = DevProcess::start_by(&program, &dir.path().join("data"), &[]).unwrap();
+    let ottla = |dev: &DevProcess, arguments: &[&str], input: &str| {
+        printed(&dev.ottla(arguments, input).unwrap()).unwrap()
+    };
+    let durability = "acks.all.durability=page-cache";
+    ottla(&dev, &["topics", "create", "many", "-p", "400", "--config", durability], "");
+    let records: Vec<String> = (1000..5000).map(|number| format!("{number}:{number}")).collect();
+    ottla(&dev, &["produce", "many", "-K", ":"], &records.join("\n"));
+    let described = ottla(&dev, &["topics", "describe", "many", "--json"], "");
+    assert_eq!(described.matches("\"leader\":1").count(), 400, "{described}");
+    dev.kill().unwrap();
+    dev.restart().unwrap();
+    let read = ottla(&dev, &["consume", "many", "-f", "-e"], "");
+    let mut read: Vec<&str> = read.lines().collect();
+    read.sort_unstable();
+    assert_eq!(read, (1000..5000).map(|number| number.to_string()).collect::<Vec<_>>());
+}
+
+/// Running out of file descriptors is not a disk failure, so old and new topics must still work
+/// afterwards. The broker closes idle files, so it may never reach the limit here; the unit tests
+/// in `broker/storage/src/tests/open_files.rs` inject the error.
+#[test]
+fn a_log_directory_stays_online_after_too_many_open_files() {
+    let dir = tempfile::tempdir().unwrap();
+    let program = with_limits(dir.path(), "ulimit -n 300");
+    let dev = DevProcess::start_by(&program, &dir.path().join("data"), &[]).unwrap();
+    let ottla = |arguments: &[&str], input: &str| dev.ottla(arguments, input).unwrap();
+    printed(&ottla(&["topics", "create", "kept", "-p", "1"], "")).unwrap();
+    printed(&ottla(&["produce", "kept"], "before\n")).unwrap();
+    // These may run out of file descriptors, so their results are ignored.
+    ottla(&["topics", "create", "greedy", "-p", "200"], "");
+    ottla(&["topics", "delete", "greedy"], "");
+    printed(&ottla(&["produce", "kept"], "after\n")).unwrap();
+    printed(&ottla(&["topics", "create", "new", "-p", "1"], "")).unwrap();
+    printed(&ottla(&["produce", "new"], "as ever\n")).unwrap();
+    let kept = printed(&ottla(&["consume", "kept", "-f", "-e"], "")).unwrap();
+    assert_eq!(kept, "before\nafter\n");
+}
