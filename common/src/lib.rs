@@ -16,6 +16,7 @@ pub mod logging;
 pub mod metrics;
 pub mod net;
 pub mod principal;
+pub mod problems;
 pub mod process;
 pub mod protected_mode;
 pub mod scram;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use ottla_common::clock::Clock;
 use ottla_common::cluster_tree::Endpoint;
+use ottla_common::problems::Problems;
 use ottla_common::types::BrokerId;
 use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::image::{BrokerImage, MetadataImage, PartitionImage};
