@@ -113,7 +113,8 @@ impl Pages for BrokerPages {
                  coordinators"
             )
         });
-        full.chain(silence).chain(self.protected_mode.warning()).collect()
+        let problems = self.parts.problems.sentences();
+        full.chain(silence).chain(problems).chain(self.protected_mode.warning()).collect()
     }
 
     fn readiness(&self) -> BoxFuture<'_, Result<(), String>> {

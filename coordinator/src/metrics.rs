@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use ottla_common::coordination::protocol::{Op, Request};
 use ottla_common::metrics::Histogram;
+use ottla_common::problems::Problems;
 
 #[derive(Debug, Default)]
 pub struct Metrics {
@@ -18,6 +19,8 @@ pub struct Metrics {
     pub elections: Histogram,
     /// Sessions that this member expired as the leader.
     pub sessions_expired: Counter,
+    /// What `/health` lists as warnings.
+    pub problems: Problems,
     requests: [Histogram; RequestKind::ALL.len()],
 }
 

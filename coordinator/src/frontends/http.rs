@@ -33,8 +33,9 @@ impl Pages for MemberPages {
     }
 
     fn warnings(&self) -> Vec<String> {
-        let open = self.front_ends.service().options().protected_mode.warning();
-        self.disk.warning().into_iter().chain(open).collect()
+        let options = self.front_ends.service().options();
+        let (problems, open) = (options.metrics.problems.sentences(), &options.protected_mode);
+        self.disk.warning().into_iter().chain(problems).chain(open.warning()).collect()
     }
 
     fn readiness(&self) -> BoxFuture<'_, Result<(), String>> {

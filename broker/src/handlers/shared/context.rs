@@ -63,6 +63,8 @@ pub struct Parts {
     /// Waits until the other brokers' images include a change.
     pub peer_images: PeerImages,
     pub metrics: Arc<Metrics>,
+    /// What `/health` lists as warnings.
+    pub problems: Problems,
     pub telemetry: ClientTelemetry,
     pub quotas: Arc<Quotas>,
     /// `None` if every client may do everything.
@@ -118,6 +120,7 @@ impl Parts {
             secret,
             peer_images,
             metrics: Arc::default(),
+            problems: Problems::default(),
             telemetry: ClientTelemetry::new(Clock::system(), telemetry_size_max),
         }
     }
