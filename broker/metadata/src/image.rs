@@ -90,7 +90,6 @@ pub struct BrokerImage {
     pub open_listeners: Vec<String>,
 }
 
-#[cfg(test)]
 impl BrokerImage {
     /// A broker that registered at zxid 1000, for tests.
     pub fn registered(id: BrokerId) -> Arc<Self> {

@@ -64,7 +64,6 @@ impl LogManager {
         parallel::map(numbers, threads, open).into_iter().collect()
     }
 
-    #[cfg(test)]
     pub fn get_or_create(
         &self,
         topic_partition: &TopicPartition,
