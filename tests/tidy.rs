@@ -29,14 +29,13 @@ const TOP_LEVEL: [&str; 11] = [
     "README.md",
 ];
 
-/// The dependencies that each crate may have on ours, including those of its tests.
-const CRATES: [(&str, &[&str]); 6] = [
-    ("common", &[]),
-    ("common/client", &["ottla-common"]),
-    ("coordinator", &["ottla-common"]),
-    ("broker", &["ottla-common"]),
-    ("deploy/cli", &["ottla-client", "ottla-common", "ottla-coordinator", "ottla-broker"]),
-    ("tests", &["ottla-client", "ottla-common", "ottla-coordinator", "ottla-broker", "ottla"]),
+/// Crates that a crate must not use, although the compiler would allow it.
+const FORBIDDEN_CRATES: [(&str, &[&str]); 5] = [
+    ("broker", &["ottla-coordinator"]),
+    ("broker/groups", &["ottla-coordinator", "ottla-storage"]),
+    ("broker/metadata", &["ottla-coordinator", "ottla-storage"]),
+    ("broker/storage", &["ottla-coordinator", "ottla-metadata", "tokio"]),
+    ("coordinator", &["ottla-broker", "ottla-groups", "ottla-metadata", "ottla-storage"]),
 ];
 
 /// The modules of a crate, each with the ones directly below it. A module may use all that are
@@ -44,34 +43,30 @@ const CRATES: [(&str, &[&str]); 6] = [
 type Order = &'static [(&'static str, &'static [&'static str])];
 
 const COMMON: Order = &[
-    ("crc32c", &[]),
-    ("types", &["crc32c"]),
-    ("principal", &["types"]),
+    ("clock", &[]),
+    ("log_throttle", &[]),
+    ("logging", &["text"]),
+    ("metrics", &[]),
+    ("principal", &[]),
+    ("problems", &["text"]),
+    ("process", &[]),
+    ("scram", &[]),
+    ("security_protocol", &[]),
+    ("shutdown", &[]),
+    ("tasks", &[]),
+    ("text", &[]),
+    ("types", &[]),
+    ("verification", &[]),
     ("acl", &["principal"]),
-    ("security_protocol", &["principal"]),
-    ("clock", &["security_protocol"]),
-    ("text", &["clock"]),
     ("config", &["text"]),
     ("jaas", &["config"]),
-    ("scram", &["jaas"]),
-    ("telemetry", &["scram"]),
-    ("metrics", &["telemetry"]),
-    ("problems", &["metrics"]),
-    ("tasks", &["problems"]),
-    ("shutdown", &["tasks"]),
-    ("open_files", &["shutdown"]),
-    ("machine_memory", &["open_files"]),
-    ("process_metrics", &["machine_memory"]),
-    ("freed_memory", &["process_metrics"]),
-    ("held_memory", &["freed_memory"]),
-    ("log_throttle", &["held_memory"]),
     ("net", &["log_throttle"]),
-    ("protected_mode", &["net"]),
-    ("tls", &["protected_mode"]),
-    ("http", &["tls"]),
-    ("kafka", &["tls"]),
-    ("coordination", &["tls"]),
-    ("cluster_tree", &["acl", "kafka", "coordination"]),
+    ("protected_mode", &["log_throttle"]),
+    ("tls", &["config", "log_throttle", "problems", "shutdown"]),
+    ("http", &["metrics", "net", "protected_mode", "scram", "tls"]),
+    ("kafka_client", &["jaas", "scram", "security_protocol", "tasks", "tls"]),
+    ("coordination", &["clock", "net", "tasks", "tls", "types"]),
+    ("cluster_tree", &["acl", "coordination"]),
 ];
 
 const CLIENT: Order = &[
@@ -102,22 +97,37 @@ const COORDINATOR: Order = &[
     ("serve", &["zookeeper_data"]),
 ];
 
-const BROKER: Order = &[
+const STORAGE: Order = &[
+    ("error", &[]),
     ("limits", &[]),
-    ("config", &["limits"]),
-    ("metrics", &["config"]),
+    ("log_config", &[]),
+    ("offsets", &[]),
+    ("trusted_clock", &["limits"]),
+    ("disk", &["error", "limits"]),
+    ("formats", &["disk"]),
+    ("segment", &["disk", "log_config"]),
+    ("journal", &["formats", "offsets", "segment"]),
+    ("dir", &["journal"]),
+    ("log", &["dir"]),
+    ("recovery", &["log"]),
+    ("cleaner", &["log", "trusted_clock"]),
+    ("log_manager_config", &["cleaner"]),
+    ("flush", &["log_manager_config"]),
+    ("log_manager", &["flush", "recovery"]),
+];
+
+const BROKER: Order = &[
+    ("error", &[]),
+    ("metrics", &[]),
+    ("quotas", &[]),
+    ("telemetry", &[]),
     ("network", &["metrics"]),
-    ("storage", &["metrics"]),
-    ("error", &["storage"]),
-    ("metadata", &["error"]),
-    ("security", &["metadata"]),
-    ("quotas", &["security"]),
-    ("replication", &["storage", "quotas"]),
+    ("security", &["error", "metrics"]),
+    ("replication", &["quotas", "security"]),
     ("internal_topics", &["replication"]),
-    ("controller", &["metadata"]),
+    ("controller", &["error", "metrics"]),
     ("groups", &["internal_topics"]),
     ("transactions", &["groups", "controller"]),
-    ("telemetry", &["metadata"]),
     ("handlers", &["network", "groups", "transactions", "controller", "telemetry"]),
     ("monitoring", &["handlers"]),
     ("broker", &["monitoring"]),
@@ -134,20 +144,25 @@ const CLI: Order = &[
     ("kafka_tools", &["commands"]),
 ];
 
-const MODULES: [(&str, Order); 5] = [
+const MODULES: &[(&str, Order)] = &[
     ("common/client/src/", CLIENT),
     ("common/src/", COMMON),
     ("coordinator/src/", COORDINATOR),
+    ("broker/storage/src/", STORAGE),
     ("broker/src/", BROKER),
     ("deploy/cli/src/", CLI),
 ];
 
 /// The folders in which the name of a public type stands once: those of the crates, and the two of
 /// the tests that have many types.
-const TYPE_FOLDERS: [&str; 7] = [
+const TYPE_FOLDERS: &[&str] = &[
     "common/protocol/codegen/",
+    "common/protocol/src/",
     "common/src/",
     "coordinator/src/",
+    "broker/groups/src/",
+    "broker/metadata/src/",
+    "broker/storage/src/",
     "broker/src/",
     "deploy/cli/src/",
     "tests/harness/",
@@ -261,12 +276,11 @@ fn no_banned_words() {
 #[test]
 fn crates_use_only_those_below_them() {
     let mut problems = Vec::new();
-    for (folder, allowed) in CRATES {
+    for (folder, forbidden) in FORBIDDEN_CRATES {
         let path = format!("{folder}/Cargo.toml");
         for (number, line) in (1..).zip(read(&path).lines()) {
             let name: String = line.chars().take_while(|c| !" .=".contains(*c)).collect();
-            let ours = line.contains('=') && (name == "ottla" || name.starts_with("ottla-"));
-            if ours && !allowed.contains(&name.as_str()) {
+            if forbidden.contains(&name.as_str()) {
                 problems.push(format!("{path}:{number}: {folder} must not use {name}"));
             }
         }
@@ -291,7 +305,7 @@ fn modules_use_only_those_below_them() {
             continue;
         };
         // The number of `super::` that lead from this file to the root of its crate.
-        let depth = inside.matches('/').count() + usize::from(!inside.ends_with("/mod.rs"));
+        let depth = inside.matches('/').count() + 1;
         for (line, used) in used_modules(&source.product, depth) {
             let known = order.iter().any(|(name, _)| *name == used);
             if known && used != module && !below.contains(used.as_str()) {
@@ -333,16 +347,13 @@ fn every_handler_is_in_the_table_and_has_the_name_of_its_api() {
         .filter(|name| code_of(&format!("{folder}{name}.rs")).contains("fn handle("))
         .map(str::to_owned)
         .collect();
-    let table = format!("{folder}mod.rs");
-    if !files.contains(&table) {
-        return;
-    }
+    let table = "broker/src/handlers.rs";
     let apis: BTreeSet<&str> = files
         .iter()
         .filter_map(|path| path.strip_prefix("common/protocol/schema/api/")?.strip_suffix(".api"))
         .filter_map(|name| Some(name.split_once('_')?.1))
         .collect();
-    let code = code_of(&table);
+    let code = code_of(table);
     // A `mod` declaration alone does not put a handler in the table.
     let listed: BTreeSet<String> =
         words(&code).filter(|(_, before, _)| !before.ends_with("mod")).map(|(w, ..)| w).collect();

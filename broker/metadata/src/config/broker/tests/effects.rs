@@ -158,7 +158,8 @@ fn keys_that_are_read_by_name_are_named_where_they_are_read() {
 /// A field that is read from a key but never used would make the key seem to work.
 #[test]
 fn every_typed_config_is_used() {
-    let product = product_code(sources());
+    // The crates of the broker are in its folder.
+    let product = product_code(&sources().join("../.."));
     let mut count = 0;
     for file in [
         "config/broker.rs",
