@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_common::clock::Clock;
-use ottla_common::types::BrokerId;
+use ottla_common::shutdown::Shutdown;
 use ottla_groups::consumer::ConsumerGroupSettings;
 use ottla_groups::settings::GroupSettings;
 use ottla_groups::shard::GroupShard;
-use ottla_metadata::config::broker::GroupsConfig;
+use ottla_metadata::dynamic_config::DynamicConfig;
 use ottla_metadata::watcher::ImageHandle;
 use ottla_protocol::compression::Compression;
 use ottla_protocol::error_code::ErrorCode;
@@ -28,13 +28,14 @@ pub fn partition_of(groups: &Groups, group_id: &str) -> Result<i32, ErrorCode> {
     Ok(partition_for(group_id, partitions))
 }
 
-/// Creates the group coordinator of a broker. It serves once [`Runtime::run`] runs.
+/// Starts the group coordinator of a broker.
 pub fn start(
-    broker_id: BrokerId,
-    config: &GroupsConfig,
+    dynamic: &DynamicConfig,
     image: ImageHandle,
     replicas: Arc<ReplicaManager>,
+    background: &Shutdown,
 ) -> Groups {
+    let config = &dynamic.started_with().groups;
     let settings = RuntimeSettings {
         topic: CONSUMER_OFFSETS,
         commit_timeout: Duration::from_millis(u64::from(config.offsets_commit_timeout_ms)),
@@ -45,9 +46,12 @@ pub fn start(
     };
     let group_settings = Arc::new(GroupSettings::new(config));
     let consumer_settings = Arc::new(ConsumerGroupSettings::new(&config.consumer));
-    Runtime::new(settings, image, replicas, Clock::system(), move |_| {
+    let dynamic = dynamic.clone();
+    let groups = Runtime::new(settings, image, replicas, Clock::system(), move |_| {
         GroupShard::new(group_settings.clone())
             .with_consumer_settings(consumer_settings.clone())
-            .on_broker(broker_id)
-    })
+            .with_dynamic_config(dynamic.clone())
+    });
+    background.spawn(groups.clone().run(background.clone()));
+    groups
 }

@@ -61,14 +61,9 @@ mod batches;
 mod replies;
 mod shard;
 
+pub use ottla_common::types::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 pub use replies::{DelayedReply, UncommittedReply};
 pub use runtime::{Runtime, RuntimeSettings};
-
-/// The topic of groups and committed offsets.
-pub const CONSUMER_OFFSETS: &str = "__consumer_offsets";
-
-/// The topic of transactional ids.
-pub const TRANSACTION_STATE: &str = "__transaction_state";
 
 /// The partition of a group or a transactional id, where the topic has `partitions` (at least 1).
 pub fn partition_for(id: &str, partitions: i32) -> i32 {

@@ -8,6 +8,7 @@
 //! the metrics that clients push.
 
 mod clients;
+mod server;
 mod transactions;
 mod usage;
 
@@ -35,6 +36,7 @@ use crate::handlers::APIS;
 use crate::handlers::shared::context::Parts;
 use crate::network::unread_replies::UnreadReplies;
 use crate::telemetry::clients::TelemetryFigures;
+pub use server::start;
 use usage::UsageFigures;
 
 /// What the HTTP pages read.

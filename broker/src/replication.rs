@@ -14,10 +14,9 @@
 //!   fetches, [`read_replica`] sends consumers to a follower in their rack, and [`peer_images`]
 //!   waits until all brokers know a change.
 //! - [`log_dir_moves`] moves replicas between log directories of this broker; [`throttle`] limits
-//!   the bandwidth of reassignments.
+//!   the bandwidth of reassignments; [`housekeeping`] runs the periodic work on the logs.
 
 pub mod assignments;
-pub mod commit_driver;
 pub mod directories;
 pub mod divergence;
 pub mod fetch_fields;
@@ -26,6 +25,7 @@ pub mod fetcher;
 pub mod fetcher_pool;
 pub mod follower_session;
 pub mod high_watermark;
+pub mod housekeeping;
 pub mod isr_changes;
 pub mod isr_queues;
 pub mod leadership;

@@ -92,7 +92,7 @@ pub fn run(serve: &Serve) -> anyhow::Result<()> {
         }
         let has_failed = tokio::select! {
             signal = signalled => signal.map(|()| false)?,
-            () = broker.lost_its_disks() => true,
+            () = broker.every_dir_failed() => true,
         };
         broker.stop().await;
         anyhow::ensure!(!has_failed, "no log directory is online; the log above says why");

@@ -43,6 +43,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_common::clock::Clock;
+use ottla_common::shutdown::Shutdown;
 use ottla_metadata::config::broker::TransactionsConfig;
 use ottla_metadata::watcher::ImageHandle;
 use ottla_protocol::compression::Compression;
@@ -78,11 +79,12 @@ pub fn partition_of(transactions: &Transactions, transactional_id: &str) -> Resu
     Ok(partition_for(transactional_id, partitions))
 }
 
-/// Creates the transaction coordinator of a broker. It serves once [`Runtime::run`] runs.
+/// Starts the transaction coordinator of a broker.
 pub fn start(
     config: &TransactionsConfig,
     image: ImageHandle,
     replicas: Arc<ReplicaManager>,
+    background: &Shutdown,
 ) -> Transactions {
     let runtime_settings = RuntimeSettings {
         topic: TRANSACTION_STATE,
@@ -92,7 +94,9 @@ pub fn start(
     };
     let settings = Arc::new(TransactionSettings::new(config));
     let new_shard = move |_| TransactionShard::new(settings.clone());
-    Runtime::new(runtime_settings, image, replicas, Clock::system(), new_shard)
+    let transactions = Runtime::new(runtime_settings, image, replicas, Clock::system(), new_shard);
+    background.spawn(transactions.clone().run(background.clone()));
+    transactions
 }
 
 #[cfg(test)]

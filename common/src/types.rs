@@ -8,6 +8,18 @@ use std::sync::Arc;
 pub use ottla_protocol::uuid::Uuid;
 use serde::{Deserialize, Serialize};
 
+/// The internal topic of groups and committed offsets.
+pub const CONSUMER_OFFSETS: &str = "__consumer_offsets";
+/// The internal topic of transactional ids.
+pub const TRANSACTION_STATE: &str = "__transaction_state";
+/// The internal topic of Kafka's share groups.
+pub const SHARE_GROUP_STATE: &str = "__share_group_state";
+
+/// Whether brokers keep their own state in a topic. Clients may not write to it directly.
+pub fn is_internal_name(topic: &str) -> bool {
+    [CONSUMER_OFFSETS, TRANSACTION_STATE, SHARE_GROUP_STATE].contains(&topic)
+}
+
 macro_rules! integer_id {
     ($(#[$doc:meta])* $name:ident($inner:ty)) => {
         $(#[$doc])*

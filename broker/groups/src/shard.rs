@@ -19,7 +19,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ottla_common::types::BrokerId;
+use ottla_metadata::dynamic_config::DynamicConfig;
 use ottla_metadata::limits::GROUPS_PER_SHARD_MAX;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::heartbeat::HeartbeatRequest;
@@ -85,8 +85,8 @@ impl Group {
 pub struct GroupShard {
     settings: Arc<GroupSettings>,
     consumer_settings: Arc<ConsumerGroupSettings>,
-    /// The broker whose dynamic configs apply; `None` in tests.
-    broker_id: Option<BrokerId>,
+    /// `None` in tests.
+    dynamic: Option<DynamicConfig>,
     groups: BTreeMap<Arc<str>, Group>,
     offsets: GroupOffsets,
     /// The whole log has been replayed.
@@ -98,7 +98,7 @@ impl GroupShard {
     pub fn new(settings: Arc<GroupSettings>) -> Self {
         let (groups, offsets) = (BTreeMap::new(), GroupOffsets::default());
         let consumer_settings = Arc::default();
-        Self { settings, consumer_settings, broker_id: None, groups, offsets, is_loaded: false }
+        Self { settings, consumer_settings, dynamic: None, groups, offsets, is_loaded: false }
     }
 
     #[must_use]
@@ -107,8 +107,8 @@ impl GroupShard {
     }
 
     #[must_use]
-    pub fn on_broker(self, broker_id: BrokerId) -> Self {
-        Self { broker_id: Some(broker_id), ..self }
+    pub fn with_dynamic_config(self, dynamic: DynamicConfig) -> Self {
+        Self { dynamic: Some(dynamic), ..self }
     }
 
     pub fn group(&self, id: &str) -> Option<&Group> {

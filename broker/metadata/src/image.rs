@@ -24,7 +24,7 @@ use ottla_common::cluster_tree::{
     QuotaEntity, TreeHistory, TreePath,
 };
 use ottla_common::scram::{ScramCredential, ScramMechanism};
-use ottla_common::types::{BrokerId, TopicId, Zxid};
+use ottla_common::types::{BrokerId, TopicId, Zxid, is_internal_name};
 
 use super::features::FinalizedLevels;
 pub use crate::config::Overrides;
@@ -121,11 +121,6 @@ pub struct TopicImage {
     pub node_version: i32,
     /// The zxid of the node's creation. It differs from that of a later topic with the same name.
     pub czxid: Zxid,
-}
-
-/// Whether a topic is internal: clients may not write to it directly.
-pub fn is_internal_name(name: &str) -> bool {
-    matches!(name, "__consumer_offsets" | "__transaction_state" | "__share_group_state")
 }
 
 impl TopicImage {

@@ -4,6 +4,7 @@
 //! - [`registration`] keeps this broker registered in the tree, [`registration_lease`] tells
 //!   whether the registration is valid, and [`previous_registration`] handles one left by a
 //!   previous process;
+//! - [`dynamic_config`] combines the dynamic configs of an image with the broker's own;
 //! - [`contact`] logs when the coordinators are unreachable;
 //! - [`eligible`] computes the eligible leader replicas;
 //! - [`features`] defines the cluster's features and their levels;
@@ -11,6 +12,7 @@
 
 pub mod config;
 pub mod contact;
+pub mod dynamic_config;
 pub mod eligible;
 pub mod ensemble;
 pub mod features;

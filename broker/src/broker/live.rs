@@ -16,6 +16,7 @@ use ottla_common::net::{ConnectionLimits, LimitKeys, SharedLimits};
 use ottla_common::shutdown::Shutdown;
 use ottla_metadata::config::Overrides;
 use ottla_metadata::config::broker::{BrokerConfig, LogsConfig, NetworkConfig};
+use ottla_metadata::dynamic_config::DynamicConfig;
 use ottla_metadata::image::{Delta, MetadataImage};
 use ottla_metadata::limits::{CONNECTIONS_LOOPBACK_RESERVE, LIMITED_HOSTS_MAX};
 use ottla_storage::cleaner::CleanerConfig;
@@ -82,8 +83,7 @@ impl Default for OwnLimits {
 }
 
 pub struct LiveConfig {
-    /// The static config, on top of which the dynamic configs are applied.
-    started_with: Arc<BrokerConfig>,
+    dynamic: DynamicConfig,
     replicas: Arc<ReplicaManager>,
     quotas: Arc<Quotas>,
     listeners: ListenerLimits,
@@ -97,11 +97,12 @@ pub struct LiveConfig {
 impl LiveConfig {
     /// Must be called within a Tokio runtime.
     pub fn new(
-        started_with: Arc<BrokerConfig>,
+        dynamic: DynamicConfig,
         replicas: Arc<ReplicaManager>,
         quotas: Arc<Quotas>,
         background: Shutdown,
     ) -> Self {
+        let started_with = dynamic.started_with();
         let listeners = ListenerLimits {
             connections: SharedLimits::new(connection_limits(&started_with.network), LIMIT_KEYS),
             each: Arc::new(started_with.listeners.iter().map(own_limits).collect()),
@@ -110,7 +111,7 @@ impl LiveConfig {
         listeners.limit_each(&started_with.network);
         let runtime = tokio::runtime::Handle::current();
         let network = Arc::default();
-        Self { started_with, replicas, quotas, listeners, network, runtime, background }
+        Self { dynamic, replicas, quotas, listeners, network, runtime, background }
     }
 
     pub fn listeners(&self) -> ListenerLimits {
@@ -125,10 +126,9 @@ impl LiveConfig {
         if !delta.broker_configs {
             return;
         }
-        let own = image.broker_overrides(self.started_with.broker_id);
-        let all = image.default_broker_overrides();
-        let config = self.started_with.with_overrides(&own, &all);
-        if config.tls != self.started_with.tls {
+        let effective = self.dynamic.at(image);
+        let config = &effective.config;
+        if config.tls != self.dynamic.started_with().tls {
             warn!("ssl.* configs that were set at run time have no effect; move them to the file");
         }
         self.limit_connections(&config.network);

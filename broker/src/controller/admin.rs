@@ -21,6 +21,7 @@ use ottla_common::coordination::login::CoordinatorLogin;
 use ottla_common::coordination::protocol::{Acl, CoordinationError, CreateMode, Op, Stat};
 use ottla_common::types::{BrokerId, TopicId, Uuid, Zxid};
 use ottla_metadata::config::broker::BrokerConfig;
+use ottla_metadata::dynamic_config::DynamicConfig;
 use ottla_metadata::image::{MetadataImage, Overrides, TopicImage};
 use ottla_metadata::limits::{PARTITIONS_PER_TOPIC_MAX, REPLICATION_FACTOR_MAX};
 use ottla_metadata::watcher::ImageHandle;
@@ -69,11 +70,12 @@ pub struct ClusterAdmin {
     pub(super) client: Client,
     pub(super) image: ImageHandle,
     pub(super) config: Arc<BrokerConfig>,
+    pub(super) dynamic: DynamicConfig,
 }
 
 impl ClusterAdmin {
-    pub fn new(client: Client, image: ImageHandle, config: Arc<BrokerConfig>) -> Self {
-        Self { client, image, config }
+    pub fn new(client: Client, image: ImageHandle, dynamic: DynamicConfig) -> Self {
+        Self { client, image, config: dynamic.started_with().clone(), dynamic }
     }
 
     /// The time since this broker last heard from the coordinators.

@@ -68,17 +68,16 @@ impl ClusterAdmin {
                 ConfigChange::Alter(changes) => alter_broker(scope, current, changes),
                 ConfigChange::Replace(entries) => replace_broker(scope, entries),
             }?;
-            let image = self.image.load();
-            let own = image.broker_overrides(self.config.broker_id);
-            let all = image.default_broker_overrides();
+            let effective = self.dynamic.at(&self.image.load());
+            let layers = effective.layers();
             // Checks against this broker's static config on behalf of the others: all are assumed
             // to have started with the same one.
             let (before, after) = match scope {
                 BrokerScope::One => {
-                    (self.config.layers(current, &all), self.config.layers(&next, &all))
+                    (BrokerLayers { own: current, ..layers }, BrokerLayers { own: &next, ..layers })
                 }
                 BrokerScope::All => {
-                    (self.config.layers(&own, current), self.config.layers(&own, &next))
+                    (BrokerLayers { all: current, ..layers }, BrokerLayers { all: &next, ..layers })
                 }
             };
             check_reconfiguration(before, after)?;
@@ -119,10 +118,7 @@ impl ClusterAdmin {
 
     /// Calls `use_layers` with this broker's current configs, the defaults for topics and groups.
     fn with_layers<T>(&self, use_layers: impl FnOnce(&BrokerLayers<'_>) -> T) -> T {
-        let image = self.image.load();
-        let own = image.broker_overrides(self.config.broker_id);
-        let all = image.default_broker_overrides();
-        use_layers(&self.config.layers(&own, &all))
+        use_layers(&self.dynamic.at(&self.image.load()).layers())
     }
 
     /// Replaces a node under `/config` by the result of `next`, retries after lost races, and waits

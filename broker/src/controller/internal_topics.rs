@@ -1,6 +1,7 @@
 //! Creates `__consumer_offsets` and `__transaction_state` when they are first needed, and adds
 //! replicas to them as the cluster grows.
 
+use ottla_common::types::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::limits::REPLICATION_FACTOR_MAX;
@@ -25,8 +26,8 @@ impl InternalTopic {
 
     pub fn name(self) -> &'static str {
         match self {
-            Self::Offsets => "__consumer_offsets",
-            Self::Transactions => "__transaction_state",
+            Self::Offsets => CONSUMER_OFFSETS,
+            Self::Transactions => TRANSACTION_STATE,
         }
     }
 

@@ -16,9 +16,8 @@
 
 use std::future::ready;
 
-use ottla_common::types::TopicPartition;
+use ottla_common::types::{TopicPartition, is_internal_name};
 use ottla_groups::machine::Producer;
-use ottla_metadata::image::is_internal_name;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::add_partitions_to_txn::request::AddPartitionsToTxnTransaction;
 use ottla_protocol::messages::add_partitions_to_txn::response::{

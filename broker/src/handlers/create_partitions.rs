@@ -11,8 +11,7 @@
 //!
 //! Missing: the request's timeout is ignored, as in CreateTopics.
 
-use ottla_common::types::BrokerId;
-use ottla_metadata::image::is_internal_name;
+use ottla_common::types::{BrokerId, is_internal_name};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::create_partitions::request::CreatePartitionsTopic;
 use ottla_protocol::messages::create_partitions::response::CreatePartitionsTopicResult;

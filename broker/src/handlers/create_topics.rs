@@ -152,10 +152,8 @@ fn success(
     }
     let set: Overrides =
         configs.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
-    let image = context.parts.image.load();
-    let own = image.broker_overrides(context.parts.broker_id);
-    let all = image.default_broker_overrides();
-    let entries = describe_topic(&set, &context.parts.config.layers(&own, &all));
+    let effective = context.parts.dynamic.at(&context.parts.image.load());
+    let entries = describe_topic(&set, &effective.layers());
     let configs = entries.into_iter().map(|entry| CreatableTopicConfigs {
         name: entry.name.into(),
         value: entry.value.map(Into::into),

@@ -70,9 +70,8 @@ fn entries(
 ) -> Result<Vec<ConfigEntry>, (ErrorCode, String)> {
     authorize(context, Operation::DescribeConfigs, asked.resource_type, &asked.resource_name)?;
     let image = &context.image;
-    let own = image.broker_overrides(context.parts.broker_id);
-    let all = image.default_broker_overrides();
-    let layers = context.parts.config.layers(&own, &all);
+    let effective = context.parts.dynamic.at(image);
+    let layers = effective.layers();
     match resource(context, asked.resource_type, &asked.resource_name)? {
         ConfigResource::Topic(name) => {
             if image.topic(name).is_none() {

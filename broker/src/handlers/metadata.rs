@@ -22,8 +22,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_common::types::TopicId;
-use ottla_metadata::image::{PartitionImage, TopicImage, is_internal_name};
+use ottla_common::types::{TopicId, is_internal_name};
+use ottla_metadata::image::{PartitionImage, TopicImage};
 use ottla_metadata::limits;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::metadata::request::MetadataRequestTopic;

@@ -1,4 +1,5 @@
 //! Brings appended batches to disk, through the journal or by syncing the logs themselves.
 
+pub mod commit_driver;
 pub mod flusher;
-pub mod journal_committer;
+pub(crate) mod journal_committer;

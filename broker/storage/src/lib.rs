@@ -1,5 +1,6 @@
-//! Partition logs on disk, in Apache Kafka's file formats. Nothing here is async or reads the wall
-//! clock: times are parameters, and callers that must not block use a thread that may.
+//! Partition logs on disk, in Apache Kafka's file formats. Nothing here reads the wall clock: times
+//! are parameters. Nothing is async either, but for the task in [`flush::commit_driver`]; callers
+//! that must not block use a thread that may.
 //!
 //! # Files
 //!

@@ -17,6 +17,7 @@ use ottla_common::shutdown::Shutdown;
 use ottla_common::types::BrokerId;
 use ottla_coordinator::server::{Config, Server};
 use ottla_metadata::config::BrokerConfig;
+use ottla_metadata::dynamic_config::DynamicConfig;
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::watcher::{ImageHandle, Publishers, TreeCallbacks, follow, image_channel};
 use ottla_protocol::ErrorCode;
@@ -82,7 +83,7 @@ impl Fixture {
 
 fn admin(client: &Client, image: &ImageHandle) -> ClusterAdmin {
     let config = BrokerConfig::from_properties([("node.id", "1"), ("log.dirs", "unused")]).unwrap();
-    ClusterAdmin::new(client.clone(), image.clone(), Arc::new(config))
+    ClusterAdmin::new(client.clone(), image.clone(), DynamicConfig::new(Arc::new(config)))
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -107,11 +107,10 @@ impl GroupShard {
     ) -> ConsumerGroupSettings {
         let mut settings = (*self.consumer_settings).clone();
         // The only one of these broker configs that can change at run time.
-        let interval = "group.consumer.assignment.interval.ms";
-        let own = self.broker_id.map(|id| image.broker_overrides(id)).unwrap_or_default();
-        let all = image.default_broker_overrides();
-        let set = [own, all].iter().find_map(|layer| layer.get(interval)?.parse().ok());
-        settings.assignment_interval_ms = set.unwrap_or(settings.assignment_interval_ms);
+        if let Some(dynamic) = &self.dynamic {
+            settings.assignment_interval_ms =
+                dynamic.at(image).config.groups.consumer.assignment_interval_ms;
+        }
         settings.apply(&image.group_overrides(group_id));
         settings
     }

@@ -43,7 +43,7 @@ use no_effect::NoEffect;
 pub const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 
 /// The configs with which the broker was started. For values that can change at run time, use
-/// [`BrokerConfig::with_overrides`].
+/// [`DynamicConfig`](crate::dynamic_config::DynamicConfig).
 #[derive(Clone, PartialEq)]
 pub struct BrokerConfig {
     /// Everything that was set, as text: the [`BrokerLayers::file`] layer.
@@ -69,6 +69,7 @@ pub struct BrokerConfig {
     pub access: AccessConfig,
     pub network: NetworkConfig,
     pub replication: ReplicationConfig,
+    pub throttles: ThrottleRates,
     /// Background work on all logs. The configs of single logs are in [`super::TopicConfig`].
     pub logs: LogsConfig,
     pub topics: TopicsConfig,
@@ -165,6 +166,17 @@ pub struct ReplicationConfig {
     pub controlled_shutdown_enable: bool,
 }
 
+/// How fast replicas are copied, in bytes per second.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ThrottleRates {
+    /// `leader.replication.throttled.rate`.
+    pub leader_rate: u64,
+    /// `follower.replication.throttled.rate`.
+    pub follower_rate: u64,
+    /// `replica.alter.log.dirs.io.max.bytes.per.second`.
+    pub move_rate: u64,
+}
+
 /// Fields are named like their keys.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LogsConfig {
@@ -248,7 +260,8 @@ impl BrokerConfig {
     }
 
     /// The effective configs with these dynamic ones. If they contradict each other or the static
-    /// configs, returns this config unchanged.
+    /// configs, only the throttles and the verification of transactions change, which depend on no
+    /// other config.
     pub fn with_overrides(&self, own: &Overrides, all: &Overrides) -> Self {
         let keep = |layer: &Overrides| -> Overrides {
             let dynamic = |name: &String| {
@@ -265,7 +278,9 @@ impl BrokerConfig {
         let layers = self.layers(&own, &all);
         let (config, problems) = Self::read(&layers);
         if !problems.is_empty() || !relations::violations(&layers).is_empty() {
-            return self.clone();
+            let mut kept = Self { throttles: config.throttles, ..self.clone() };
+            kept.transactions.partition_verification = config.transactions.partition_verification;
+            return kept;
         }
         // A running broker cannot change these.
         let (listeners, warnings) = (self.listeners.clone(), self.warnings.clone());
@@ -332,6 +347,11 @@ impl BrokerConfig {
             access: AccessConfig::read(&read),
             network: read.network(),
             replication: read.replication(),
+            throttles: ThrottleRates {
+                leader_rate: read.u64("leader.replication.throttled.rate"),
+                follower_rate: read.u64("follower.replication.throttled.rate"),
+                move_rate: read.u64("replica.alter.log.dirs.io.max.bytes.per.second"),
+            },
             logs: read.logs(),
             authorization: AuthorizationConfig::read(&read),
             groups: GroupsConfig::read(&read),

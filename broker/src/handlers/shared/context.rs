@@ -11,6 +11,7 @@ use ottla_common::cluster_tree::Endpoint;
 use ottla_common::problems::Problems;
 use ottla_common::types::BrokerId;
 use ottla_metadata::config::BrokerConfig;
+use ottla_metadata::dynamic_config::DynamicConfig;
 use ottla_metadata::image::{BrokerImage, MetadataImage, PartitionImage};
 use ottla_metadata::watcher::ImageHandle;
 use ottla_protocol::frame::EncodedFrame;
@@ -43,7 +44,9 @@ const CREATION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The parts of a broker that handlers use.
 pub struct Parts {
+    /// The configs with which the broker was started.
     pub config: Arc<BrokerConfig>,
+    pub dynamic: DynamicConfig,
     pub broker_id: BrokerId,
     pub image: ImageHandle,
     pub replicas: Arc<ReplicaManager>,
@@ -72,7 +75,7 @@ pub struct Parts {
     pub audit: Option<AuditLog>,
 }
 
-/// The parts that communicate with other processes.
+/// The parts that communicate with other processes, or that are in use before the others exist.
 pub struct Services {
     pub admin: Arc<ClusterAdmin>,
     pub producer_ids: Arc<ProducerIds>,
@@ -81,17 +84,19 @@ pub struct Services {
     pub verifier: Arc<Verifier>,
     pub secret: Secret,
     pub peer_images: PeerImages,
+    pub quotas: Arc<Quotas>,
+    pub problems: Problems,
 }
 
 impl Parts {
     pub fn new(
-        config: Arc<BrokerConfig>,
+        dynamic: DynamicConfig,
         image: ImageHandle,
         replicas: Arc<ReplicaManager>,
         services: Services,
     ) -> Self {
-        let Services { admin, producer_ids, groups, transactions, verifier, secret, peer_images } =
-            services;
+        let config = dynamic.started_with().clone();
+        let Services { admin, producer_ids, groups, transactions, verifier, secret, .. } = services;
         let transaction_markers =
             LocalMarkers { groups: groups.clone(), replicas: replicas.clone() };
         let slots = config.network.max_incremental_fetch_session_cache_slots;
@@ -104,10 +109,11 @@ impl Parts {
         Self {
             broker_id: config.broker_id,
             logins: Logins::new(Authenticator::new(&config.sasl, &secret)),
-            quotas: Arc::new(Quotas::new(&config.quotas)),
+            quotas: services.quotas,
             authorizer: Authorizer::new(&config.authorization),
             audit: None,
             config,
+            dynamic,
             image,
             replicas,
             admin,
@@ -118,9 +124,9 @@ impl Parts {
             verifier,
             transaction_markers,
             secret,
-            peer_images,
+            peer_images: services.peer_images,
             metrics: Arc::default(),
-            problems: Problems::default(),
+            problems: services.problems,
             telemetry: ClientTelemetry::new(Clock::system(), telemetry_size_max),
         }
     }

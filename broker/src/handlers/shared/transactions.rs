@@ -17,10 +17,6 @@ use crate::network::reply::BoxFuture;
 use crate::network::{Close, Reply};
 use crate::transactions::{TransactionRefusal, TransactionShard, TransactionTurn, partition_of};
 
-/// Decides whether leaders verify transactions. Clients from `transaction.version` 2 on let the
-/// leaders add their partitions in any case.
-const VERIFICATION_ENABLE: &str = "transaction.partition.verification.enable";
-
 /// A result that waits for its records to be committed.
 pub type Committing<T> = BoxFuture<Result<T, ErrorCode>>;
 
@@ -94,15 +90,10 @@ impl Context {
         self.parts.transactions.read(partition, look)
     }
 
-    /// Whether leaders verify that a transaction is ongoing before its first write.
+    /// Whether leaders verify that a transaction is ongoing before its first write. Clients from
+    /// `transaction.version` 2 on let the leaders add their partitions in any case.
     pub fn verifies_transactions(&self) -> bool {
-        let own = self.image.broker_overrides(self.parts.broker_id);
-        let all = self.image.default_broker_overrides();
-        let set = [own, all].iter().find_map(|layer| {
-            let value = layer.get(VERIFICATION_ENABLE)?;
-            value.trim().to_ascii_lowercase().parse().ok()
-        });
-        set.unwrap_or(self.parts.config.transactions.partition_verification)
+        self.parts.dynamic.at(&self.image).config.transactions.partition_verification
     }
 }
 

@@ -236,7 +236,7 @@ impl Flusher {
     }
 
     /// One for each directory; none if there are no journals.
-    pub fn committers(&self) -> Vec<Arc<JournalCommitter>> {
+    pub(crate) fn committers(&self) -> Vec<Arc<JournalCommitter>> {
         self.dirs.iter().filter_map(|dir| dir.committer.clone()).collect()
     }
 

@@ -14,7 +14,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use ottla_common::tasks;
 use parking_lot::{Condvar, Mutex, MutexGuard};
+use tokio::runtime::Handle;
+use tokio::sync::Notify;
 
 use crate::dir::log_dirs::LogDir;
 use crate::journal::format::CommitBuffer;
@@ -29,7 +32,7 @@ const FAST_COMMIT: Duration = Duration::from_micros(500);
 const DRIVEN_RECORDS_MAX: i64 = 64;
 
 /// How often the committer's thread looks at a driver that commits by itself.
-pub const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// With each commit, `recent_commit_us` decays by one part in this many.
 const DECAY_DIVISOR: u64 = 4;
@@ -37,19 +40,27 @@ const DECAY_DIVISOR: u64 = 4;
 /// Has a log sync its own files.
 pub(crate) type Fallback = Box<dyn Fn(Arc<Log>) + Send + Sync>;
 
-/// Both methods must be quick, and must not call the committer.
-pub trait CommitDriver: Send + Sync {
-    /// Makes the driver call [`JournalCommitter::drive`] soon.
-    fn wake(&self);
+/// What the committer knows of the [driver's task](super::commit_driver).
+pub(crate) struct CommitDriver {
+    /// Makes the task call [`JournalCommitter::drive`] soon.
+    pub(crate) due: Notify,
+    pub(crate) runtime: Handle,
+}
+
+impl CommitDriver {
     /// The driver's thread has been waiting for the disk for longer than [`STALL_CHECK_INTERVAL`].
-    /// The driver wakes another worker of the runtime, so that sockets and timers are still polled.
-    fn report_stall(&self);
+    /// It may be the worker that watched sockets and timers. A new task wakes a sleeping worker,
+    /// which takes that over.
+    fn report_stall(&self) {
+        let _in_runtime = self.runtime.enter();
+        tasks::spawn(async {});
+    }
 }
 
 #[derive(Default)]
 struct Work {
     logs: Vec<Arc<Log>>,
-    driver: Option<Arc<dyn CommitDriver>>,
+    driver: Option<Arc<CommitDriver>>,
     /// Counts both the beginnings and the ends of the driver's commits, so it is odd during one.
     driver_steps: u64,
     /// The committer's thread wakes each [`STALL_CHECK_INTERVAL`].
@@ -60,7 +71,7 @@ struct Work {
     is_stopping: bool,
 }
 
-pub struct JournalCommitter {
+pub(crate) struct JournalCommitter {
     dir: Arc<LogDir>,
     journal_bytes_max: u64,
     fallback: Fallback,
@@ -96,7 +107,7 @@ impl JournalCommitter {
         match &work.driver {
             // The driver or thread that was woken for the first log takes all of them.
             _ if work.logs.len() > 1 => {}
-            Some(driver) => driver.wake(),
+            Some(driver) => driver.due.notify_one(),
             None => self.call_thread(&mut work),
         }
     }
@@ -107,7 +118,7 @@ impl JournalCommitter {
     }
 
     /// Attaches or detaches the driver.
-    pub fn set_driver(&self, driver: Option<Arc<dyn CommitDriver>>) {
+    pub(crate) fn set_driver(&self, driver: Option<Arc<CommitDriver>>) {
         let mut work = self.work.lock();
         work.driver = driver;
         // Logs may be waiting for a driver that is gone now.
@@ -116,7 +127,7 @@ impl JournalCommitter {
 
     /// Commits the waiting logs on the caller's thread if that is likely to be quick, or else has
     /// the committer's thread do it.
-    pub fn drive(&self) {
+    pub(crate) fn drive(&self) {
         let recent = Duration::from_micros(self.recent_commit_us.load(Ordering::Relaxed));
         let mut work = self.work.lock();
         let records = || work.logs.iter().map(|log| log.unflushed_records()).sum::<i64>();

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use ottla_common::cluster_tree::Endpoint;
-use ottla_common::types::BrokerId;
+use ottla_common::types::{BrokerId, CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use ottla_protocol::messages::api_versions::response::ApiVersion;
 use ottla_protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 use ottla_protocol::messages::describe_cluster::response::DescribeClusterBroker;
@@ -249,9 +249,9 @@ impl ClusterView<'_> {
 
     fn coordinator_of(&self, key_type: i8, key: &str) -> Result<(BrokerId, &Endpoint), ErrorCode> {
         let topic = match key_type {
-            0 => "__consumer_offsets",
-            1 => "__transaction_state",
-            2 => "__share_group_state",
+            0 => CONSUMER_OFFSETS,
+            1 => TRANSACTION_STATE,
+            2 => SHARE_GROUP_STATE,
             _ => return Err(ErrorCode::InvalidRequest),
         };
         let found = || {

@@ -12,7 +12,7 @@ use ottla_common::cluster_tree::{
     TopicAssignment,
 };
 use ottla_common::coordination::protocol::permission;
-use ottla_common::types::{BrokerId, TopicId};
+use ottla_common::types::{BrokerId, TopicId, is_internal_name};
 
 use crate::tree::{Node, NodeRef, Tree, acl};
 
@@ -132,8 +132,7 @@ impl Topic {
 
     /// Whether brokers store their own state in this topic.
     pub fn is_internal(&self) -> bool {
-        let internal = ["__consumer_offsets", "__transaction_state", "__share_group_state"];
-        internal.contains(&self.name.as_str())
+        is_internal_name(&self.name)
     }
 }
 

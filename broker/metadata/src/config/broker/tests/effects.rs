@@ -9,12 +9,11 @@ use crate::config::keys::{ConfigKey, ConfigType, Effect, Valid};
 
 /// Keys that are read by name, outside [`BrokerConfig`] and [`TopicConfig`], with the file that
 /// reads them.
-const READ_BY_NAME: [(&str, &str); 16] = [
+const READ_BY_NAME: [(&str, &str); 13] = [
     ("consumer.assignment.interval.ms", "groups/consumer/mod.rs"),
     ("consumer.heartbeat.interval.ms", "groups/consumer/mod.rs"),
     ("consumer.session.timeout.ms", "groups/consumer/mod.rs"),
     ("cordoned.log.dirs", "metadata/image.rs"),
-    ("follower.replication.throttled.rate", "broker.rs"),
     ("follower.replication.throttled.replicas", "replication/throttle.rs"),
     ("group.consumer.max.assignment.interval.ms", "config/relations.rs"),
     ("group.consumer.max.heartbeat.interval.ms", "config/relations.rs"),
@@ -22,10 +21,8 @@ const READ_BY_NAME: [(&str, &str); 16] = [
     ("group.consumer.min.assignment.interval.ms", "config/relations.rs"),
     ("group.consumer.min.heartbeat.interval.ms", "config/relations.rs"),
     ("group.consumer.min.session.timeout.ms", "config/relations.rs"),
-    ("leader.replication.throttled.rate", "broker.rs"),
     ("leader.replication.throttled.replicas", "replication/throttle.rs"),
     ("process.roles", "config/broker/check.rs"),
-    ("replica.alter.log.dirs.io.max.bytes.per.second", "broker.rs"),
 ];
 
 /// Sample values for keys whose type and valid values do not provide any.

@@ -1,5 +1,4 @@
-//! The task that drives the commits of one log directory's journal; see
-//! [`journal_committer`](ottla_storage::flush::journal_committer).
+//! The task that drives the commits of one log directory's journal; see `journal_committer`.
 //!
 //! It commits on a runtime worker while the disk is fast, which saves waking the committer's
 //! thread.
@@ -7,33 +6,15 @@
 use std::sync::Arc;
 
 use ottla_common::shutdown::Shutdown;
-use ottla_common::tasks;
-use ottla_storage::flush::journal_committer::{CommitDriver, JournalCommitter};
-use ottla_storage::log_manager::LogManager;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
-struct TaskDriver {
-    due: Notify,
-    runtime: Handle,
-}
-
-impl CommitDriver for TaskDriver {
-    fn wake(&self) {
-        self.due.notify_one();
-    }
-
-    fn report_stall(&self) {
-        // The blocked worker may be the one that watched sockets and timers. A new task wakes a
-        // sleeping worker, which takes that over.
-        let _in_runtime = self.runtime.enter();
-        tasks::spawn(async {});
-    }
-}
+use super::flusher::Flusher;
+use super::journal_committer::{CommitDriver, JournalCommitter};
 
 /// Starts a driver for each log directory, if a worker is left when all of them wait for a disk.
-pub fn start(logs: &LogManager, shutdown: &Shutdown) {
-    let committers = logs.flusher().committers();
+pub fn start(flusher: &Flusher, shutdown: &Shutdown) {
+    let committers = flusher.committers();
     if committers.len() < Handle::current().metrics().num_workers() {
         for committer in committers {
             shutdown.spawn(drive_commits(committer, shutdown.clone()));
@@ -43,7 +24,7 @@ pub fn start(logs: &LogManager, shutdown: &Shutdown) {
 
 async fn drive_commits(committer: Arc<JournalCommitter>, shutdown: Shutdown) {
     let runtime = Handle::current();
-    let driver = Arc::new(TaskDriver { due: Notify::new(), runtime });
+    let driver = Arc::new(CommitDriver { due: Notify::new(), runtime });
     committer.set_driver(Some(driver.clone()));
     let drive = async {
         loop {
@@ -66,14 +47,14 @@ mod tests {
     use std::time::Duration;
 
     use ottla_common::types::{BrokerId, TopicId, TopicPartition};
+    use ottla_common::verification::Verification;
     use ottla_protocol::records::{BatchBuilder, BatchOptions};
     use parking_lot::Mutex;
 
     use super::*;
-    use ottla_common::verification::Verification;
-    use ottla_storage::disk::files::{FaultHook, FileOperation, FileSystem, Verdict};
-    use ottla_storage::log::{AppendOrigin, LeaderAppend};
-    use ottla_storage::log_manager::LogManagerConfig;
+    use crate::disk::files::{FaultHook, FileOperation, FileSystem, Verdict};
+    use crate::log::{AppendOrigin, LeaderAppend};
+    use crate::log_manager::{LogManager, LogManagerConfig};
 
     /// Blocks the first sync on a worker of the runtime until one of the runtime's timers fires.
     #[derive(Debug)]

@@ -1,0 +1,108 @@
+//! This broker's configs as of a metadata image: its own, with the dynamic configs (KIP-226) on
+//! top. Parts of the broker read typed values from here, and never look up a key by its name.
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+
+use crate::config::{BrokerConfig, BrokerLayers, Overrides, TopicConfig};
+use crate::image::MetadataImage;
+
+/// Computes the [`EffectiveConfig`] of an image, and reuses it until the dynamic configs change.
+/// Clones share it.
+#[derive(Clone)]
+pub struct DynamicConfig {
+    started_with: Arc<BrokerConfig>,
+    last: Arc<ArcSwap<EffectiveConfig>>,
+}
+
+pub struct EffectiveConfig {
+    pub config: BrokerConfig,
+    own: Arc<Overrides>,
+    all: Arc<Overrides>,
+}
+
+impl EffectiveConfig {
+    /// The settings as text, for requests that describe or validate configs.
+    pub fn layers(&self) -> BrokerLayers<'_> {
+        self.config.layers(&self.own, &self.all)
+    }
+}
+
+impl DynamicConfig {
+    pub fn new(started_with: Arc<BrokerConfig>) -> Self {
+        let config = BrokerConfig::clone(&started_with);
+        let first = EffectiveConfig { config, own: Arc::default(), all: Arc::default() };
+        Self { started_with, last: Arc::new(ArcSwap::from_pointee(first)) }
+    }
+
+    /// The configs from the broker's file and flags.
+    pub fn started_with(&self) -> &Arc<BrokerConfig> {
+        &self.started_with
+    }
+
+    pub fn at(&self, image: &MetadataImage) -> Arc<EffectiveConfig> {
+        let own = image.broker_overrides(self.started_with.broker_id);
+        let all = image.default_broker_overrides();
+        let last = self.last.load_full();
+        // Images share unchanged overrides, so this usually compares pointers.
+        if last.own == own && last.all == all {
+            return last;
+        }
+        let config = self.started_with.with_overrides(&own, &all);
+        let next = Arc::new(EffectiveConfig { config, own, all });
+        self.last.store(next.clone());
+        next
+    }
+
+    /// The effective configs of a topic on this broker.
+    pub fn topic(&self, image: &MetadataImage, topic: &str) -> TopicConfig {
+        TopicConfig::effective(&image.topic_overrides(topic), &self.at(image).layers())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_common::cluster_tree::DEFAULT_ENTITY;
+
+    use super::*;
+    use crate::image::Guarded;
+
+    fn set(image: &mut MetadataImage, entity: &str, settings: &[(&str, &str)]) {
+        let settings = settings.iter().map(|(key, text)| ((*key).to_owned(), (*text).to_owned()));
+        let value = Arc::new(settings.collect());
+        image.broker_configs.insert(entity.to_owned(), Guarded { value, node_version: 0 });
+    }
+
+    fn dynamic() -> DynamicConfig {
+        let config = BrokerConfig::from_properties([("node.id", "1"), ("log.dirs", "unused")]);
+        DynamicConfig::new(Arc::new(config.unwrap()))
+    }
+
+    #[test]
+    fn the_configs_are_computed_again_only_when_they_change() {
+        let (dynamic, mut image) = (dynamic(), MetadataImage::default());
+        set(&mut image, DEFAULT_ENTITY, &[("leader.replication.throttled.rate", "7")]);
+        let first = dynamic.at(&image);
+        assert_eq!(first.config.throttles.leader_rate, 7);
+        set(&mut image, "2", &[("leader.replication.throttled.rate", "8")]);
+        assert!(Arc::ptr_eq(&first, &dynamic.clone().at(&image)));
+        set(&mut image, "1", &[("leader.replication.throttled.rate", "9")]);
+        assert_eq!(dynamic.at(&image).config.throttles.leader_rate, 9);
+    }
+
+    #[test]
+    fn values_are_parsed_as_in_a_file() {
+        let (dynamic, mut image) = (dynamic(), MetadataImage::default());
+        let settings = [
+            ("transaction.partition.verification.enable", " FALSE "),
+            ("group.consumer.assignment.interval.ms", " 5"),
+            ("log.retention.ms", "6 "),
+        ];
+        set(&mut image, "1", &settings);
+        let effective = dynamic.at(&image);
+        assert!(!effective.config.transactions.partition_verification);
+        assert_eq!(effective.config.groups.consumer.assignment_interval_ms, 5);
+        assert_eq!(dynamic.topic(&image, "t").retention_ms, 6);
+    }
+}

@@ -1,0 +1,161 @@
+//! A phase of the start: gives up what the logs have lost, registers this broker, takes up
+//! its duties in the cluster, and waits until the cluster shows it.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_common::clock::wall_time_ms;
+use ottla_common::cluster_tree::BrokerRegistration;
+use ottla_common::coordination::client::Client;
+use ottla_common::protected_mode::ProtectedMode;
+use ottla_common::shutdown::Shutdown;
+use ottla_common::types::BrokerId;
+use ottla_metadata::config::broker::BrokerConfig;
+use ottla_metadata::config::topic::AcksAllDurability;
+use ottla_metadata::features;
+use ottla_metadata::image::MetadataImage;
+use ottla_metadata::registration::Registrar;
+use ottla_metadata::watcher::ImageHandle;
+use tokio::sync::watch;
+use tracing::warn;
+
+use super::coordination::{previous_registration, refuse_taken_id};
+use super::deletions;
+use super::waiting::CoordinatorWait;
+use crate::controller::campaign::Campaign;
+use crate::error::Error;
+use crate::handlers::shared::context::Parts;
+use crate::replication::directories::DirectoryRecord;
+use crate::replication::isr_changes::IsrKeeper;
+use crate::replication::resignation::{KeptLogs, Resignation};
+
+/// Leaves the ISRs of logs that lost records, then starts to record the generations of the log
+/// directories. This precedes the registration: otherwise this broker could be elected, and the
+/// other replicas would truncate to its logs.
+pub async fn give_up_lost(
+    parts: &Parts,
+    kept: &KeptLogs,
+    coordinator: &CoordinatorWait<'_>,
+    background: &Shutdown,
+) -> Result<DirectoryRecord, Error> {
+    let (client, broker_id) = (coordinator.client, parts.broker_id);
+    let resignation = Resignation { client: client.clone(), broker_id };
+    let image = parts.image.load();
+    let is_acked_from_memory = |topic: &str| {
+        parts.dynamic.topic(&image, topic).acks_all_durability == AcksAllDurability::PageCache
+    };
+    let leave = async || resignation.leave_lost(kept, &image, is_acked_from_memory).await;
+    coordinator.until_answered(leave).await?;
+    let logs = parts.replicas.logs().clone();
+    let directories = DirectoryRecord { client: client.clone(), broker_id, logs };
+    coordinator.until_answered(async || directories.advance().await).await?;
+    background.spawn(directories.clone().run(background.clone()));
+    Ok(directories)
+}
+
+pub fn registrar(
+    config: &BrokerConfig,
+    client: &Client,
+    image: &ImageHandle,
+    addresses: &BTreeMap<String, SocketAddr>,
+    protected_mode: &ProtectedMode,
+) -> Registrar {
+    let ports = addresses.iter().map(|(name, address)| (name.clone(), address.port())).collect();
+    let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let previous = previous_registration(config, client);
+    Registrar {
+        registration: BrokerRegistration {
+            lock_files: previous.lock_files.clone(),
+            endpoints: config.advertised_endpoints(&ports, &host_name),
+            rack: config.rack.clone(),
+            features: features::supported(),
+            open_listeners: protected_mode.open_listeners(),
+            registered_at_ms: wall_time_ms(),
+            ..BrokerRegistration::default()
+        },
+        previous,
+        image: image.clone(),
+    }
+}
+
+/// Starts the tasks that write to the coordinator: as a leader of partitions, as a candidate for
+/// the controller, and as a holder of producer IDs and of logs to delete.
+pub fn take_up_duties(
+    parts: &Arc<Parts>,
+    client: &Client,
+    seen: &ImageHandle,
+    broker_epoch: &watch::Receiver<Option<i64>>,
+    background: &Shutdown,
+) {
+    let isr_keeper = IsrKeeper {
+        client: client.clone(),
+        broker_id: parts.broker_id,
+        broker_epoch: broker_epoch.clone(),
+        image: parts.image.clone(),
+        replicas: parts.replicas.clone(),
+        lag_time_max_ms: parts.config.replication.replica_lag_time_max_ms,
+        metrics: parts.metrics.clone(),
+    };
+    background.spawn(isr_keeper.run(background.clone()));
+    let campaign = Campaign {
+        client: client.clone(),
+        image: seen.clone(),
+        config: parts.config.clone(),
+        metrics: parts.metrics.clone(),
+    };
+    background.spawn(campaign.run(background.clone()));
+    let producer_ids = parts.producer_ids.clone();
+    background.spawn(async move { producer_ids.prepare().await });
+    deletions::start(parts, background);
+}
+
+/// Waits until the cluster's metadata shows this broker and a controller, which has elected
+/// leaders.
+pub async fn until_ready(
+    config: &BrokerConfig,
+    coordinator: &CoordinatorWait<'_>,
+    image: &ImageHandle,
+    broker_epoch: &watch::Receiver<Option<i64>>,
+) -> Result<(), Error> {
+    let timeout = Duration::from_millis(u64::from(config.coordinator.session_timeout_ms) * 3);
+    let ready = async || {
+        let mut own_epoch = broker_epoch.clone();
+        let registered = own_epoch.wait_for(Option::is_some).await.ok().and_then(|epoch| *epoch)?;
+        let is_shown = |image: &MetadataImage| {
+            let own = image.brokers.get(&config.broker_id);
+            own.is_some_and(|own| own.broker_epoch >= registered) && image.controller.is_some()
+        };
+        image.wait_until(timeout, is_shown).await
+    };
+    let wait = async || match tokio::time::timeout(timeout, ready()).await.ok().flatten() {
+        Some(_) => Some(true),
+        // A reachable coordinator would have accepted the registration.
+        // Without a session, `None` keeps waiting; with one, `false` fails the start.
+        None => coordinator.client.session_id().map(|_| false),
+    };
+    if !coordinator.until_shown("this broker's registration", wait).await? {
+        // Another process may have registered after the first check.
+        refuse_taken_id(config, coordinator).await?;
+        return Err(Error::Coordinator(
+            "it did not show this broker's registration and a controller in time. Check the \
+             coordinator's log"
+                .to_owned(),
+        ));
+    }
+    // The partitions that this broker led before its restart need a new election first. Clients
+    // that connect earlier would find no leader.
+    let is_settled = |image: &MetadataImage| !leads_from_before_restart(image, config.broker_id);
+    if image.wait_until(timeout, is_settled).await.is_none() {
+        warn!("the controller has not elected leaders for all partitions of this broker yet");
+    }
+    Ok(())
+}
+
+/// Whether this broker is still the leader of a partition by an election from before it registered.
+fn leads_from_before_restart(image: &MetadataImage, broker_id: BrokerId) -> bool {
+    let Some(own) = image.brokers.get(&broker_id) else { return false };
+    let mut partitions = image.topics.values().flat_map(|topic| &topic.partitions);
+    partitions.any(|p| p.leader == Some(broker_id) && p.state_mzxid.0 < own.broker_epoch)
+}

@@ -1,0 +1,44 @@
+//! A phase of the start: opens and recovers the logs.
+
+use std::sync::Arc;
+
+use ottla_common::clock::{Clock, wall_time_ms};
+use ottla_common::tasks;
+use ottla_common::types::Uuid;
+use ottla_metadata::config::broker::BrokerConfig;
+use ottla_storage::error::StorageError;
+use ottla_storage::log_manager::{LogManager, LogManagerConfig};
+use ottla_storage::trusted_clock::TrustedClock;
+
+use super::live::cleaner_config;
+use crate::error::Error;
+
+/// Flush threads per log directory: several, so that a slow partition does not hold up the others,
+/// but few, since one disk serves them all.
+const FLUSH_THREADS_PER_DIR: usize = 4;
+
+pub async fn open_logs(config: &BrokerConfig, cluster_id: Uuid) -> Result<Arc<LogManager>, Error> {
+    let recovery_threads = usize::try_from(config.logs.num_recovery_threads_per_data_dir);
+    let interval = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
+    let producer_check_ms = config.logs.producer_id_expiration_check_interval_ms;
+    let manager = LogManagerConfig {
+        cluster_id: Some(cluster_id),
+        recovery_threads_per_dir: recovery_threads.unwrap_or(1).max(1),
+        flush_threads_per_dir: FLUSH_THREADS_PER_DIR,
+        journal_bytes_max: config.logs.log_journal_bytes,
+        producer_id_expiration_ms: config.logs.producer_id_expiration_ms,
+        producer_id_expiration_check_interval_ms: interval(producer_check_ms),
+        retention_check_interval_ms: interval(config.logs.log_retention_check_interval_ms),
+        cleaner: cleaner_config(&config.logs),
+        clock: Arc::new(TrustedClock::awaiting_comparison(Clock::system())),
+        ..LogManagerConfig::new(config.log_dirs.clone(), config.broker_id)
+    };
+    let opened = tasks::spawn_blocking(move || LogManager::open(manager, wall_time_ms()));
+    let opened =
+        opened.await.map_err(|error| Error::Config(format!("cannot open the logs: {error}")))?;
+    let logs = opened?;
+    if !logs.has_online_dir() {
+        return Err(StorageError::NoDirectory { what: "any log".to_owned() }.into());
+    }
+    Ok(logs)
+}

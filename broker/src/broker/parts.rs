@@ -1,0 +1,173 @@
+//! A phase of the start: follows the cluster's metadata, and builds the parts that read it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_common::coordination::client::Client;
+use ottla_common::problems::Problems;
+use ottla_common::shutdown::Shutdown;
+use ottla_metadata::config::broker::{BrokerConfig, ThrottleRates};
+use ottla_metadata::dynamic_config::DynamicConfig;
+use ottla_metadata::image::MetadataImage;
+use ottla_metadata::registration_lease::RegistrationLease;
+use ottla_metadata::watcher::{ImageHandle, Publishers, TreeCallbacks, follow, image_channel};
+use ottla_storage::log_manager::LogManager;
+use tokio::sync::watch;
+
+use super::live::{ListenerLimits, LiveConfig};
+use super::waiting::CoordinatorWait;
+use crate::controller::admin::ClusterAdmin;
+use crate::controller::producer_ids::ProducerIds;
+use crate::controller::repair::TreeRepair;
+use crate::error::Error;
+use crate::handlers::shared::context::{Parts, Services};
+use crate::quotas::Quotas;
+use crate::replication::fetcher::{FetchRules, Fetching};
+use crate::replication::fetcher_pool::FetcherPool;
+use crate::replication::log_dir_moves::RateSource;
+use crate::replication::peer::Dialler;
+use crate::replication::peer_images::PeerImages;
+use crate::replication::replica_manager::{ReplicaManager, ReplicaManagerParts};
+use crate::replication::throttle::Throttles;
+use crate::security::audit::AuditLog;
+use crate::transactions::marker_sender::MarkerSender;
+use crate::transactions::peers::BrokerPeers;
+use crate::transactions::verification::Verifier;
+use crate::{groups, transactions};
+
+/// What the earlier phases have made.
+pub struct Foundation<'a> {
+    pub config: &'a Arc<BrokerConfig>,
+    pub client: &'a Client,
+    pub logs: Arc<LogManager>,
+    pub dialler: Dialler,
+    pub lease: RegistrationLease,
+    pub problems: Problems,
+}
+
+pub struct Built {
+    pub parts: Arc<Parts>,
+    pub limits: ListenerLimits,
+    /// The newest state of the tree, whether or not this broker has applied it.
+    /// For the controller and the registrar; everything else reads `parts.image`, which shows a
+    /// change only after the replicas have applied it.
+    pub seen: ImageHandle,
+}
+
+pub async fn build(foundation: Foundation<'_>, background: &Shutdown) -> Result<Built, Error> {
+    let Foundation { config, client, logs, dialler, lease, problems } = foundation;
+    let dynamic = DynamicConfig::new(config.clone());
+    // Two pairs of publisher and reader; `Built::seen` explains the difference.
+    let ((at_once, seen), (applied, image)) = (image_channel(), image_channel());
+    let rate = |pick: fn(ThrottleRates) -> u64| rate_source(&dynamic, &image, pick);
+    let throttles = Throttles::new(rate(|it| it.leader_rate), rate(|it| it.follower_rate));
+    let fetching = fetching(config, &image, &dialler, lease.broker_epoch(), throttles.clone());
+    let fetchers = usize::try_from(config.replication.num_replica_fetchers).unwrap_or(1);
+    let of_topics = dynamic.clone();
+    let replicas = ReplicaManager::new(ReplicaManagerParts {
+        broker_id: config.broker_id,
+        logs,
+        image: image.clone(),
+        topic_config: Arc::new(move |image, topic| of_topics.topic(image, topic)),
+        lease: Arc::new(move |broker_epoch| lease.is_valid(broker_epoch)),
+        fetchers: Some(FetcherPool::new(fetching, fetchers, background.clone())),
+        move_rate: rate(|it| it.move_rate),
+        throttles,
+    });
+    let quotas = Arc::new(Quotas::new(&config.quotas));
+    let live =
+        LiveConfig::new(dynamic.clone(), replicas.clone(), quotas.clone(), background.clone());
+    let (limits, held) = (live.listeners(), replicas.clone());
+    // Runs for each image before handlers see it. `live` applies dynamic broker configs and quotas.
+    // `held`, the replica manager, creates and deletes logs and makes replicas lead or follow.
+    let apply = Arc::new(move |image: &_, delta: &_| {
+        live.apply(image, delta);
+        held.apply(image, delta);
+    });
+    // Writes back what the tree lacks if the coordinator is restored from an older copy.
+    let tree_repair = TreeRepair {
+        client: client.clone(),
+        broker_id: config.broker_id,
+        secret: dialler.secret.in_tree(),
+    };
+    let callbacks = TreeCallbacks { apply, repair: tree_repair.into_callback() };
+    let publishers = Publishers { known: at_once, applied };
+    background.spawn(follow(client.clone(), publishers, callbacks, background.clone()));
+    let timeout = Duration::from_millis(u64::from(config.coordinator.connection_timeout_ms));
+    let is_shown = |image: &MetadataImage| image.cluster_id.is_some();
+    let wait = async || image.wait_until(timeout, is_shown).await;
+    let coordinator = CoordinatorWait { client, shutdown: background };
+    coordinator.until_shown("the cluster's metadata", wait).await?;
+    let groups = groups::start(&dynamic, image.clone(), replicas.clone(), background);
+    let settings = &config.transactions;
+    let transactions = transactions::start(settings, image.clone(), replicas.clone(), background);
+    let peers = BrokerPeers::new(dialler.for_purpose("verifier"), image.clone());
+    let verifier = Verifier::new(image.clone(), transactions.clone(), peers, settings);
+    let parts = Parts::new(
+        dynamic.clone(),
+        image.clone(),
+        replicas,
+        Services {
+            admin: Arc::new(ClusterAdmin::new(client.clone(), image.clone(), dynamic)),
+            producer_ids: Arc::new(ProducerIds::new(client.clone(), config.broker_id, image)),
+            groups,
+            transactions,
+            verifier,
+            peer_images: PeerImages::new(dialler.for_purpose("admin")),
+            secret: dialler.secret.clone(),
+            quotas,
+            problems,
+        },
+    );
+    let audit = AuditLog::start(config, &parts.metrics)?;
+    let parts = Arc::new(Parts { audit, ..parts });
+    background.spawn(marker_sender(&parts, &dialler).run(background.clone()));
+    Ok(Built { parts, limits, seen })
+}
+
+fn marker_sender(parts: &Parts, dialler: &Dialler) -> MarkerSender {
+    let dialler = dialler.for_purpose("markers");
+    MarkerSender {
+        broker_id: parts.broker_id,
+        image: parts.image.clone(),
+        transactions: parts.transactions.clone(),
+        groups: parts.groups.clone(),
+        replicas: parts.replicas.clone(),
+        producer_ids: parts.producer_ids.clone(),
+        peers: BrokerPeers::new(dialler, parts.image.clone()),
+        metrics: parts.metrics.clone(),
+    }
+}
+
+fn fetching(
+    config: &BrokerConfig,
+    image: &ImageHandle,
+    dialler: &Dialler,
+    broker_epoch: watch::Receiver<Option<i64>>,
+    throttles: Arc<Throttles>,
+) -> Fetching {
+    let rules = &config.replication;
+    Fetching {
+        dialler: dialler.for_purpose("fetcher"),
+        rules: FetchRules {
+            min_bytes: rules.replica_fetch_min_bytes,
+            partition_max_bytes: rules.replica_fetch_max_bytes,
+            response_max_bytes: rules.replica_fetch_response_max_bytes,
+            wait_max_ms: rules.replica_fetch_wait_max_ms,
+            backoff: Duration::from_millis(u64::from(rules.replica_fetch_backoff_ms)),
+        },
+        image: image.clone(),
+        throttles,
+        broker_epoch,
+    }
+}
+
+/// Reads one of the rates from the newest image whenever it is called.
+fn rate_source(
+    dynamic: &DynamicConfig,
+    image: &ImageHandle,
+    pick: fn(ThrottleRates) -> u64,
+) -> RateSource {
+    let (dynamic, image) = (dynamic.clone(), image.clone());
+    Arc::new(move || pick(dynamic.at(&image.load()).config.throttles))
+}

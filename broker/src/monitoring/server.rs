@@ -1,0 +1,43 @@
+//! Starts the HTTP server of a broker.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use ottla_common::http::HttpAccess;
+use ottla_common::net::{ConnectionLimits, LimitKeys, Listener};
+use ottla_common::shutdown::Shutdown;
+use ottla_metadata::config::broker::BrokerConfig;
+use ottla_metadata::limits::HTTP_CONNECTIONS_MAX;
+use tokio::net::TcpListener;
+
+use super::BrokerPages;
+use crate::error::Error;
+
+/// Serves metrics and health checks if `http.listen` is set.
+pub async fn start(
+    config: &BrokerConfig,
+    pages: BrokerPages,
+    background: &Shutdown,
+) -> Result<Option<SocketAddr>, Error> {
+    background.spawn(pages.parts.metrics.clone().forget_idle_names(background.clone()));
+    let Some(address) = &config.http_listen else { return Ok(None) };
+    let bound = TcpListener::bind(address).await.map_err(|error| {
+        let text = format!("cannot listen on {address} for monitoring: {error}");
+        Error::Listen(std::io::Error::new(error.kind(), text))
+    })?;
+    let limits = ConnectionLimits {
+        connections_max: HTTP_CONNECTIONS_MAX,
+        connections_per_ip_max: HTTP_CONNECTIONS_MAX,
+        loopback_reserve: 0,
+    };
+    let listener = Listener::new(bound, limits, LimitKeys::NONE);
+    let address = listener.local_addr().map_err(Error::Listen)?;
+    let access = HttpAccess::new(config.access.http_token.clone(), address, &pages.protected_mode);
+    background.spawn(ottla_common::http::serve(
+        listener,
+        Arc::new(pages),
+        access,
+        background.clone(),
+    ));
+    Ok(Some(address))
+}

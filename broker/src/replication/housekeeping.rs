@@ -1,0 +1,84 @@
+//! The periodic work on a broker's logs: retention, checkpoints, and the comparison of clocks that
+//! retention by age depends on.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_common::clock::wall_time_ms;
+use ottla_common::coordination::client::Client;
+use ottla_common::shutdown::Shutdown;
+use ottla_common::tasks;
+use ottla_metadata::config::broker::LogsConfig;
+use ottla_metadata::limits::CLOCK_COMPARISON_INTERVAL;
+use ottla_storage::trusted_clock::TrustedClock;
+use tokio::time::MissedTickBehavior;
+use tracing::{debug, warn};
+
+use super::replica_manager::ReplicaManager;
+
+const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(1);
+
+pub fn start(
+    replicas: &Arc<ReplicaManager>,
+    config: &LogsConfig,
+    client: &Client,
+    background: &Shutdown,
+) {
+    let checkpoint_interval = Duration::from_millis(config.log_flush_offset_checkpoint_interval_ms);
+    background.spawn(maintain_logs(replicas.clone(), checkpoint_interval, background.clone()));
+    let clock = Arc::clone(replicas.logs().clock());
+    background.spawn(compare_clocks(client.clone(), clock, background.clone()));
+}
+
+/// Compares this machine's clock with those of the coordinators and other brokers. Data is deleted
+/// by age only while it agrees with most of them.
+async fn compare_clocks(client: Client, clock: Arc<TrustedClock>, shutdown: Shutdown) {
+    let mut rounds = tokio::time::interval(CLOCK_COMPARISON_INTERVAL);
+    rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            () = shutdown.stopped() => return,
+            _ = rounds.tick() => {}
+        }
+        match client.compare_clocks(wall_time_ms()).await {
+            Ok(others) => clock.compare(&others),
+            Err(error) => {
+                debug!(%error, "cannot compare this machine's clock with the coordinators'")
+            }
+        }
+    }
+}
+
+/// Applies retention, removes deleted files and writes checkpoints.
+async fn maintain_logs(
+    replicas: Arc<ReplicaManager>,
+    checkpoint_interval: Duration,
+    shutdown: Shutdown,
+) {
+    let mut rounds = tokio::time::interval(HOUSEKEEPING_INTERVAL);
+    let mut checkpointed_at = tokio::time::Instant::now();
+    loop {
+        tokio::select! {
+            () = shutdown.stopped() => return,
+            _ = rounds.tick() => {}
+        }
+        let replicas = replicas.clone();
+        let is_checkpoint_due = checkpointed_at.elapsed() >= checkpoint_interval;
+        if is_checkpoint_due {
+            checkpointed_at = tokio::time::Instant::now();
+        }
+        let round = tasks::spawn_blocking(move || {
+            // Only leaders apply retention; followers delete what their leader has deleted.
+            replicas.all().iter().for_each(|partition| partition.take_retention_role());
+            replicas.logs().housekeeping(wall_time_ms());
+            // Flushes records that no client waits for, so that the high watermark can pass them.
+            replicas.all().iter().for_each(|partition| partition.flush_tail());
+            if is_checkpoint_due {
+                replicas.logs().checkpoint();
+            }
+        });
+        if let Err(error) = round.await {
+            warn!(%error, "log housekeeping failed");
+        }
+    }
+}
