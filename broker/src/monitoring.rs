@@ -116,7 +116,8 @@ impl Pages for BrokerPages {
             )
         });
         let problems = self.parts.problems.sentences();
-        full.chain(silence).chain(problems).chain(self.protected_mode.warning()).collect()
+        let logs = self.parts.replicas.logs().problems();
+        full.chain(logs).chain(silence).chain(problems).chain(self.protected_mode.warning()).collect()
     }
 
     fn readiness(&self) -> BoxFuture<'_, Result<(), String>> {

@@ -149,7 +149,7 @@ pub fn take_over(
     if found.is_empty() {
         return Ok(None);
     }
-    if mark.exists() {
+    if mark.try_exists().unwrap_or(true) {
         let (folder, mark) = (config.data_dir.clone(), mark.clone());
         return Err(unusable(Fault::StartedBefore { folder, mark }));
     }

@@ -27,7 +27,7 @@ for i in $(seq 100); do echo "item-$((i % 10))|$i"; done | "$ottla" produce pric
 "$ottla" coordinator create /shop open
 
 kill -9 "$server"
-if [ -e "$work/data/broker-1/journal-0" ]; then
+if compgen -G "$work/data/broker-1/journal[.-]?" >/dev/null; then
     # As after a power cut, the newest records are whole only in the journal.
     truncate --size -50 "$work"/data/broker-1/sales-*/*.log
 fi

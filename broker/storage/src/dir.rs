@@ -7,3 +7,4 @@ pub mod inventory;
 pub mod lock_files;
 pub mod log_dirs;
 pub mod open_options;
+pub mod ownership;

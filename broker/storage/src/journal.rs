@@ -14,6 +14,7 @@
 
 mod file;
 pub(super) mod format;
+mod lap_reader;
 pub(super) mod replay;
 
 use std::collections::{HashMap, VecDeque};
@@ -159,7 +160,7 @@ impl Journal {
             lap.position += size;
             outcome.is_on_disk = written.is_ok();
             if let Err(error) = written {
-                // Replay would stop at this commit, so none may follow it.
+                // Replay takes an invalid commit for damage if another one follows it.
                 laps.end_current();
                 self.pause(&mut laps, &error);
             }
@@ -252,13 +253,11 @@ impl Journal {
         let _maintaining = self.maintaining.lock();
         let mut laps = self.laps.lock();
         (laps.spare, laps.has_files, laps.is_paused) = (Vec::new(), false, true);
-        self.remove_files()
+        self.remove_files(&self.present(&file::FILES)?)
     }
 
-    fn remove_files(&self) -> Result<(), StorageError> {
-        let paths = file::paths(&self.dir);
-        let present: Vec<_> = paths.iter().filter(|path| self.file_system.exists(path)).collect();
-        for path in &present {
+    fn remove_files(&self, present: &[PathBuf]) -> Result<(), StorageError> {
+        for path in present {
             self.file_system.remove(path).map_err(StorageError::io("remove", path))?;
         }
         if !present.is_empty() {

@@ -15,13 +15,18 @@
 //! | `replication-offset-checkpoint` | high watermarks | [`dir_checkpoints`] |
 //! | `log-start-offset-checkpoint` | log starts inside a segment | [`dir_checkpoints`] |
 //! | `cleaner-offset-checkpoint` | how far logs are compacted | [`dir_checkpoints`] |
-//! | `segments-at-shutdown` | the segments that a clean stop left | `inventory` |
+//! | `segment-inventory` | the files of all logs at the last checkpoint | `inventory` |
 //! | `directory-generation` | tells the directory from an older copy | [`generation`] |
-//! | `journal-0`, `journal-1` | recent batches of all logs; none after a clean stop | `journal` |
+//! | `journal.a`, `journal.b` | recent batches of all logs; none after a clean stop | `journal` |
+//! | `journal.pending` | batches of logs that a replay could not write to | `journal` |
+//! | `journal.damaged`, `journal.kept` | a damaged journal file, for operators | `journal` |
+//! | `adopted-from-kafka` | made by an operator: Kafka's logs may be opened | `ownership` |
 //! | `<topic>-<partition>/` | a log | |
 //! | `<topic>-<partition>.<id>-delete/` | a deleted log, perhaps still read | [`log_manager`] |
 //! | `<topic>-<partition>.<id>-stray/` | another topic's log, kept | [`log_manager`] |
 //! | `<topic>-<partition>.<id>-future/` | a copy that is to replace a log | [`log_manager`] |
+//!
+//! Only the folder of a log has a name that ends in `-<number>`, so no topic collides with a file.
 //!
 //! In a **log's folder**, where `N` is the base offset of a segment in 20 digits:
 //!
@@ -34,7 +39,7 @@
 //! | `N.snapshot` | the producers as of offset N | [`producers`] |
 //! | `leader-epoch-checkpoint` | where each leader epoch begins | [`leader_epochs`] |
 //! | `partition.metadata` | the topic ID | [`checkpoints`] |
-//! | `missing-offsets` | records that the log has lost | [`checkpoints`] |
+//! | `missing-offsets` | records that the log has lost, or may have | [`checkpoints`] |
 //! | `*.damaged`, `*.kept` | what was taken out of a damaged log, for operators | `kept_files` |
 //! | `*.deleted`, `*.cleaned`, `*.swap`, `*.tmp` | temporary; see | [`temporary_files`] |
 //!
@@ -52,16 +57,17 @@
 //! Indexes, snapshots and epochs only repeat what the batches say. [`log::Log::prepare_checkpoint`]
 //! syncs them, after which the **recovery point** may be checkpointed; what lies before it is not
 //! read again after a crash. Behind it, [`recovery`] reads the batches, checks their CRCs, cuts the
-//! log where they stop being valid, and rebuilds the side files.
+//! log where they stop being valid, and rebuilds the side files. It also reads each segment whose
+//! files differ from the inventory.
 //!
 //! A failed sync takes the directory offline until the broker restarts, since it is unknown
 //! what it left on disk. A full disk does not: the append is refused and undone, and a warning is
 //! logged ([`disk_space`]).
 //!
-//! Invalid or missing bytes before the recovery point are damage, not an incomplete write. Such a
-//! log keeps everything that is intact and never assigns an offset twice: an empty batch takes the
-//! place of missing records, and `missing-offsets` names them until they were fetched from another
-//! replica.
+//! Invalid or missing bytes before the recovery point are damage, not an incomplete write, and so
+//! are changed bytes that intact batches follow. Such a log keeps everything that is intact and
+//! never assigns an offset twice: an empty batch takes the place of missing records, and
+//! `missing-offsets` names them until they were fetched from another replica.
 //!
 //! # Modules
 //!

@@ -497,7 +497,8 @@ impl Log {
         self.segments.deleted().remove_due(self.folder.file_system(), now_ms, delay_ms);
     }
 
-    /// Records that the log has lost, in order. Empty batches replace them.
+    /// Records that the log has lost, in order. Empty batches replace them. An empty range says
+    /// that the log may have lost its end.
     pub fn missing_offsets(&self) -> Vec<OffsetRange> {
         self.missing.lock().clone()
     }
@@ -505,7 +506,8 @@ impl Log {
     /// Whether the log has lost all records that it once had, and has no new ones.
     pub fn has_lost_all(&self) -> bool {
         let (missing, offsets) = (self.missing.lock(), self.offsets());
-        missing.iter().any(|range| range.first <= offsets.start && range.next >= offsets.end)
+        let mut lost = missing.iter().filter(|range| range.first < range.next);
+        lost.any(|range| range.first <= offsets.start && range.next >= offsets.end)
     }
 
     /// Truncates a log that lacks records, so that they are fetched from the leader again. The

@@ -8,6 +8,7 @@ pub mod lifecycle;
 pub mod loading;
 pub mod log_copy;
 pub mod movements;
+mod problems;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -15,6 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use loading::LoadedDir;
+use ottla_common::problems::Problems;
 use ottla_common::types::{TopicPartition, Uuid};
 use parking_lot::{Mutex, RwLock};
 use tracing::{error, info, warn};
@@ -25,8 +27,8 @@ use super::error::StorageError;
 use super::log::Log;
 pub use super::log_manager_config::LogManagerConfig;
 use super::trusted_clock::TrustedClock;
-use crate::dir::completed_moves;
 use crate::dir::log_dirs::LogDir;
+use crate::dir::{completed_moves, ownership};
 use crate::flush::flusher::Flusher;
 
 /// Called once when a directory fails, on a thread of its own, with the partitions in it.
@@ -42,6 +44,8 @@ struct Logs {
     preferred: BTreeMap<TopicPartition, PathBuf>,
     /// Logs that could not be opened, and why.
     damaged: BTreeMap<TopicPartition, String>,
+    /// Logs whose last creation failed, and why.
+    uncreated: BTreeMap<TopicPartition, String>,
     /// Folders of logs that no topic owns. They are kept and not served.
     stray: Vec<PathBuf>,
     deleted: Vec<DeletedFolder>,
@@ -66,6 +70,8 @@ pub struct LogManager {
     flusher: Flusher,
     /// The threads that compact logs. `None` until `open` starts them, and after the logs close.
     cleaner: Mutex<Option<Cleaner>>,
+    /// Periodic work that failed the last time.
+    background: Problems,
     producer_id_expiration_ms: AtomicI64,
     listener: RwLock<Option<FailureListener>>,
     was_clean_start: bool,
@@ -83,6 +89,8 @@ impl LogManager {
     /// # Errors
     /// If no directory can be used, or one belongs to another broker, cluster or process.
     pub fn open(config: LogManagerConfig, now_ms: i64) -> Result<Arc<Self>, StorageError> {
+        ownership::refuse_foreign(&config.file_system, &config.dirs)?;
+        let background = Problems::default();
         let mut opened = Vec::new();
         for path in &config.dirs {
             match loading::open_dir(&config, path) {
@@ -90,6 +98,8 @@ impl LogManager {
                 // The broker starts without it, as it would continue if the disk failed later.
                 Err(error @ StorageError::Io { .. }) if config.dirs.len() > 1 => {
                     error!(directory = %path.display(), %error, "cannot use a log directory");
+                    let key = format!("directory/{}", path.display());
+                    background.set(&key, format!("a log directory is offline: {error}"));
                 }
                 Err(error) => return Err(error),
             }
@@ -117,6 +127,7 @@ impl LogManager {
             changing: Mutex::new(()),
             flusher,
             cleaner: Mutex::new(None),
+            background,
             producer_id_expiration_ms,
             listener: RwLock::new(None),
             was_clean_start,
@@ -133,33 +144,45 @@ impl LogManager {
                 }
             }));
         }
-        *manager.cleaner.lock() = Some(manager.start_cleaner(manager.config.cleaner)?);
+        *manager.cleaner.lock() = Some(manager.new_cleaner(manager.config.cleaner));
+        manager.keep_cleaner_running();
         // After another crash, recovery need not read all of this again.
         manager.checkpoint();
         Ok(manager)
     }
 
-    fn start_cleaner(self: &Arc<Self>, config: CleanerConfig) -> Result<Cleaner, StorageError> {
+    fn new_cleaner(self: &Arc<Self>, config: CleanerConfig) -> Cleaner {
         let weak = Arc::downgrade(self);
         let logs = move || weak.upgrade().map(|manager| manager.logs()).unwrap_or_default();
-        Cleaner::start(config, Box::new(logs), Arc::clone(&self.config.clock))
-            .map_err(StorageError::io("start cleaner threads for", Path::new("log.dirs")))
+        Cleaner::new(config, Box::new(logs), Arc::clone(&self.config.clock))
+    }
+
+    /// Starts the cleaner's threads that are not running. Housekeeping calls this again.
+    fn keep_cleaner_running(&self) {
+        let Some(started) = self.cleaner.lock().as_ref().map(Cleaner::start_threads) else { return };
+        match started {
+            Ok(()) => drop(self.background.clear("cleaner")),
+            Err(error) => {
+                let sentence = format!("cannot start the threads that compact logs: {error}");
+                if self.background.set("cleaner", &sentence) {
+                    error!("{sentence}; trying again every second");
+                }
+            }
+        }
     }
 
     /// Replaces the cleaner's threads. A pass in progress is aborted and started again.
-    ///
-    /// # Errors
-    /// If the operating system refuses a thread; then nothing is compacted.
-    pub fn set_cleaner_config(self: &Arc<Self>, config: CleanerConfig) -> Result<(), StorageError> {
+    pub fn set_cleaner_config(self: &Arc<Self>, config: CleanerConfig) {
         let mut cleaner = self.cleaner.lock();
         let Some(before) = cleaner.as_ref().filter(|before| before.config() != config) else {
-            return Ok(());
+            return;
         };
         // Two sets of threads could choose the same log.
         before.stop();
-        *cleaner = Some(self.start_cleaner(config)?);
+        *cleaner = Some(self.new_cleaner(config));
+        drop(cleaner);
         info!(?config, "changed the config of the log cleaner");
-        Ok(())
+        self.keep_cleaner_running();
     }
 
     /// The number of threads that compact logs.

@@ -3,10 +3,13 @@
 //!
 //! What lies before the recovery point was on disk. Invalid or missing batches there are damage,
 //! not an incomplete write, and everything else is kept (see [`damage`]). Side files (indexes,
-//! epochs, snapshots) only repeat what the batches say, and are rebuilt if they are damaged.
+//! epochs, snapshots) only repeat what the batches say. They are rebuilt unless the directory's
+//! inventory vouches for them ([`expected`]); without an inventory, unless they are plausible.
 
 mod damage;
+mod expected;
 mod indexes;
+mod invalid_bytes;
 mod unchecked;
 
 use std::cell::RefCell;
@@ -14,6 +17,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use expected::Expected;
 use ottla_common::types::{TopicId, TopicPartition};
 use ottla_protocol::record_batch::BatchHeader;
 use tracing::{debug, info, warn};
@@ -23,13 +27,12 @@ use super::log::{LoadedLog, Log};
 use super::log_config::LogConfig;
 use super::offsets::LogOffsets;
 use super::segment::{Segment, segment_file};
-use crate::dir::inventory::KnownSegment;
 use crate::dir::log_dirs::LogDir;
 use crate::dir::open_options::OpenOptions;
 use crate::disk::files::{FileSystem, Syncing};
 use crate::formats::checkpoints::{
     Content, MISSING_OFFSETS_FILE, OffsetRange, PARTITION_METADATA_FILE, read_epochs,
-    read_missing_offsets, read_topic_id, write_missing_offsets,
+    read_missing_offsets, read_topic_id, write_missing_offsets, write_topic_id,
 };
 use crate::formats::leader_epochs::LeaderEpochs;
 use crate::log::folder::LogFolder;
@@ -68,13 +71,23 @@ pub(super) fn open_in(
     if is_new {
         file_system.create_folder(&folder).map_err(StorageError::io("create", &folder))?;
     }
+    dir.note_folder(&folder);
+    let stored_id = read_topic_id(file_system, &folder)?;
+    let expected = dir.inventory().known(&topic_partition).map(|known| {
+        let topic_id = if let Content::Found(id) = stored_id { Some(id) } else { None };
+        Expected::new(known, dir.inventory().is_exact(), topic_id, &options)
+    });
+    // A folder that is gone takes everything with it; the recovery point tells how much.
+    let expected = expected.filter(|_| !is_new);
+    let options = expected.as_ref().map_or(options, |expected| expected.complete(options));
     let recover = |options| {
         let recovery = Recovery {
             file_system: file_system.clone(),
             folder: &folder,
             config: &config,
             options,
-            known_segments: dir.known_segments(&topic_partition),
+            expected: expected.as_ref(),
+            stored_id: &stored_id,
             missing: RefCell::default(),
         };
         recovery.run(is_new)
@@ -109,8 +122,10 @@ struct Recovery<'a> {
     folder: &'a Path,
     config: &'a LogConfig,
     options: OpenOptions,
-    /// The segments that a clean stop left, if that is known.
-    known_segments: Vec<KnownSegment>,
+    /// `None` if the directory has no inventory.
+    expected: Option<&'a Expected>,
+    /// The content of `partition.metadata`.
+    stored_id: &'a Content<TopicId>,
     /// Records that the log has lost.
     missing: RefCell<Vec<OffsetRange>>,
 }
@@ -120,13 +135,12 @@ impl Recovery<'_> {
         self.missing.replace(self.known_missing()?);
         let contents = temporary_files::resolve(&self.file_system, self.folder)?;
         let mut segments = self.open_segments(&contents)?;
+        self.note_removed_start(&contents)?;
         let (file_system, folder) = (self.file_system.clone(), self.folder.to_owned());
         let mut snapshots = SnapshotFiles::new(file_system, folder, contents.snapshots);
         let stored_epochs = self.load_epochs(&segments)?;
         let mut epochs = stored_epochs.epochs.clone();
-        // Three passes: repair segments that differ from what a clean stop left, take those before
-        // the recovery point as they are, and read the rest.
-        self.compare_with_known(&segments, &epochs)?;
+        // Two passes: take the segments before the recovery point as they are, and read the rest.
         let first_unchecked = self.adopt_checked(&segments, &mut snapshots)?;
         let mut producers =
             self.read_unchecked(&mut segments, first_unchecked, &mut snapshots, &mut epochs)?;
@@ -137,6 +151,9 @@ impl Recovery<'_> {
 
         let Bounds { start, end } =
             self.settle_bounds(&mut segments, &mut producers, &mut snapshots, &epochs)?;
+        if self.options.is_journal_damaged {
+            self.note_doubtful_end(end)?;
+        }
         let has_new_files = is_new || segments.is_empty() || may_be_unsynced;
         self.add_active_segment(&mut segments, end)?;
         // Each segment keeps its snapshot, as rolling makes them, and so does the log's end.
@@ -155,7 +172,7 @@ impl Recovery<'_> {
             epochs,
             epochs_are_dirty,
             offsets,
-            missing: self.forget_missing_before(start)?,
+            missing: self.forget_outdated_missing(start, end)?,
         };
         Ok(Recovered { topic_id: self.load_topic_id(start == end)?, has_new_files, log })
     }
@@ -226,13 +243,13 @@ impl Recovery<'_> {
         }
     }
 
-    /// Forgets missing records before the log's start, which would be deleted by now. Returns the
-    /// others.
-    fn forget_missing_before(&self, start: i64) -> Result<Vec<OffsetRange>, StorageError> {
+    /// Forgets missing records before the log's start, which would be deleted by now, and a doubt
+    /// about an end that the log has since grown past. Returns the others.
+    fn forget_outdated_missing(&self, start: i64, end: i64) -> Result<Vec<OffsetRange>, StorageError> {
         let mut missing = self.missing.take();
         let count = missing.len();
         // A range that ends right at the start stays: it marks a log that has lost all its records.
-        missing.retain(|range| range.next >= start);
+        missing.retain(|range| range.next >= if range.first < range.next { start } else { end });
         if missing.len() < count {
             write_missing_offsets(&self.file_system, self.folder, &missing)?;
         }
@@ -240,14 +257,24 @@ impl Recovery<'_> {
     }
 
     fn load_topic_id(&self, is_empty: bool) -> Result<Option<TopicId>, StorageError> {
-        match read_topic_id(&self.file_system, self.folder)? {
-            Content::Found(topic_id) => Ok(Some(topic_id)),
-            Content::Missing => Ok(None),
+        let path = self.folder.join(PARTITION_METADATA_FILE);
+        match (self.stored_id, self.expected.and_then(Expected::topic_id)) {
+            (Content::Found(topic_id), _) => Ok(Some(*topic_id)),
+            (_, Some(topic_id)) => {
+                warn!(file = %path.display(), %topic_id, "restoring the topic ID from the inventory");
+                write_topic_id(&self.file_system, self.folder, topic_id)?;
+                let synced = self.file_system.open(&path).and_then(|file| file.sync_data());
+                synced.map_err(StorageError::io("flush", &path))?;
+                Ok(Some(topic_id))
+            }
+            (Content::Missing, None) => Ok(None),
             // The file is synced with the first records.
-            Content::Damaged(_) if is_empty => Ok(None),
-            Content::Damaged(what) => {
-                // Without the topic ID we cannot tell whose records these are.
-                let path = self.folder.join(PARTITION_METADATA_FILE);
+            (Content::Damaged(_), None) if is_empty => Ok(None),
+            (Content::Damaged(what), None) => {
+                let what = format!(
+                    "{what}, so the records may be those of an earlier topic of this name. Copy the \
+                     file from another partition of the topic, or remove it if they are not"
+                );
                 Err(StorageError::Corrupt { path, what })
             }
         }
@@ -258,7 +285,11 @@ impl Recovery<'_> {
             let now_ms = self.options.now_ms;
             let opened = Segment::open(&self.file_system, self.folder, base_offset, now_ms);
             let path = segment_file(self.folder, base_offset, ".log");
-            opened.map(Arc::new).map_err(StorageError::io("open", &path))
+            let segment = opened.map_err(StorageError::io("open", &path))?;
+            if self.expected.is_none() {
+                invalid_bytes::refuse_old_format(segment.file(), 0)?;
+            }
+            Ok(Arc::new(segment))
         };
         contents.base_offsets.iter().map(open).collect()
     }
@@ -272,18 +303,35 @@ impl Recovery<'_> {
         Ok(true)
     }
 
-    /// Reads the epochs from their file, or else from all batches.
+    /// Reads the epochs from their file as far as it is known to be right, and from the batches
+    /// behind that.
     fn load_epochs(&self, segments: &[Arc<Segment>]) -> Result<StoredEpochs, StorageError> {
         let folder = self.folder.display();
-        match read_epochs(&self.file_system, self.folder)? {
-            Content::Found(epochs) => return Ok(StoredEpochs { epochs, are_rebuilt: false }),
+        let (mut epochs, right_until) = match read_epochs(&self.file_system, self.folder)? {
+            Content::Found(epochs) => match self.expected.and_then(|it| it.vouches_until(&epochs)) {
+                Some(right_until) => (epochs, right_until),
+                None => return Ok(StoredEpochs { epochs, are_rebuilt: false }),
+            },
             Content::Missing if self.is_empty(segments)? => return Ok(StoredEpochs::default()),
-            // Usual after a crash: the file is first written by the next checkpoint.
-            Content::Missing => debug!(%folder, "rebuilding the missing leader epoch file"),
-            Content::Damaged(what) => info!(%folder, %what, "rebuilding the leader epoch file"),
-        }
-        let mut epochs = LeaderEpochs::default();
-        for segment in segments {
+            Content::Missing => {
+                // Usual after a crash: the file is first written by the next checkpoint.
+                debug!(%folder, "rebuilding the missing leader epoch file");
+                (LeaderEpochs::default(), 0)
+            }
+            Content::Damaged(what) => {
+                info!(%folder, %what, "rebuilding the leader epoch file");
+                (LeaderEpochs::default(), 0)
+            }
+        };
+        epochs.truncate_from_end(right_until);
+        let in_file = epochs.clone();
+        for (number, segment) in segments.iter().enumerate() {
+            let end_offset = segments.get(number + 1).map_or(i64::MAX, |next| next.base_offset());
+            // After a crash, the segments behind the recovery point are read later in any case.
+            let is_read_later = !self.options.was_clean && end_offset > self.options.recovery_point;
+            if end_offset <= right_until || is_read_later {
+                continue;
+            }
             let length = segment.file().length().map_err(segment.error("read"))?;
             let mut scan = BatchScan::new(segment.file(), 0, length, SEQUENTIAL_PIECE_BYTES);
             // Invalid batches are handled later.
@@ -291,14 +339,14 @@ impl Recovery<'_> {
                 note_epoch(&mut epochs, &batch.header);
             }
         }
-        Ok(StoredEpochs { epochs, are_rebuilt: true })
+        Ok(StoredEpochs { are_rebuilt: in_file != epochs, epochs })
     }
 }
 
 #[derive(Default)]
 struct StoredEpochs {
     epochs: LeaderEpochs,
-    /// The file was missing or damaged.
+    /// The batches have epochs that the file lacks.
     are_rebuilt: bool,
 }
 

@@ -6,6 +6,7 @@
 
 pub mod aborted_index;
 pub mod batch_scan;
+mod fingerprint;
 pub mod index_file;
 pub mod kept_files;
 pub mod known_batches;
@@ -88,6 +89,8 @@ pub struct Segment {
     known: Mutex<KnownBatches>,
     /// The indexes are on disk. The recovery point may not pass them before.
     indexes_synced: AtomicBool,
+    /// Kept while the segment is closed. Locked after `state`.
+    fingerprint: Mutex<Option<u32>>,
 }
 
 impl Segment {
@@ -120,6 +123,7 @@ impl Segment {
             state: RwLock::new(SegmentState::new(indexes, base_offset, now_ms)),
             known: Mutex::default(),
             indexes_synced: AtomicBool::new(false),
+            fingerprint: Mutex::default(),
         })
     }
 
@@ -172,6 +176,17 @@ impl Segment {
     pub fn activate(&self) -> io::Result<()> {
         self.indexes_synced.store(false, Ordering::Release);
         self.state.write().load()
+    }
+
+    /// A checksum of the files; `None` if the segment is active, or they cannot be read.
+    pub(crate) fn fingerprint(&self) -> Option<u32> {
+        let state = self.state.read();
+        if state.is_loaded() {
+            return None;
+        }
+        let mut known = self.fingerprint.lock();
+        *known = known.or_else(|| fingerprint::of(&self.file, &state).ok());
+        *known
     }
 
     /// The smallest offset that may be in the segment, which is named for it.
@@ -284,12 +299,24 @@ impl Segment {
             }
             (state.offset_index.lookup(offset)?, state.size)
         };
-        let mut scan =
-            BatchScan::new(&self.file, u64::from(start.position), size, LOOKUP_PIECE_BYTES);
-        while let Some(batch) = scan.next_batch()? {
+        let scan_from = |position| BatchScan::new(&self.file, position, size, LOOKUP_PIECE_BYTES);
+        let mut scan = scan_from(u64::from(start.position));
+        let mut next = scan.next_batch();
+        let is_misled = match &next {
+            Ok(Some(batch)) => batch.header.base_offset > start.offset,
+            Ok(None) | Err(ScanError::Invalid { .. }) => true,
+            Err(ScanError::Io(_)) => false,
+        };
+        if is_misled && start.position > 0 {
+            // A damaged entry of the index must not make a reader skip records.
+            scan = scan_from(0);
+            next = scan.next_batch();
+        }
+        while let Some(batch) = next? {
             if batch.header.last_offset() >= offset {
                 return Ok(Some(batch));
             }
+            next = scan.next_batch();
         }
         Ok(None)
     }
@@ -373,6 +400,7 @@ impl Segment {
     /// Completes the indexes and frees their memory, after the last append.
     pub fn seal(&self) -> io::Result<()> {
         let mut state = self.state.write();
+        *self.fingerprint.lock() = None;
         let max = state.max;
         state.time_index.entries_mut().load()?;
         // A restart takes the largest timestamp from the last entry, see `adopt`.

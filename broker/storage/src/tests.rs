@@ -1,6 +1,7 @@
 //! Logs as their users see them: what happens to a log, and what must hold afterwards.
 #![allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
+mod accidents;
 mod compaction;
 mod compaction_races;
 mod damage;
@@ -98,6 +99,7 @@ fn crashed(recovery_point: i64) -> OpenOptions {
         was_clean: false,
         recovery_point,
         known_end: 0,
+        is_journal_damaged: false,
         is_same_boot: false,
         recovery_point_is_lost: false,
         log_start_offset: 0,

@@ -13,6 +13,8 @@ use rustix::io::Errno;
 
 /// A file system. Changes to files and folders are durable only after a flush.
 pub trait FileSystem: fmt::Debug + Send + Sync {
+    /// True also if the path cannot be examined, so that the next call on it fails with the cause.
+    /// Otherwise a member would take data that it may not read for none.
     fn is_folder(&self, path: &Path) -> bool;
     /// Creates a folder. Its parent must exist.
     fn create_folder(&self, path: &Path) -> io::Result<()>;
@@ -60,7 +62,11 @@ pub struct SystemFiles;
 
 impl FileSystem for SystemFiles {
     fn is_folder(&self, path: &Path) -> bool {
-        path.is_dir()
+        match path.metadata() {
+            Ok(metadata) => metadata.is_dir(),
+            // A link may lead to a disk that is not mounted.
+            Err(error) => error.kind() != io::ErrorKind::NotFound || path.is_symlink(),
+        }
     }
 
     fn create_folder(&self, path: &Path) -> io::Result<()> {
@@ -161,6 +167,15 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
+
+    #[test]
+    fn a_folder_that_cannot_be_examined_is_not_missing() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("log");
+        assert!(!SystemFiles.is_folder(&path));
+        std::os::unix::fs::symlink(&path, &path).unwrap();
+        assert!(SystemFiles.is_folder(&path) && SystemFiles.list(&path).is_err());
+    }
 
     #[test]
     fn other_users_cannot_read_a_new_file() {

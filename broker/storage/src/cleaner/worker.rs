@@ -41,11 +41,8 @@ struct Shared {
 }
 
 impl Cleaner {
-    pub fn start(
-        config: CleanerConfig,
-        logs: LogSource,
-        trusted: Arc<TrustedClock>,
-    ) -> std::io::Result<Self> {
+    /// Nothing is compacted before [`Cleaner::start_threads`].
+    pub fn new(config: CleanerConfig, logs: LogSource, trusted: Arc<TrustedClock>) -> Self {
         let allowance = config.bytes_per_second_max.map(|bytes| Mutex::new(Allowance::new(bytes)));
         let shared = Arc::new(Shared {
             config,
@@ -57,13 +54,20 @@ impl Cleaner {
             clock: Clock::system(),
             trusted,
         });
-        let cleaner = Self { shared, threads: Mutex::default() };
-        for number in 0..config.threads {
-            let shared = cleaner.shared.clone();
+        Self { shared, threads: Mutex::default() }
+    }
+
+    /// Starts the threads that are missing: all at first, later those that could not be started or
+    /// have panicked.
+    pub fn start_threads(&self) -> std::io::Result<()> {
+        let mut threads = self.threads.lock();
+        threads.retain(|thread| !thread.is_finished());
+        for number in threads.len()..self.shared.config.threads {
+            let shared = self.shared.clone();
             let builder = std::thread::Builder::new().name(format!("log-cleaner-{number}"));
-            cleaner.threads.lock().push(builder.spawn(move || shared.run())?);
+            threads.push(builder.spawn(move || shared.run())?);
         }
-        Ok(cleaner)
+        Ok(())
     }
 
     pub fn config(&self) -> CleanerConfig {
@@ -189,6 +193,10 @@ fn choose(logs: &[Arc<Log>], now_ms: i64) -> Option<(Arc<Log>, Cleanable)> {
 
 fn report(log: &Log, result: Result<Cleaned, CleanError>, took_ms: u64) {
     let name = log.topic_partition();
+    log.cleaning().set_last_error(match &result {
+        Err(CleanError::Storage(error)) => Some(error.to_string()),
+        _ => None,
+    });
     match result {
         Ok(done) => info!(
             log = %name, up_to = done.end_offset, keys = done.keys, took_ms,
@@ -204,5 +212,30 @@ fn report(log: &Log, result: Result<Cleaned, CleanError>, took_ms: u64) {
             log.cleaning().set_uncleanable(what);
         }
         Err(CleanError::Storage(error)) => warn!(log = %name, %error, "compaction failed"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+    use std::sync::mpsc;
+
+    use super::*;
+
+    #[test]
+    fn a_thread_that_is_missing_is_started_again() {
+        let (looked, has_looked) = mpsc::channel();
+        let is_first = AtomicBool::new(true);
+        let logs = move || {
+            assert!(!is_first.swap(false, Ordering::AcqRel), "the first thread ends here");
+            let _ = looked.send(());
+            Vec::new()
+        };
+        let config = CleanerConfig { threads: 1, ..CleanerConfig::default() };
+        let cleaner = Cleaner::new(config, Box::new(logs), Arc::default());
+        while has_looked.recv_timeout(Duration::from_millis(10)).is_err() {
+            cleaner.start_threads().unwrap();
+        }
+        assert_eq!(cleaner.threads.lock().len(), 1);
     }
 }

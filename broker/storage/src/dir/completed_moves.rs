@@ -24,6 +24,11 @@ pub(crate) fn mark_complete(file_system: &FileSystem, folder: &Path) -> Result<(
     written.map_err(StorageError::io("write", &path))
 }
 
+/// Whether a copy may be the one that counts.
+pub(crate) fn may_be_complete(file_system: &FileSystem, folder: &Path) -> bool {
+    file_system.exists(&folder.join(COMPLETE_FILE))
+}
+
 pub(crate) fn remove_mark(file_system: &FileSystem, folder: &Path) -> Result<(), StorageError> {
     let path = folder.join(COMPLETE_FILE);
     file_system.remove(&path).map_err(StorageError::io("remove", &path))?;
@@ -55,7 +60,8 @@ pub(crate) fn finish_all(
             let Some(partition) = partition.or_else(|| parse_folder(&entry.name)) else {
                 continue;
             };
-            if !entry.is_folder || !file_system.exists(&copy.join(COMPLETE_FILE)) {
+            // A folder that cannot be read is reported when its log is opened.
+            if !entry.is_folder || !file_system.is_file(&copy.join(COMPLETE_FILE)).unwrap_or(false) {
                 continue;
             }
             info!(log = %partition, "finishing the move to another directory");

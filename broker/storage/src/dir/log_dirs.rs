@@ -15,7 +15,7 @@ use tracing::{error, warn};
 
 use super::dir_checkpoints::CheckpointFiles;
 use super::generation::Generation;
-use super::inventory::{self, Inventory, KnownSegment};
+use super::inventory::Inventory;
 use super::open_options::OpenOptions;
 use crate::disk::disk_space::DiskSpace;
 use crate::disk::files::{FileSystem, Syncing};
@@ -40,9 +40,8 @@ pub struct LogDir {
     on_failure: OnceLock<FailureHook>,
     checkpoints: CheckpointFiles,
     generation: Generation,
-    /// The segments that each log had at the last clean stop. Opening a log compares its files with
-    /// them to detect missing or shortened segments. Empty once the start has opened all logs.
-    segments: Mutex<Inventory>,
+    /// What the logs consisted of at the last checkpoint.
+    inventory: Inventory,
     /// A log in it needs recovery at the next start.
     has_unclean: AtomicBool,
     /// The previous run closed all logs in it.
@@ -84,7 +83,7 @@ impl LogDir {
             on_failure: OnceLock::new(),
             checkpoints: CheckpointFiles::new(file_system.clone(), path),
             generation: Generation::read(file_system, path)?,
-            segments: Mutex::default(),
+            inventory: Inventory::new(file_system.clone(), path),
             has_unclean: AtomicBool::new(false),
             was_clean: AtomicBool::new(false),
             lock: Mutex::new(Some(lock)),
@@ -115,8 +114,8 @@ impl LogDir {
     /// Writes `meta.properties`, if that changes anything.
     pub fn set_properties(&self, properties: MetaProperties) -> Result<(), StorageError> {
         let mut current = self.properties.lock();
-        if *current != properties || !self.path.join(crate::formats::meta_properties::FILE).exists()
-        {
+        let path = self.path.join(crate::formats::meta_properties::FILE);
+        if *current != properties || !self.file_system.exists(&path) {
             properties.write(&self.file_system, &self.path)?;
             *current = properties;
         }
@@ -202,6 +201,21 @@ impl LogDir {
         self.volume_bytes().map_or(0, |(_, free_bytes)| free_bytes)
     }
 
+    /// After a log could not be opened or created. That concerns this log alone: if the disk has
+    /// failed, the next flush or checkpoint takes the directory offline.
+    pub(crate) fn note_unopened(self: &Arc<Self>, error: &StorageError) {
+        if error.is_shortage() {
+            self.fail_unless_shortage(error);
+        }
+    }
+
+    /// See [`Volume::note_folder`].
+    pub(crate) fn note_folder(&self, folder: &Path) {
+        if let Some(volume) = &self.volume {
+            volume.note_folder(folder);
+        }
+    }
+
     /// How to sync this many logs that were written to.
     pub(crate) fn syncing(&self, logs: usize) -> Syncing {
         Volume::syncing(self.volume.as_deref(), logs)
@@ -250,18 +264,15 @@ impl LogDir {
     }
 
     /// Whether the last run ended cleanly. Removes the mark, which only the next clean stop writes
-    /// again. The segments that the stop recorded are kept until [`LogDir::forget_segments`].
+    /// again, and loads the inventory.
     pub fn take_clean_shutdown(&self) -> Result<bool, StorageError> {
         let path = self.path.join(CLEAN_SHUTDOWN_FILE);
         let mark = self.file_system.read(&path).map_err(StorageError::io("read", &path))?;
-        let was_clean = mark.is_some();
-        // Other programs may leave an empty file.
-        let shutdown_epoch = mark.map(|mark| broker_epoch_of(&mark).unwrap_or(-1));
-        *self.segments.lock() = inventory::take(&self.file_system, &self.path, shutdown_epoch)?;
-        if was_clean {
-            // A journal next to the mark is outdated: another program has used the directory since.
-            // Only the mark shows that, so the journal must be removed first.
-            self.journal.discard()?;
+        // Our own clean stop leaves no journal. A program that does not know it has left the mark.
+        let was_clean = mark.is_some() && !self.journal.is_left_over()?;
+        let shutdown_epoch = mark.as_deref().and_then(broker_epoch_of);
+        self.inventory.load(shutdown_epoch.filter(|_| was_clean))?;
+        if mark.is_some() {
             self.file_system.remove(&path).map_err(StorageError::io("remove", &path))?;
             let synced = self.file_system.sync_folder(&self.path);
             synced.map_err(StorageError::io("flush", &self.path))?;
@@ -270,17 +281,8 @@ impl LogDir {
         Ok(was_clean)
     }
 
-    /// The segments that a log had when it was closed cleanly; none if that is unknown.
-    pub(crate) fn known_segments(&self, topic_partition: &TopicPartition) -> Vec<KnownSegment> {
-        self.segments.lock().get(topic_partition).cloned().unwrap_or_default()
-    }
-
-    /// Drops the list of segments from the last clean stop, in memory and on disk, once all logs
-    /// are open. From then on segments change, and a log that is opened later (after a move, or for
-    /// a recreated topic) would seem to have lost records if it were compared with the list.
-    pub(crate) fn forget_segments(&self) -> Result<(), StorageError> {
-        self.segments.lock().clear();
-        inventory::forget(&self.file_system, &self.path)
+    pub(crate) fn inventory(&self) -> &Inventory {
+        &self.inventory
     }
 
     /// What [`LogDir::take_clean_shutdown`] found.

@@ -18,6 +18,9 @@ use super::open_files::{OpenFiles, Slot};
 /// Linux's `IOV_MAX`: one `pwritev` call takes no more buffers.
 const BUFFERS_PER_WRITE_MAX: usize = 1024;
 
+/// A disk writes this much as a whole or not at all.
+pub(crate) const SECTOR_BYTES: usize = 512;
+
 /// When written files are synced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Syncing {
@@ -169,8 +172,19 @@ impl FileSystem {
         }
     }
 
+    /// False only if there is no such name. A path that cannot be examined counts as present, so
+    /// that the next call on it fails with the cause.
     pub fn exists(&self, path: &Path) -> bool {
-        path.exists()
+        !path.symlink_metadata().is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+    }
+
+    /// False for a folder and if there is no such name; any other failure is an error.
+    pub fn is_file(&self, path: &Path) -> io::Result<bool> {
+        match path.metadata() {
+            Ok(metadata) => Ok(metadata.is_file()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+            Err(error) => Err(error),
+        }
     }
 
     /// When a file was last modified, in milliseconds since 1970.
@@ -186,7 +200,8 @@ impl FileSystem {
         OpenOptions::new().write(true).open(path)?.set_modified(UNIX_EPOCH + since_epoch)
     }
 
-    /// The entries of a folder, by name.
+    /// The entries of a folder, by name. Follows symbolic links. One that leads nowhere counts as a
+    /// folder, whose disk may not be mounted.
     pub fn list(&self, folder: &Path) -> io::Result<Vec<FolderEntry>> {
         self.before(FileOperation::List, folder)?;
         let mut entries = Vec::new();
@@ -198,7 +213,8 @@ impl FileSystem {
                 Err(error) => return Err(error),
             };
             if let Ok(name) = entry.file_name().into_string() {
-                let (is_folder, length) = (metadata.is_dir(), metadata.len());
+                let target = if metadata.is_symlink() { entry.path().metadata() } else { Ok(metadata) };
+                let (is_folder, length) = target.map_or((true, 0), |it| (it.is_dir(), it.len()));
                 entries.push(FolderEntry { name, is_folder, length });
             }
         }

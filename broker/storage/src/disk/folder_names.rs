@@ -1,5 +1,7 @@
 //! Names of folders in a log directory: `<topic>-<partition>` for a log, and
 //! `<topic>-<partition>.<id>-<suffix>` for one that is out of service. The ID makes them unique.
+//!
+//! No other name in a log directory may end in `-<number>`: some topic could need it.
 
 use std::path::{Path, PathBuf};
 
@@ -43,7 +45,9 @@ pub(crate) fn unique_folder(
 /// The partition whose log is in the folder of this name.
 pub(crate) fn parse_folder(name: &str) -> Option<TopicPartition> {
     let (topic, partition) = name.rsplit_once('-')?;
-    let is_number = !partition.is_empty() && partition.bytes().all(|byte| byte.is_ascii_digit());
+    // `t-01` is not the folder of `t-1`.
+    let is_number = partition.bytes().all(|byte| byte.is_ascii_digit())
+        && (partition == "0" || !partition.starts_with('0'));
     if topic.is_empty() || !is_number {
         return None;
     }
@@ -68,7 +72,7 @@ mod tests {
             parse_folder("__consumer_offsets-0"),
             Some(TopicPartition::new("__consumer_offsets", 0))
         );
-        for other in ["lost+found", "a", "a-", "-1", "a-b", "a-+1", "a-99999999999"] {
+        for other in ["lost+found", "a", "a-", "-1", "a-b", "a-+1", "a-01", "a-99999999999"] {
             assert_eq!(parse_folder(other), None, "{other}");
         }
     }

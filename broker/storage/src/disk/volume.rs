@@ -12,10 +12,12 @@
 
 use std::fs::File;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
+use tracing::info;
 
 use super::files::{DataFile, FileSystem, Syncing};
 use crate::error::StorageError;
@@ -37,6 +39,9 @@ pub struct Volume {
     /// One call at a time: of two concurrent callers, only one would get an error.
     syncing: Mutex<()>,
     has_failed: AtomicBool,
+    device: u64,
+    /// The folder of a log is on another device, which `syncfs` does not reach.
+    is_partial: AtomicBool,
 }
 
 impl Volume {
@@ -49,13 +54,27 @@ impl Volume {
         let file_system = file_system.clone();
         let (path, syncing, has_failed) =
             (path.to_owned(), Mutex::default(), AtomicBool::default());
-        let volume = Self { folder, path, file_system, syncing, has_failed };
+        let (device, is_partial) = (folder.metadata().ok()?.dev(), AtomicBool::default());
+        let volume = Self { folder, path, file_system, syncing, has_failed, device, is_partial };
         (is_new && FILE_SYSTEMS.contains(&kind)).then_some(volume)
+    }
+
+    /// To be called before a log's files are written. Its folder may be a symbolic link or a mount
+    /// point; then all logs sync their own files.
+    pub fn note_folder(&self, folder: &Path) {
+        if folder.metadata().is_ok_and(|metadata| metadata.dev() != self.device)
+            && !self.is_partial.swap(true, Ordering::AcqRel)
+        {
+            let folder = folder.display();
+            info!(%folder, "a log is on another disk than its directory: syncing each log by itself");
+        }
     }
 
     /// How to sync this many logs that were written to.
     pub fn syncing(volume: Option<&Self>, logs: usize) -> Syncing {
-        let is_possible = volume.is_some_and(|volume| !volume.has_failed.load(Ordering::Acquire));
+        let is_possible = volume.is_some_and(|volume| {
+            !volume.has_failed.load(Ordering::Acquire) && !volume.is_partial.load(Ordering::Acquire)
+        });
         if logs >= LOGS_MIN && is_possible { Syncing::Later } else { Syncing::Each }
     }
 
@@ -68,6 +87,9 @@ impl Volume {
         let _one_at_a_time = self.syncing.lock();
         if self.has_failed.load(Ordering::Acquire) {
             return Err(io::Error::other("something on this volume could not be written before"));
+        }
+        if self.is_partial.load(Ordering::Acquire) {
+            return Err(io::Error::other("the folder of a log is on another disk"));
         }
         let synced = self.file_system.sync_volume(&self.folder, &self.path);
         self.has_failed.store(synced.is_err(), Ordering::Release);

@@ -7,6 +7,11 @@
 //! next` for records that the log has lost, and `partition.metadata` has `version: 0` and
 //! `topic_id: <id>`.
 //!
+//! One wrong digit could delete records, so all but the epochs, which the inventory covers, get a
+//! CRC-32C where Kafka does not look. `partition.metadata` has it in a third line. The others allow
+//! no further line or word, so their last entry ends in 32 blanks: a space for each 0 bit and a tab
+//! for each 1 bit. Files of other programs have no CRC, and are taken as they are.
+//!
 //! Invalid content is returned as [`Content::Damaged`]; each caller decides what to do without it.
 
 use std::collections::BTreeMap;
@@ -14,6 +19,7 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use ottla_common::types::{TopicId, TopicPartition};
+use ottla_protocol::crc32c;
 
 use super::leader_epochs::{EpochEntry, LeaderEpochs};
 use crate::disk::files::{FileSystem, Syncing};
@@ -26,10 +32,14 @@ pub const CLEANER_FILE: &str = "cleaner-offset-checkpoint";
 pub const LEADER_EPOCH_FILE: &str = "leader-epoch-checkpoint";
 pub const PARTITION_METADATA_FILE: &str = "partition.metadata";
 
+/// Begins the third line of `partition.metadata`.
+pub(crate) const TOPIC_ID_CHECKSUM_KEY: &str = "ottla_checksum";
+
 /// Kafka ignores this file.
 pub const MISSING_OFFSETS_FILE: &str = "missing-offsets";
 
-/// The offsets from `first` up to, but not including, `next`.
+/// The offsets from `first` up to, but not including, `next`. Among missing offsets, an empty range
+/// says that the log may have had an unknown number of records from there on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OffsetRange {
     pub first: i64,
@@ -47,12 +57,33 @@ pub enum Content<T> {
 
 pub type CheckpointOffsets = BTreeMap<TopicPartition, i64>;
 
+fn checksum_blanks(text: &str) -> String {
+    let crc = crc32c::checksum(text.as_bytes());
+    (0..u32::BITS).map(|bit| if (crc >> bit) & 1 == 0 { ' ' } else { '\t' }).collect()
+}
+
+/// Adds the CRC to lines of version, count and entries, unless there are no entries.
+fn with_checksum(text: String) -> String {
+    let body = text.trim_end();
+    if body.lines().nth(2).is_none() { text } else { format!("{body}{}\n", checksum_blanks(body)) }
+}
+
+fn check_checksum(text: &str) -> Result<(), String> {
+    let body = text.trim_end();
+    let blanks = text.get(body.len()..).and_then(|end| end.strip_suffix('\n'));
+    match blanks.ok_or("its last line is incomplete")? {
+        blanks if blanks.len() < u32::BITS as usize || blanks == checksum_blanks(body) => Ok(()),
+        _ => Err("its checksum is wrong".to_owned()),
+    }
+}
+
 /// Reads the lines after version and count. Each must have `FIELDS` words.
 fn parse_lines<const FIELDS: usize, T>(
     content: &[u8],
     parse: impl Fn([&str; FIELDS]) -> Option<T>,
 ) -> Result<Vec<T>, String> {
     let text = std::str::from_utf8(content).map_err(|_| "it is not text".to_owned())?;
+    check_checksum(text)?;
     let mut lines = text.lines();
     match lines.next() {
         Some("0") => {}
@@ -93,7 +124,8 @@ fn read<T>(
     })
 }
 
-fn write(file_system: &FileSystem, path: &Path, text: &str) -> Result<(), StorageError> {
+fn write(file_system: &FileSystem, path: &Path, text: String) -> Result<(), StorageError> {
+    let text = with_checksum(text);
     file_system.write_atomically(path, text.as_bytes()).map_err(StorageError::io("write", path))
 }
 
@@ -118,7 +150,7 @@ pub fn write_offsets(
         let TopicPartition { topic, partition } = topic_partition;
         let _ = writeln!(text, "{topic} {partition} {offset}");
     }
-    write(file_system, path, &text)
+    write(file_system, path, text)
 }
 
 pub fn read_epochs(
@@ -182,7 +214,7 @@ pub fn write_missing_offsets(
     for OffsetRange { first, next } in missing {
         let _ = writeln!(text, "{first} {next}");
     }
-    write(file_system, &path, &text)
+    write(file_system, &path, text)
 }
 
 pub fn read_topic_id(
@@ -200,8 +232,15 @@ pub fn read_topic_id(
         }
         let id = value("topic_id").ok_or("it names no topic id")?;
         let id: TopicId = id.parse().map_err(|_| format!("{id:?} is no topic id"))?;
+        if value(TOPIC_ID_CHECKSUM_KEY).is_some_and(|stored| stored != checksum_of(id)) {
+            return Err("its checksum is wrong".to_owned());
+        }
         if id.is_zero() { Err("its topic id is zero".to_owned()) } else { Ok(id) }
     })
+}
+
+fn checksum_of(topic_id: TopicId) -> String {
+    format!("{:08x}", crc32c::checksum(&topic_id.0))
 }
 
 /// Does not sync the file. The first flush of the log does: many partitions are created at once.
@@ -210,7 +249,8 @@ pub fn write_topic_id(
     folder: &Path,
     topic_id: TopicId,
 ) -> Result<(), StorageError> {
-    let text = format!("version: 0\ntopic_id: {topic_id}\n");
+    let checksum = checksum_of(topic_id);
+    let text = format!("version: 0\ntopic_id: {topic_id}\n{TOPIC_ID_CHECKSUM_KEY}: {checksum}\n");
     let path = folder.join(PARTITION_METADATA_FILE);
     let aside = folder.join(format!("{PARTITION_METADATA_FILE}.tmp"));
     let write = || {
@@ -238,8 +278,18 @@ mod tests {
         ]);
         write_offsets(&files, &path, &offsets).unwrap();
         let text = std::fs::read_to_string(&path).unwrap();
-        assert_eq!(text, "0\n2\na.b-c 12 9223372036854775807\nb 0 7\n");
-        assert_eq!(read_offsets(&files, &path).unwrap(), Content::Found(offsets));
+        assert_eq!(text.trim_end(), "0\n2\na.b-c 12 9223372036854775807\nb 0 7");
+        assert_eq!(read_offsets(&files, &path).unwrap(), Content::Found(offsets.clone()));
+        for bit in 0..8 * text.len() {
+            let mut flipped = text.clone().into_bytes();
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            std::fs::write(&path, flipped).unwrap();
+            if let Content::Found(found) = read_offsets(&files, &path).unwrap() {
+                assert_eq!(found, offsets, "bit {bit}");
+            }
+        }
+        std::fs::write(&path, format!("{}\n", text.trim_end())).unwrap();
+        assert_eq!(read_offsets(&files, &path).unwrap(), Content::Found(offsets), "as Kafka's");
         for damaged in ["", "1\n0\n", "0\nx\n", "0\n2\na 0 1\n", "0\n1\na 0\n", "0\n1\na 0 1 2\n"] {
             std::fs::write(&path, damaged).unwrap();
             assert!(

@@ -10,11 +10,20 @@ use std::path::{Path, PathBuf};
 use super::format::{AlignedBuffer, BLOCK_BYTES, COMMIT_BYTES_MAX};
 use crate::disk::files::{DataFile, FileSystem};
 
-/// Kafka ignores these files.
-const FILE_NAMES: [&str; 2] = ["journal-0", "journal-1"];
+/// No partition's folder can have one of these names, which would end in `-<number>`. Kafka ignores
+/// the files.
+pub const FILES: [&str; 2] = ["journal.a", "journal.b"];
+/// The names that earlier versions use. They are replayed and never written.
+pub const EARLIER_FILES: [&str; 2] = ["journal-0", "journal-1"];
+/// The entries of logs that a replay could not write to.
+pub const PENDING_FILE: &str = "journal.pending";
+/// A copy of a damaged file, until all logs know that they may lack records.
+pub const DAMAGED_FILE: &str = "journal.damaged";
+/// The same afterwards, for operators.
+pub const KEPT_FILE: &str = "journal.kept";
 
 pub fn paths(dir: &Path) -> [PathBuf; 2] {
-    FILE_NAMES.map(|name| dir.join(name))
+    FILES.map(|name| dir.join(name))
 }
 
 #[derive(Debug)]

@@ -19,8 +19,8 @@
 //! | name, batches | | the log's folder; whole batches |
 //!
 //! A lap is one use of a file, which overwrites it from its start. So older commits lie behind the
-//! newest one. The file ends at the first commit that is invalid or belongs to another lap than the
-//! first. Records in older commits cannot pass for a commit, since producers do not know the salt.
+//! newest one. Only commits with the salt of the first one count, and none if the file begins with
+//! zeros. Records in older commits cannot pass for a commit, since producers do not know the salt.
 
 use std::io;
 
@@ -44,6 +44,15 @@ const CRC_COVERS_FROM: usize = 8;
 pub struct LapId {
     pub number: u64,
     pub salt: u64,
+}
+
+impl LapId {
+    /// The lap in the header of a commit, even if the rest of the header is invalid.
+    pub fn claimed_by(commit: &[u8]) -> Self {
+        let mut fields = commit.get(CRC_COVERS_FROM..).unwrap_or_default();
+        let mut field = || fields.try_get_u64().unwrap_or(0);
+        Self { number: field(), salt: field() }
+    }
 }
 
 /// Where the batches of an entry belong.

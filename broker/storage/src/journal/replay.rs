@@ -2,167 +2,254 @@
 //! Recovery then finds the files as if they had been synced. A crash during the replay does no
 //! harm: the journal is removed only when the segments are on disk.
 //!
+//! The entries of a log that cannot be written to move to `journal.pending`, and that log stays
+//! closed until a later start has replayed them. A damaged file is replayed as far as it is intact,
+//! and kept.
+//!
 //! Kafka, or a build without a journal, may have used the directory since the crash. So an entry is
-//! skipped if it lies before the log's recovery point, or if its segment is gone or conflicts with
-//! it.
+//! skipped if it lies before the log's recovery point, or if its segment conflicts with it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use ottla_common::types::{TopicId, Uuid};
+use ottla_common::types::{TopicId, TopicPartition, Uuid};
 use ottla_protocol::record_batch::BatchHeader;
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 
 use super::super::error::StorageError;
 use super::super::segment::segment_file;
-use super::format::{BLOCK_BYTES, COMMIT_HEADER_BYTES, CommitHeader, EntryPlace, LapId};
-use super::{Journal, file};
-use crate::disk::files::{DataFile, FileSystem};
+use super::file::{DAMAGED_FILE, EARLIER_FILES, FILES, KEPT_FILE, PENDING_FILE};
+use super::format::{CommitBuffer, EntryPlace, LapId};
+use super::lap_reader::LapReader;
+use super::Journal;
+use crate::disk::files::DataFile;
 use crate::disk::folder_names::parse_folder;
 use crate::disk::volume::sync_files;
 use crate::formats::checkpoints::{CheckpointOffsets, Content, read_topic_id};
 use crate::segment::batch_scan::{BatchScan, LOOKUP_PIECE_BYTES, ScanError};
 
+/// What the journal tells about the logs of its directory.
+#[derive(Debug, Default)]
+pub(crate) struct Replayed {
+    /// Offsets that logs had reached on disk.
+    pub ends: CheckpointOffsets,
+    /// Logs that still lack their entries, and why. They must not be opened.
+    pub failed: BTreeMap<TopicPartition, String>,
+    /// Entries are lost, and they may have belonged to any log. Call [`Journal::forget_damage`]
+    /// once each log has recorded that.
+    pub is_damaged: bool,
+}
+
 impl Journal {
+    /// Whether the last run left anything to replay.
+    pub fn is_left_over(&self) -> Result<bool, StorageError> {
+        let names = [[PENDING_FILE, DAMAGED_FILE], FILES, EARLIER_FILES].concat();
+        Ok(!self.present(&names)?.is_empty())
+    }
+
+    /// Those of the files that exist. A folder of an earlier name is the log of a topic.
+    pub(super) fn present(&self, names: &[&str]) -> Result<Vec<PathBuf>, StorageError> {
+        let mut present = Vec::new();
+        for path in names.iter().map(|name| self.dir.join(name)) {
+            if self.file_system.is_file(&path).map_err(StorageError::io("find", &path))? {
+                present.push(path);
+            }
+        }
+        Ok(present)
+    }
+
     /// Replays and removes the files that the last run left.
     ///
     /// # Errors
     /// If the disk fails. The files are kept for the next start.
-    pub fn replay(&self, recovery_points: &CheckpointOffsets) -> Result<(), StorageError> {
+    pub fn replay(&self, recovery_points: &CheckpointOffsets) -> Result<Replayed, StorageError> {
         let mut laps = Vec::new();
-        for path in file::paths(&self.dir).iter().filter(|path| self.file_system.exists(path)) {
-            let found = LapReader::open(&self.file_system, path);
-            laps.extend(found.map_err(StorageError::io("read", path))?);
+        // Oldest first. Files of both names are left by an earlier version that ran after this one.
+        for names in [[PENDING_FILE].as_slice(), &FILES, &EARLIER_FILES] {
+            let open = |path: &PathBuf| {
+                LapReader::open(&self.file_system, path).map_err(StorageError::io("read", path))
+            };
+            let mut found = self.present(names)?.iter().map(open).collect::<Result<Vec<_>, _>>()?;
+            found.sort_by_key(LapReader::lap_number);
+            laps.extend(found);
         }
-        // A lap is the commits in one file. The older goes first: an entry needs all bytes before
-        // it.
-        laps.sort_by_key(|lap| lap.id.number);
-        let mut replay = Replay { journal: self, recovery_points, segments: BTreeMap::new() };
+        let (segments, outcome) = (BTreeMap::new(), Replayed::default());
+        let mut replay = Replay { journal: self, recovery_points, segments, outcome };
         for lap in &laps {
-            lap.for_each_entry(|place, batches| replay.apply(place, batches))?;
+            lap.for_each_entry(|place, batches| {
+                replay.apply(place, batches);
+                Ok(())
+            })?;
         }
-        let files: Vec<&DataFile> = replay.segments.values().flatten().map(|it| &it.file).collect();
+        let files: Vec<&DataFile> = replay.segments.values().flat_map(|it| &it.file).collect();
         sync_files(self.volume.as_deref(), &files)?;
         if !files.is_empty() {
             info!(directory = %self.dir.display(), segments = files.len(), "replayed the journal");
         }
-        self.remove_files()
+        let mut outcome = replay.outcome;
+        self.retire_replayed(&laps, &outcome.failed.keys().map(ToString::to_string).collect())?;
+        outcome.is_damaged = !self.present(&[DAMAGED_FILE])?.is_empty();
+        Ok(outcome)
     }
 
-    /// Removes the files that lie beside the mark of a clean stop. Our own clean stop leaves none,
-    /// so another program has recovered the logs without them.
-    pub fn discard(&self) -> Result<(), StorageError> {
-        if file::paths(&self.dir).iter().any(|path| self.file_system.exists(path)) {
-            let directory = self.dir.display();
-            warn!(%directory, "removing a journal: another program has used the directory since");
-        }
-        self.remove_files()
-    }
-}
-
-struct LapReader {
-    id: LapId,
-    file: DataFile,
-}
-
-impl LapReader {
-    /// `None` if the file has no commits.
-    fn open(file_system: &FileSystem, path: &Path) -> io::Result<Option<Self>> {
-        let file = file_system.open(path)?;
-        Ok(header_at(&file, 0)?.map(|first| Self { id: first.lap, file }))
-    }
-
-    fn for_each_entry(
+    /// Removes the files, but keeps the entries for the folders in `failed`, and a damaged file.
+    fn retire_replayed(
         &self,
-        mut each: impl FnMut(&EntryPlace<'_>, &[u8]) -> Result<(), StorageError>,
+        laps: &[LapReader],
+        failed: &BTreeSet<String>,
     ) -> Result<(), StorageError> {
-        let unreadable = || StorageError::io("read", self.file.path());
-        let (mut position, mut commit) = (0, Vec::new());
-        while let Some(header) = header_at(&self.file, position).map_err(unreadable())?
-            && header.lap == self.id
-        {
-            commit.resize(header.size, 0);
-            let count = self.file.read_at(&mut commit, position).map_err(unreadable())?;
-            commit.truncate(count);
-            // A commit that is incomplete was not acknowledged.
-            let Some(entries) = header.entries(&commit) else { break };
-            entries.iter().try_for_each(|(place, batches)| each(place, batches))?;
-            position += header.size.next_multiple_of(BLOCK_BYTES) as u64;
+        let (pending, aside) = (self.dir.join(PENDING_FILE), format!("{PENDING_FILE}.tmp"));
+        let mut files: Vec<PathBuf> = laps.iter().map(|lap| lap.path().to_owned()).collect();
+        let damaged = laps.iter().find(|lap| lap.is_damaged()).map(LapReader::path);
+        if let Some(path) = damaged {
+            error!(
+                file = %path.display(),
+                "the journal is damaged: any log of its directory may lack its newest records"
+            );
+            // A copy, since a crash may make the next start need the intact entries again.
+            let content = self.file_system.read(path).map_err(StorageError::io("read", path))?;
+            let kept = self.dir.join(DAMAGED_FILE);
+            let written = self.file_system.write_atomically(&kept, &content.unwrap_or_default());
+            written.map_err(StorageError::io("write", &kept))?;
         }
-        Ok(())
+        if !failed.is_empty() {
+            let aside = self.dir.join(aside);
+            self.copy_entries(laps, failed, &aside)?;
+            let renamed = self.file_system.rename(&aside, &pending);
+            let synced = renamed.and_then(|()| self.file_system.sync_folder(&self.dir));
+            synced.map_err(StorageError::io("write", &pending))?;
+            files.retain(|path| *path != pending);
+        }
+        self.remove_files(&files)
     }
-}
 
-fn header_at(file: &DataFile, position: u64) -> io::Result<Option<CommitHeader>> {
-    let mut bytes = [0; COMMIT_HEADER_BYTES];
-    let count = file.read_at(&mut bytes, position)?;
-    Ok(bytes.get(..count).and_then(CommitHeader::parse))
+    /// Writes the entries for some folders to a file of their own, as one lap.
+    fn copy_entries(
+        &self,
+        laps: &[LapReader],
+        folders: &BTreeSet<String>,
+        path: &Path,
+    ) -> Result<(), StorageError> {
+        let unwritable = || StorageError::io("write", path);
+        let file = self.file_system.open(path).map_err(unwritable())?;
+        file.set_length(0).map_err(unwritable())?;
+        let salt = getrandom::u64().map_err(io::Error::other).map_err(unwritable())?;
+        let (mut commit, mut position) = (CommitBuffer::default(), 0);
+        for lap in laps {
+            lap.for_each_entry(|place, batches| {
+                if !folders.contains(place.folder_name) {
+                    return Ok(());
+                }
+                commit.clear();
+                // It fits, since it came from a commit.
+                commit.add(place, batches.len(), |room| {
+                    room.copy_from_slice(batches);
+                    Ok(())
+                })?;
+                let blocks = commit.seal(LapId { number: 1, salt });
+                file.write_all_at(blocks, position)?;
+                position += blocks.len() as u64;
+                Ok(())
+            })?;
+        }
+        file.sync_data().map_err(unwritable())
+    }
+
+    /// Renames the copy of a damaged file, so that later starts do not report it again.
+    pub fn forget_damage(&self) -> Result<(), StorageError> {
+        let from = self.dir.join(DAMAGED_FILE);
+        let renamed = self.file_system.rename(&from, &self.dir.join(KEPT_FILE));
+        renamed.map_err(StorageError::io("rename", &from))
+    }
 }
 
 struct Replay<'a> {
     journal: &'a Journal,
     recovery_points: &'a CheckpointOffsets,
-    /// By path; `None` if the segment does not exist.
-    segments: BTreeMap<PathBuf, Option<ReplayedSegment>>,
+    /// By path.
+    segments: BTreeMap<PathBuf, ReplayedSegment>,
+    outcome: Replayed,
 }
 
 struct ReplayedSegment {
-    file: DataFile,
+    /// `None` if the segment does not exist. Retention deletes without regard to the journal.
+    file: Option<DataFile>,
+    /// Of the log; zero if unknown.
     topic_id: TopicId,
     /// An entry did not fit, so the later ones do not either.
     is_skipped: bool,
 }
 
 impl Replay<'_> {
-    fn apply(&mut self, place: &EntryPlace<'_>, batches: &[u8]) -> Result<(), StorageError> {
-        let Some(topic_partition) = parse_folder(place.folder_name) else { return Ok(()) };
-        let recovery_point = self.recovery_points.get(&topic_partition);
-        if recovery_point.is_some_and(|offset| place.end_offset <= *offset) {
-            return Ok(());
+    fn apply(&mut self, place: &EntryPlace<'_>, batches: &[u8]) {
+        let Some(name) = parse_folder(place.folder_name) else { return };
+        let recovery_point = self.recovery_points.get(&name);
+        if recovery_point.is_some_and(|offset| place.end_offset <= *offset)
+            || self.outcome.failed.contains_key(&name)
+        {
+            return;
         }
+        match self.write(place, batches) {
+            Ok(true) => {
+                let end = self.outcome.ends.entry(name).or_default();
+                *end = place.end_offset.max(*end);
+            }
+            Ok(false) => {}
+            Err(error) => drop(self.outcome.failed.insert(name, error.to_string())),
+        }
+    }
+
+    /// Returns whether the batches belong to the log.
+    fn write(&mut self, place: &EntryPlace<'_>, batches: &[u8]) -> Result<bool, StorageError> {
         let folder = self.journal.dir.join(place.folder_name);
         let path = segment_file(&folder, place.base_offset, ".log");
         if !self.segments.contains_key(&path) {
-            let opened = ReplayedSegment::open(&self.journal.file_system, &folder, &path)?;
+            let opened = ReplayedSegment::open(self.journal, &folder, &path)?;
             self.segments.insert(path.clone(), opened);
         }
-        // Retention deletes segments without regard to the journal.
-        let Some(Some(segment)) = self.segments.get_mut(&path) else { return Ok(()) };
+        let Some(segment) = self.segments.get_mut(&path) else { return Ok(false) };
         segment.write(place, batches).map_err(StorageError::io("replay the journal into", &path))
     }
 }
 
 impl ReplayedSegment {
-    fn open(
-        file_system: &FileSystem,
-        folder: &Path,
-        path: &Path,
-    ) -> Result<Option<Self>, StorageError> {
-        if !file_system.exists(path) {
-            return Ok(None);
+    fn open(journal: &Journal, folder: &Path, path: &Path) -> Result<Self, StorageError> {
+        let file_system = &journal.file_system;
+        let file = match file_system.is_file(path).map_err(StorageError::io("find", path))? {
+            true => Some(file_system.open(path).map_err(StorageError::io("open", path))?),
+            false => None,
+        };
+        if file.is_none() && file_system.exists(folder) {
+            // The folder may be a link to a disk that is not mounted.
+            file_system.list(folder).map_err(StorageError::io("list", folder))?;
+        }
+        if let Some(volume) = &journal.volume {
+            volume.note_folder(folder);
         }
         let topic_id = match read_topic_id(file_system, folder)? {
             Content::Found(topic_id) => topic_id,
             Content::Missing | Content::Damaged(_) => Uuid::ZERO,
         };
-        let file = file_system.open(path).map_err(StorageError::io("open", path))?;
-        Ok(Some(Self { file, topic_id, is_skipped: false }))
+        Ok(Self { file, topic_id, is_skipped: false })
     }
 
     /// Writes even what the file seems to have: after a failed sync, the page cache shows data that
-    /// is not on disk.
-    fn write(&mut self, place: &EntryPlace<'_>, batches: &[u8]) -> io::Result<()> {
+    /// is not on disk. If the file ends before the batches, recovery finds the hole and reports it.
+    fn write(&mut self, place: &EntryPlace<'_>, batches: &[u8]) -> io::Result<bool> {
         if self.is_skipped {
-            return Ok(());
+            return Ok(false);
         }
         if let Some(reason) = self.conflict(place, batches)? {
-            let (file, position) = (self.file.path().display(), place.position);
-            warn!(%file, position, reason, "not replaying the journal into a segment");
+            let (log, position) = (place.folder_name, place.position);
+            warn!(log, position, reason, "not replaying the journal into a segment");
             self.is_skipped = true;
-            return Ok(());
+            return Ok(false);
         }
-        self.file.write_all_at(batches, place.position)
+        if let Some(file) = &self.file {
+            file.write_all_at(batches, place.position)?;
+        }
+        Ok(true)
     }
 
     /// Why the batches do not belong into the file as it is.
@@ -171,11 +258,8 @@ impl ReplayedSegment {
         if are_ids_known && self.topic_id != place.topic_id {
             return Ok(Some("it belongs to another topic"));
         }
-        let length = self.file.length()?;
-        if length < place.position {
-            return Ok(Some("it has lost batches that were on disk"));
-        }
-        let mut scan = BatchScan::new(&self.file, place.position, length, LOOKUP_PIECE_BYTES);
+        let Some(file) = &self.file else { return Ok(None) };
+        let mut scan = BatchScan::new(file, place.position, file.length()?, LOOKUP_PIECE_BYTES);
         let mut rest = batches;
         while let Ok(expected) = BatchHeader::parse(rest) {
             let found = match scan.next_batch() {

@@ -13,6 +13,8 @@ struct State {
     in_progress: bool,
     is_moving: bool,
     uncleanable: Option<String>,
+    /// Why the last pass failed. It is tried again.
+    last_error: Option<String>,
     /// Monotonic time.
     paused_until_ms: u64,
 }
@@ -56,6 +58,16 @@ impl CleaningState {
     /// Excludes the log from compaction until the broker restarts.
     pub fn set_uncleanable(&self, reason: String) {
         self.state.lock().uncleanable = Some(reason);
+    }
+
+    pub fn set_last_error(&self, error: Option<String>) {
+        self.state.lock().last_error = error;
+    }
+
+    /// Why compaction makes no progress, if it has failed.
+    pub fn failure(&self) -> Option<String> {
+        let state = self.state.lock();
+        state.uncleanable.clone().or_else(|| state.last_error.clone())
     }
 
     #[cfg(test)]

@@ -37,6 +37,9 @@ pub struct FolderContents {
     pub base_offsets: BTreeSet<i64>,
     /// The offsets of the producer snapshots.
     pub snapshots: BTreeSet<i64>,
+    /// Base offsets before the first segment that have indexes but no `.log` file of any suffix:
+    /// somebody has removed it. The indexes stay until recovery has recorded that.
+    pub removed: BTreeSet<i64>,
 }
 
 fn offset_of(name: &str, suffix: &str) -> Option<i64> {
@@ -49,6 +52,7 @@ fn offset_of(name: &str, suffix: &str) -> Option<i64> {
 /// lists what remains.
 pub fn resolve(file_system: &FileSystem, folder: &Path) -> Result<FolderContents, StorageError> {
     let mut files = list_files(file_system, folder)?;
+    let removed = find_removed(&files);
     let is_temporary = |name: &str| TEMPORARY_SUFFIXES.iter().any(|suffix| name.ends_with(suffix));
     if files.iter().any(|file| is_temporary(&file.name)) {
         resolve_temporary(file_system, folder, &names_of(&files))?;
@@ -56,7 +60,7 @@ pub fn resolve(file_system: &FileSystem, folder: &Path) -> Result<FolderContents
     }
     let remove = |name: &str| remove_file(file_system, folder, name);
     let names = names_of(&files);
-    let mut contents = FolderContents::default();
+    let mut contents = FolderContents { removed, ..FolderContents::default() };
     contents.base_offsets.extend(names.iter().filter_map(|name| offset_of(name, ".log")));
     contents.snapshots.extend(names.iter().filter_map(|name| offset_of(name, SNAPSHOT_SUFFIX)));
     for base_offset in find_overlapped(file_system, folder, &files)? {
@@ -65,13 +69,26 @@ pub fn resolve(file_system: &FileSystem, folder: &Path) -> Result<FolderContents
     }
     for name in &names {
         let of_index = INDEX_SUFFIXES.iter().find_map(|suffix| offset_of(name, suffix));
-        let is_orphan = of_index.is_some_and(|base| !contents.base_offsets.contains(&base));
+        let is_orphan = of_index.is_some_and(|base| {
+            !contents.base_offsets.contains(&base) && !contents.removed.contains(&base)
+        });
         // A `.swap` file that is still here belongs to no segment.
         if is_orphan || name.ends_with(SWAP_SUFFIX) {
             remove(name)?;
         }
     }
     Ok(contents)
+}
+
+/// See [`FolderContents::removed`]. `files` must be sorted by name.
+fn find_removed(files: &[FolderEntry]) -> BTreeSet<i64> {
+    let first = files.iter().find_map(|file| offset_of(&file.name, ".log")).unwrap_or(0);
+    let has = |base: i64, suffix: &str| {
+        let name = format!("{base:020}{suffix}");
+        files.iter().any(|file| file.name.starts_with(&name))
+    };
+    let indexed = files.iter().filter_map(|file| offset_of(&file.name, ".index"));
+    indexed.filter(|&base| base < first && has(base, ".timeindex") && !has(base, ".log")).collect()
 }
 
 fn resolve_temporary(

@@ -13,8 +13,7 @@ use super::super::log::Log;
 use super::super::segment::Segment;
 use super::LogManager;
 use crate::dir::dir_checkpoints::DirCheckpoints;
-use crate::dir::inventory;
-use crate::dir::inventory::{Inventory, KnownSegment};
+use crate::dir::inventory::{KnownLog, KnownSegment};
 use crate::dir::log_dirs::LogDir;
 use crate::disk::files::Syncing;
 use crate::log::sync::BegunCheckpoint;
@@ -23,9 +22,15 @@ impl LogManager {
     /// Writes recovery points, high watermarks and log start offsets (each minute).
     pub fn checkpoint(&self) {
         for dir in self.dirs.iter().filter(|dir| dir.check_online().is_ok()) {
-            if let Err(error) = self.checkpoint_dir(dir) {
-                warn!(directory = %dir.path().display(), %error, "checkpoint failed");
-                dir.fail_unless_shortage(&error);
+            let directory = dir.path().display();
+            let key = format!("checkpoint/{directory}");
+            match self.checkpoint_dir(dir) {
+                Ok(()) => drop(self.background.clear(&key)),
+                Err(error) => {
+                    warn!(%directory, %error, "checkpoint failed");
+                    self.background.set(&key, format!("the last checkpoint failed: {error}"));
+                    dir.fail_unless_shortage(&error);
+                }
             }
         }
     }
@@ -70,7 +75,9 @@ impl LogManager {
             // A log that was deleted or moved meanwhile must not be entered again.
             let open = prepared.iter().filter(|(log, _)| !log.is_closed());
             open.for_each(|(log, recovery_point)| note(checkpoints, log, *recovery_point));
-        })
+        })?;
+        let logs = self.logs_in(dir);
+        dir.inventory().write(-1, logs.iter().map(|log| (log.topic_partition(), known(log))))
     }
 
     /// Includes future logs: the copies of logs that are moving to this directory.
@@ -120,15 +127,10 @@ impl LogManager {
                     }
                 })
             };
-            // Lets the next start detect segments that are missing or shorter.
-            let segments: Inventory = closed
-                .iter()
-                .map(|(log, _)| (log.topic_partition().clone(), segments(log)))
-                .collect();
-            let file_system = &self.config.file_system;
+            let inventory = closed.iter().map(|(log, _)| (log.topic_partition(), known(log)));
             // The clean shutdown marker comes last: the next start trusts all that precedes it.
             let marked = write()
-                .and_then(|()| inventory::write(file_system, dir.path(), broker_epoch, &segments))
+                .and_then(|()| dir.inventory().write(broker_epoch, inventory))
                 .and_then(|()| dir.write_clean_shutdown(broker_epoch));
             if let Err(error) = marked {
                 warn!(directory = %dir.path().display(), %error, "cannot close the log directory");
@@ -137,13 +139,24 @@ impl LogManager {
     }
 }
 
-fn segments(log: &Log) -> Vec<KnownSegment> {
-    let segments = log.segments().load();
-    let known = |segment: &Arc<Segment>| KnownSegment {
+/// What the next start is to find of a log.
+fn known(log: &Log) -> KnownLog {
+    let (offsets, segments) = (log.offsets(), log.segments().load_full());
+    let ends = segments.iter().skip(1).map(|next| next.base_offset()).chain([offsets.end]);
+    let describe = |(segment, end_offset): (&Arc<Segment>, i64)| KnownSegment {
         base_offset: segment.base_offset(),
+        end_offset,
         size: segment.size(),
+        fingerprint: segment.fingerprint(),
     };
-    segments.iter().map(known).collect()
+    let known = KnownLog {
+        topic_id: log.topic_id().unwrap_or_default(),
+        log_start_offset: offsets.start,
+        recovery_point: offsets.recovery_point,
+        epochs_checksum: 0,
+        segments: segments.iter().zip(ends).map(describe).collect(),
+    };
+    KnownLog { epochs_checksum: known.checksum_of(log.epochs().epochs()), ..known }
 }
 
 /// Enters a log into its directory's checkpoints, in memory.

@@ -9,6 +9,7 @@ use tracing::warn;
 
 use super::super::log::Log;
 use super::LogManager;
+use crate::error::StorageError;
 
 impl LogManager {
     /// The broker calls this about every second on a blocking thread: retention at its interval,
@@ -35,6 +36,7 @@ impl LogManager {
             // A directory that fails reports that by itself.
             let _ = dir.empty_journal();
         }
+        let mut retention_failure = None;
         for log in &logs {
             let delete = match is_clock_trusted {
                 true => Log::delete_old_segments,
@@ -42,6 +44,9 @@ impl LogManager {
             };
             if retention && let Err(error) = delete(log, now_ms) {
                 warn!(log = %log.topic_partition(), %error, "retention failed");
+                if matches!(error, StorageError::Io { .. }) {
+                    retention_failure = Some(format!("retention failed: {error}"));
+                }
             }
             if expiry {
                 log.expire_producers(
@@ -54,6 +59,12 @@ impl LogManager {
             }
             log.remove_deleted_files(now_ms);
         }
+        match retention_failure {
+            Some(sentence) => drop(self.background.set("retention", sentence)),
+            None if retention => drop(self.background.clear("retention")),
+            None => {}
+        }
+        self.keep_cleaner_running();
         for log in self.futures() {
             log.remove_deleted_files(now_ms);
         }

@@ -106,8 +106,12 @@ impl LogManager {
             let path = PathBuf::from(topic_partition.to_string());
             return Err(StorageError::Corrupt { path, what: what.clone() });
         }
-        let log = self.create(topic_partition, topic_id, config, now_ms)?;
+        let created = self.create(topic_partition, topic_id, config, now_ms);
         let mut logs = self.logs.write();
+        let log = created.inspect_err(|error| {
+            logs.uncreated.insert(topic_partition.clone(), error.to_string());
+        })?;
+        logs.uncreated.remove(topic_partition);
         logs.stray.retain(|path| path != log.folder());
         logs.preferred.remove(topic_partition);
         logs.online.insert(topic_partition.clone(), log.clone());
@@ -139,12 +143,12 @@ impl LogManager {
         // A folder that is there belongs to a stray log, which is opened as after a crash.
         let options = dir.open_options(topic_partition, now_ms);
         let opened = recovery::open(&dir, topic_partition.clone(), config.clone(), options);
-        let log = opened.inspect_err(|error| dir.fail_unless_shortage(error))?;
+        let log = opened.inspect_err(|error| dir.note_unopened(error))?;
         match log.topic_id() {
             Some(id) if id == topic_id => {}
             None => {
                 let set = log.set_topic_id(topic_id);
-                set.inspect_err(|error| dir.fail_unless_shortage(error))?;
+                set.inspect_err(|error| dir.note_unopened(error))?;
             }
             Some(_) => {
                 let log = Arc::new(log);
@@ -179,6 +183,7 @@ impl LogManager {
     pub fn delete(&self, topic_partition: &TopicPartition) -> Result<bool, StorageError> {
         let _changing = self.changing.lock();
         self.drop_future(topic_partition)?;
+        self.logs.write().uncreated.remove(topic_partition);
         let Some(log) = self.logs.write().online.remove(topic_partition) else { return Ok(false) };
         // Closes the log and waits for its flushes, so that nothing uses the old paths.
         log.withdraw()?;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use ottla_common::types::{TopicPartition, Uuid};
 use tracing::{error, info, warn};
 
-use crate::dir::dir_checkpoints::DirCheckpoints;
+use crate::dir::completed_moves::may_be_complete;
 use crate::dir::log_dirs::LogDir;
 use crate::dir::open_options::OpenOptions;
 use crate::disk::files::{FileSystem, Syncing};
@@ -17,6 +17,8 @@ use crate::disk::folder_names::{
 };
 use crate::disk::parallel;
 use crate::error::StorageError;
+use crate::formats::checkpoints::CheckpointOffsets;
+use crate::journal::replay::Replayed;
 use crate::log::Log;
 use crate::log_manager_config::LogManagerConfig;
 use crate::recovery;
@@ -43,6 +45,16 @@ pub(crate) struct LoadedDir {
     pub stray: Vec<PathBuf>,
     /// Folders that are still to be removed.
     pub deleted: Vec<PathBuf>,
+}
+
+impl LoadedDir {
+    /// The log stays offline alone.
+    fn note_unopened(&mut self, name: TopicPartition, why: String) {
+        error!(log = %name, error = %why, "cannot open the log; it is kept and not served");
+        // The next start must recover it, even after a clean stop.
+        self.dir.note_unclean();
+        self.damaged.insert(name, why);
+    }
 }
 
 /// Locks a directory, checks its owner, and gives it an ID if it has none.
@@ -133,10 +145,9 @@ fn load_logs(
     let dir = loaded.dir.clone();
     let checkpoints = dir.checkpoints().load()?;
     loaded.was_clean = dir.take_clean_shutdown()?;
-    if !loaded.was_clean {
-        // Before any log is opened: flushed batches may be in the journal alone.
+    // Before any log is opened: flushed batches may be in the journal alone.
+    let Replayed { mut ends, failed, is_damaged: is_journal_damaged } =
         dir.journal().replay(&checkpoints.recovery_points)?;
-    }
     let Folders { mut logs, futures, deleted } = list_folders(&config.file_system, loaded)?;
     let present: BTreeSet<&TopicPartition> =
         logs.iter().chain(futures.iter().map(|folder| &folder.topic_partition)).collect();
@@ -150,20 +161,26 @@ fn load_logs(
     if !loaded.was_clean && !logs.is_empty() {
         info!(directory = %dir.path().display(), logs = logs.len(), "recovering after a crash");
     }
-    let lost = lost_logs(config, loaded, &checkpoints, &logs)?;
+    // Recovery treats records missing before these ends as lost. Generation 0 (see `generation`)
+    // means that only other programs, such as Kafka, have used the directory. Their checkpoints may
+    // name deleted logs, and recovery points beyond the end of a log.
+    if dir.generation().number() > 0 {
+        for (name, recovery_point) in &checkpoints.recovery_points {
+            ends.entry(name.clone()).or_insert(*recovery_point);
+        }
+    }
+    let lost = lost_logs(config, loaded, &ends, &logs)?;
     logs.extend(lost);
+    logs.retain(|name| !failed.contains_key(name));
+    failed.into_iter().for_each(|(name, why)| loaded.note_unopened(name, why));
     let was_clean = loaded.was_clean;
     let is_same_boot = dir.generation().is_same_boot();
-    // Recovery treats records missing before `known_end` as lost. Generation 0 (see `generation`)
-    // means that only other programs, such as Kafka, have used the directory. They may leave a
-    // recovery point beyond the end of a log.
-    let has_known_ends = dir.generation().number() > 0;
     // After a crash every log needs a sync. For many, one sync of the whole volume is faster.
     let syncing = dir.syncing(if was_clean { 0 } else { logs.len() });
     let options = |topic_partition: &TopicPartition| {
         let options = OpenOptions::new(&checkpoints, topic_partition, now_ms);
-        let known_end = if has_known_ends { options.recovery_point } else { 0 };
-        OpenOptions { was_clean, is_same_boot, known_end, syncing, ..options }
+        let known_end = ends.get(topic_partition).copied().unwrap_or(0);
+        OpenOptions { was_clean, is_same_boot, known_end, is_journal_damaged, syncing, ..options }
     };
     for folder in futures {
         // The recovery point may be that of a log of the same name.
@@ -174,26 +191,18 @@ fn load_logs(
     let mut opened = open_logs(config, &dir, logs, options);
     end_syncing(&dir, syncing, &mut opened);
     for OpenedLog { topic_partition, log } in opened {
-        if log.is_err() {
-            // The next start must recover this log, even after a clean stop.
-            dir.note_unclean();
-        }
         match log {
             Ok(log) => loaded.logs.push(log),
-            Err(error @ StorageError::Corrupt { .. }) => {
-                error!(log = %topic_partition, %error, "the log is damaged and not served");
-                loaded.damaged.insert(topic_partition, error.to_string());
-            }
             Err(error) => {
-                error!(log = %topic_partition, %error, "cannot open the log");
-                // Takes the directory offline, unless it only lacks space or file handles.
-                dir.fail_unless_shortage(&error);
-                loaded.damaged.insert(topic_partition, error.to_string());
+                dir.note_unopened(&error);
+                loaded.note_unopened(topic_partition, error.to_string());
             }
         }
     }
-    // Every log has been compared with the list of segments that a clean stop left.
-    dir.forget_segments()
+    if is_journal_damaged && loaded.damaged.is_empty() {
+        dir.journal().forget_damage()?;
+    }
+    dir.inventory().end_check(|name| loaded.damaged.contains_key(name))
 }
 
 fn open_logs(
@@ -214,14 +223,10 @@ fn open_logs(
 fn lost_logs(
     config: &LogManagerConfig,
     loaded: &LoadedDir,
-    checkpoints: &DirCheckpoints,
+    ends: &CheckpointOffsets,
     found: &[TopicPartition],
 ) -> Result<Vec<TopicPartition>, StorageError> {
     let dir = &loaded.dir;
-    if dir.generation().number() == 0 {
-        // The checkpoints are those of another program, and may name logs that it deleted.
-        return Ok(Vec::new());
-    }
     let found: BTreeSet<&TopicPartition> = found.iter().collect();
     let renamed = loaded.deleted.iter().chain(&loaded.stray).filter_map(|path| {
         let (partition, _) = path.file_name()?.to_str()?.rsplit_once('.')?;
@@ -229,7 +234,7 @@ fn lost_logs(
     });
     let renamed: BTreeSet<TopicPartition> = renamed.collect();
     let mut lost = Vec::new();
-    for (topic_partition, recovery_point) in &checkpoints.recovery_points {
+    for (topic_partition, recovery_point) in ends {
         let name = topic_partition.to_string();
         let is_elsewhere =
             || config.dirs.iter().any(|dir| config.file_system.exists(&dir.join(&name)));
@@ -271,14 +276,18 @@ fn load_future(
 ) {
     let NamedFolder { topic_partition, path } = folder;
     let default_config = config.default_config.clone();
+    let name = topic_partition.clone();
     let opened =
         recovery::open_in(&loaded.dir, path.clone(), topic_partition, default_config, options);
     match opened {
         Ok(log) => loaded.futures.push(log),
+        Err(error) if may_be_complete(&config.file_system, &path) => {
+            loaded.note_unopened(name, error.to_string());
+        }
         Err(error) => {
             // The copy can be made again.
             warn!(folder = %path.display(), %error, "deleting an unfinished copy of a log");
-            loaded.dir.fail_unless_shortage(&error);
+            loaded.dir.note_unopened(&error);
             loaded.deleted.push(path);
         }
     }

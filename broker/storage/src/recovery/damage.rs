@@ -18,10 +18,11 @@ use tracing::{error, warn};
 use super::super::error::StorageError;
 use super::super::segment::{Segment, segment_file};
 use super::Recovery;
-use crate::dir::inventory::KnownSegment;
+use super::invalid_bytes::{has_unwritten, refuse_old_format};
 use crate::disk::files::DataFile;
 use crate::formats::checkpoints::{OffsetRange, write_missing_offsets};
 use crate::formats::leader_epochs::LeaderEpochs;
+use crate::log::temporary_files::FolderContents;
 use crate::segment::batch_scan::{BatchScan, SEQUENTIAL_PIECE_BYTES, ScanError, ScannedBatch};
 use crate::segment::kept_files::{copy, keep_damaged, keep_segment};
 
@@ -53,6 +54,7 @@ impl Recovery<'_> {
         failure: &Failure,
         later: &[Arc<Segment>],
     ) -> Result<Damage, StorageError> {
+        refuse_old_format(segment.file(), failure.position)?;
         let end_offset = segment.end_offset();
         let next_base = later.first().map_or(i64::MAX, |next| next.base_offset());
         let length = segment.file().length().map_err(segment.error("read"))?;
@@ -60,10 +62,16 @@ impl Recovery<'_> {
         let next = find_intact(segment.file(), behind, end_offset..next_base);
         let next = next.map_err(segment.error("read"))?;
         let is_followed = next.is_some() || !later.is_empty();
-        // The bytes were once complete if they lie before the recovery point, or if something
-        // follows them and no power cut can have left a hole.
-        let was_whole = end_offset < self.options.recovery_point
-            || is_followed && (self.options.was_clean || self.options.is_same_boot);
+        let invalid = failure.position..next.map_or(length, |next| next.position);
+        let is_altered = is_altered(segment, invalid, next.is_some()).map_err(segment.error("read"))?;
+        // The bytes were once complete if they are known to have been on disk, or if something
+        // follows them and they are not a hole that a power cut has left. Behind such a hole nothing
+        // was acknowledged, and keeping it would make a producer's retry look like a duplicate.
+        let was_whole = end_offset < self.whole_until()
+            || is_followed && (self.options.was_clean || self.options.is_same_boot || is_altered);
+        if !was_whole && (next.is_some() || is_altered) {
+            self.note_doubtful_end(end_offset)?;
+        }
         let (file, position) = (segment.file().path().display(), failure.position);
         let what = &failure.what;
         if was_whole {
@@ -76,7 +84,7 @@ impl Recovery<'_> {
             let bytes = length - position;
             warn!(%file, position, bytes, end_offset, what, "cutting off an incomplete write");
         }
-        if was_whole || next.is_some() {
+        if was_whole || next.is_some() || is_altered {
             let end = next.filter(|_| was_whole).map_or(length, |next| next.position);
             keep_damaged(
                 &self.file_system,
@@ -153,73 +161,61 @@ impl Recovery<'_> {
         fill().map_err(segment.error("repair"))
     }
 
-    /// Finds closed segments that are missing or shorter than a clean stop left them. (For the last
-    /// one, the log's end tells.)
-    pub(super) fn compare_with_known(
-        &self,
-        segments: &[Arc<Segment>],
-        epochs: &LeaderEpochs,
-    ) -> Result<(), StorageError> {
-        if self.known_segments.is_empty() {
-            return Ok(());
+    /// Everything before this offset was on disk once.
+    pub(super) fn whole_until(&self) -> i64 {
+        self.options.recovery_point.max(self.options.known_end)
+    }
+
+    /// Records that the first segments are gone, unless retention may have deleted them.
+    pub(super) fn note_removed_start(&self, contents: &FolderContents) -> Result<(), StorageError> {
+        let expected = self.expected.and_then(|expected| expected.first_base_offset());
+        let first = expected.or(contents.removed.first().copied());
+        if let (Some(first), Some(&next)) = (first, contents.base_offsets.first()) {
+            self.note_missing(OffsetRange { first: first.max(self.options.log_start_offset), next })?;
         }
-        if let (Some(known), Some(first)) = (self.known_segments.first(), segments.first()) {
-            let first = first.base_offset();
-            self.note_missing(OffsetRange { first: known.base_offset, next: first })?;
-        }
-        for pair in segments.windows(2) {
-            let [segment, next] = pair else { continue };
-            let (base_offset, next_offset) = (segment.base_offset(), next.base_offset());
-            let is_between = |known: &KnownSegment| {
-                base_offset < known.base_offset && known.base_offset < next_offset
-            };
-            let known = self.known_segments.iter().find(|known| known.base_offset == base_offset);
-            let length = segment.file().length().map_err(segment.error("read"))?;
-            let is_shorter = known.is_some_and(|known| length < known.size);
-            if is_shorter || self.known_segments.iter().any(is_between) {
-                self.repair_end(segment, next_offset, epochs)?;
+        for &base_offset in &contents.removed {
+            for suffix in [".index", ".timeindex", ".txnindex"] {
+                let path = segment_file(self.folder, base_offset, suffix);
+                self.file_system.remove(&path).map_err(StorageError::io("remove", &path))?;
             }
         }
         Ok(())
     }
 
-    /// Fills a closed segment whose end, or whose successor, is missing.
-    fn repair_end(
-        &self,
-        segment: &Segment,
-        next_offset: i64,
-        epochs: &LeaderEpochs,
-    ) -> Result<(), StorageError> {
-        let (mut end, mut end_offset) = (0, segment.base_offset());
-        let length = segment.file().length().map_err(segment.error("read"))?;
-        let mut scan = BatchScan::new(segment.file(), 0, length, SEQUENTIAL_PIECE_BYTES);
-        loop {
-            match scan.next_batch() {
-                Ok(Some(batch)) => (end, end_offset) = (batch.end(), batch.header.next_offset()),
-                Ok(None) | Err(ScanError::Invalid { .. }) => break,
-                Err(ScanError::Io(source)) => return Err(segment.error("read")(source)),
+    /// Records on disk that the log may have had records from `end` on, so that it does not lead
+    /// while another replica can.
+    pub(super) fn note_doubtful_end(&self, end: i64) -> Result<(), StorageError> {
+        let doubt = OffsetRange { first: end, next: end };
+        if self.missing.borrow().contains(&doubt) {
+            return Ok(());
+        }
+        warn!(folder = %self.folder.display(), end, "the log may have lost its newest records");
+        self.add_missing(doubt)
+    }
+
+    /// Takes the `later` segments out of a log that ends with `last`.
+    pub(super) fn end_log_at(&self, last: &Segment, later: &[Arc<Segment>]) -> Result<(), StorageError> {
+        for segment in later {
+            if has_intact(segment)? {
+                self.note_doubtful_end(last.end_offset())?;
             }
         }
-        if end < length {
-            keep_damaged(&self.file_system, self.folder, segment.file(), end..length, end_offset)?;
-            segment.file().set_length(end).map_err(segment.error("truncate"))?;
-        }
-        // Takes the file as it is now; the indexes may still describe the lost end.
-        segment.adopt(end_offset).map_err(segment.error("open"))?;
-        self.rebuild_indexes(segment, end_offset)?;
-        self.fill(segment, next_offset, epochs)?;
-        segment.seal().and_then(|()| segment.sync_indexes()).map_err(segment.error("index"))
+        self.take_out(later)
     }
 
     /// Records on disk that offsets are missing. Must be called before an empty batch replaces
     /// them, which hides the gap.
     pub(super) fn note_missing(&self, lost: OffsetRange) -> Result<(), StorageError> {
-        let mut missing = self.missing.borrow_mut();
-        if lost.first >= lost.next || missing.contains(&lost) {
+        if lost.first >= lost.next || self.missing.borrow().contains(&lost) {
             return Ok(());
         }
         let (folder, first, last) = (self.folder.display(), lost.first, lost.next - 1);
         error!(%folder, first, last, "records are missing that the log once had");
+        self.add_missing(lost)
+    }
+
+    fn add_missing(&self, lost: OffsetRange) -> Result<(), StorageError> {
+        let mut missing = self.missing.borrow_mut();
         missing.push(lost);
         missing.sort_by_key(|range| range.first);
         write_missing_offsets(&self.file_system, self.folder, &missing)
@@ -253,6 +249,13 @@ fn placeholder(lost: OffsetRange, epochs: &LeaderEpochs) -> Result<Bytes, BatchE
     let mut builder = BatchBuilder::new(options);
     builder.set_last_offset(lost.next - 1)?;
     builder.build()
+}
+
+/// Whether invalid bytes were written completely and have changed since.
+fn is_altered(segment: &Segment, invalid: Range<u64>, precedes_intact: bool) -> io::Result<bool> {
+    let mut scan = BatchScan::new(segment.file(), invalid.start, invalid.end, 0);
+    let is_complete = precedes_intact || matches!(scan.next_batch(), Ok(Some(_)));
+    Ok(is_complete && !has_unwritten(segment.file(), invalid, segment.end_offset())?)
 }
 
 fn has_intact(segment: &Segment) -> Result<bool, StorageError> {

@@ -1,5 +1,5 @@
-//! Closed segments before the recovery point: their batches are on disk, so only their indexes are
-//! checked, and rebuilt if they cannot be right.
+//! Closed segments before the recovery point: their batches are on disk, so they are read only if
+//! their files may have changed since. Then all of their indexes are rebuilt.
 
 use std::sync::Arc;
 
@@ -34,17 +34,47 @@ impl Recovery<'_> {
             // A segment that ends at the recovery point may have been active at that checkpoint.
             // Then its batches were on disk, but not its indexes.
             let was_active = !self.options.was_clean && end_offset == self.options.recovery_point;
-            let lacks_aborted = was_active || segment.state().read().aborted.is_damaged();
-            if lacks_aborted {
+            if was_active || !self.is_unchanged(segment, end_offset)? {
+                info!(file = %segment.file().path().display(), "rebuilding the indexes");
+                self.verify(segment, end_offset)?;
                 let before = segments.get(..number).unwrap_or_default();
                 self.rebuild_aborted(segment, before, snapshots)?;
-            }
-            if lacks_aborted || !self.has_sane_indexes(segment, end_offset)? {
-                info!(file = %segment.file().path().display(), "rebuilding the indexes");
                 self.rebuild_indexes(segment, end_offset)?;
             }
         }
         Ok(segments.len())
+    }
+
+    /// Whether a closed segment and its indexes can be used unread.
+    fn is_unchanged(&self, segment: &Segment, end_offset: i64) -> Result<bool, StorageError> {
+        match self.expected {
+            Some(expected) => Ok(expected.end_if_unchanged(segment) == Some(end_offset)),
+            None if segment.state().read().aborted.is_damaged() => Ok(false),
+            None => self.has_sane_indexes(segment, end_offset),
+        }
+    }
+
+    /// Reads all batches of a closed segment.
+    ///
+    /// # Errors
+    /// `Corrupt` if any is damaged or missing. The caller then repairs the whole log.
+    fn verify(&self, segment: &Segment, next_base: i64) -> Result<(), StorageError> {
+        let corrupt = |what| StorageError::Corrupt { path: segment.file().path().to_owned(), what };
+        let mut scan = BatchScan::new(segment.file(), 0, segment.size(), SEQUENTIAL_PIECE_BYTES);
+        let invalid = |error: ScanError| error.into_storage_error(segment.file());
+        let mut end_offset = segment.base_offset();
+        while let Some(batch) = scan.next_batch().map_err(invalid)? {
+            let is_in_place =
+                batch.header.base_offset >= end_offset && batch.header.next_offset() <= next_base;
+            if !is_in_place || !scan.has_right_crc(&batch).map_err(segment.error("read"))? {
+                return Err(corrupt(format!("the batch at byte {} is invalid", batch.position)));
+            }
+            end_offset = batch.header.next_offset();
+        }
+        match self.expected.is_some_and(|it| it.had_records_behind(segment, end_offset, next_base)) {
+            true => Err(corrupt(format!("the records from offset {end_offset} on are missing"))),
+            false => Ok(()),
+        }
     }
 
     /// Whether a closed segment's indexes are plausible.
@@ -89,6 +119,10 @@ impl Recovery<'_> {
         snapshots: &mut SnapshotFiles,
     ) -> Result<(), StorageError> {
         let mut producers = snapshots.replay(before, segment.base_offset())?;
+        if !before.is_empty() && !snapshots.contains(segment.base_offset()) {
+            // Otherwise the next segment would replay the same batches again.
+            snapshots.write(segment.base_offset(), producers.producers())?;
+        }
         self.reset_aborted(segment)?;
         let mut scan = BatchScan::new(segment.file(), 0, segment.size(), SEQUENTIAL_PIECE_BYTES);
         let invalid = |error: ScanError| error.into_storage_error(segment.file());
@@ -107,7 +141,7 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    pub(super) fn rebuild_indexes(
+    fn rebuild_indexes(
         &self,
         segment: &Segment,
         end_offset: i64,

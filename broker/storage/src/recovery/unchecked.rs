@@ -42,11 +42,12 @@ impl Recovery<'_> {
             if number > first {
                 snapshots.write(segment.base_offset(), producers.producers())?;
             }
-            let failure = self.rescan(&segment, &mut producers, epochs)?;
+            let next_base = segments.get(number + 1).map(|next| next.base_offset());
+            let failure = self.rescan(&segment, next_base, &mut producers, epochs)?;
             let is_cut = failure.is_some();
             // Whether missing bytes were once complete. If so, this is damage: what follows is
             // kept, and `fill` puts an empty batch in the gap. If not, the log ends here.
-            let mut was_whole = self.options.is_same_boot;
+            let mut was_whole = self.options.is_same_boot || segment.end_offset() < self.whole_until();
             if let Some(failure) = failure {
                 let later = segments.get(number + 1..).unwrap_or_default();
                 let damage = self.assess(&segment, &failure, later)?;
@@ -78,7 +79,7 @@ impl Recovery<'_> {
                 self.fill(&segment, next.base_offset(), epochs)?;
                 segment.seal().map_err(segment.error("close the indexes of"))?;
             } else {
-                self.take_out(segments.get(number..).unwrap_or_default())?;
+                self.end_log_at(&segment, segments.get(number..).unwrap_or_default())?;
                 segments.truncate(number);
             }
         }
@@ -92,12 +93,16 @@ impl Recovery<'_> {
 
     /// Continues the newest segment as a clean stop left it. Returns `false` if it is not so.
     fn try_resume(&self, segment: &Segment) -> Result<bool, StorageError> {
+        if self.expected.is_some_and(|expected| expected.end_if_unchanged(segment).is_none()) {
+            return Ok(false);
+        }
         let length = segment.file().length().map_err(segment.error("read"))?;
         let is_sane = {
             let state = segment.state().read();
             // Batches that the offset index lacks are found by reading on from its last entry. That
-            // does not work for the time index.
-            let has_times = state.time_index.count() > 0 || state.offset_index.count() == 0;
+            // does not work for the time index. A clean stop leaves it an entry, so without one the
+            // indexes were removed, and `.txnindex` perhaps with them.
+            let has_times = state.time_index.count() > 0 || length == 0 || self.expected.is_some();
             let is_sane = state.offset_index.is_sane(length).and_then(|is_sane| {
                 Ok(is_sane && has_times && state.time_index.is_sane(i64::MAX)?)
             });
@@ -116,11 +121,12 @@ impl Recovery<'_> {
         }
     }
 
-    /// Reads a segment from its beginning, rebuilds its indexes, and checks the CRCs behind the
-    /// recovery point. Returns where it stops being valid, if it does.
+    /// Reads a segment from its beginning, rebuilds its indexes, and checks the CRCs. Returns
+    /// where it stops being valid, if it does.
     fn rescan(
         &self,
         segment: &Segment,
+        next_base: Option<i64>,
         producers: &mut ProducerState,
         epochs: &mut LeaderEpochs,
     ) -> Result<Option<Failure>, StorageError> {
@@ -137,7 +143,7 @@ impl Recovery<'_> {
         self.reset_aborted(segment)?;
         let mut scan = BatchScan::new(segment.file(), 0, length, SEQUENTIAL_PIECE_BYTES);
         loop {
-            match self.next_checked(&mut scan, segment) {
+            match self.next_checked(&mut scan, segment, next_base) {
                 Ok(None) => return Ok(None),
                 Err(ScanError::Io(source)) => return Err(segment.error("read")(source)),
                 Err(ScanError::Invalid { position, what }) => {
@@ -153,6 +159,9 @@ impl Recovery<'_> {
     /// (Compaction, which leaves gaps on purpose, moves the recovery point past them first.)
     fn lost_its_end(&self, segment: &Segment, next: &Segment) -> bool {
         let end_offset = segment.end_offset();
+        if self.expected.is_some_and(|it| it.had_records_behind(segment, end_offset, next.base_offset())) {
+            return true;
+        }
         if self.options.was_clean || self.options.recovery_point_is_lost {
             // The gap may be one that compaction left.
             return false;
@@ -171,6 +180,7 @@ impl Recovery<'_> {
         &self,
         scan: &mut BatchScan<'_>,
         segment: &Segment,
+        next_base: Option<i64>,
     ) -> Result<Option<ScannedBatch>, ScanError> {
         let Some(batch) = scan.next_batch()? else { return Ok(None) };
         let position = batch.position;
@@ -179,19 +189,45 @@ impl Recovery<'_> {
             let state = segment.state().read();
             (state.end_offset, state.offset_index.can_hold(batch.header.last_offset()))
         };
-        if batch.header.base_offset < end_offset || !can_hold {
+        if batch.header.base_offset < end_offset
+            || !can_hold
+            || self.has_raised_offset(segment, &batch, next_base)?
+        {
             return invalid(format!(
                 "a record batch of offset {} follows offset {}",
                 batch.header.base_offset,
                 end_offset - 1
             ));
         }
-        if batch.header.last_offset() >= self.options.recovery_point
-            && !scan.has_right_crc(&batch)?
-        {
+        if !scan.has_right_crc(&batch)? {
             return invalid(format!("the CRC of the batch of offset {}", batch.header.base_offset));
         }
         Ok(Some(batch))
+    }
+
+    /// The CRC does not cover a batch's offset. One that has become too high looks like a gap that
+    /// compaction left, but overlaps what follows.
+    fn has_raised_offset(
+        &self,
+        segment: &Segment,
+        batch: &ScannedBatch,
+        next_base: Option<i64>,
+    ) -> Result<bool, ScanError> {
+        let (gap, next_offset) = (batch.header.base_offset - segment.end_offset(), batch.header.next_offset());
+        if gap == 0 {
+            return Ok(false);
+        }
+        let (file, length) = (segment.file(), segment.file().length()?);
+        let following = match BatchScan::new(file, batch.end(), length, 0).next_batch() {
+            Ok(Some(following)) => Some(following.header.base_offset),
+            Ok(None) => next_base,
+            Err(ScanError::Invalid { .. }) => None,
+            Err(error) => return Err(error),
+        };
+        Ok(match following {
+            Some(following) => (next_offset - gap..next_offset).contains(&following),
+            None => next_offset - gap == self.whole_until(),
+        })
     }
 
     fn add(

@@ -9,6 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use bytes::{Buf, BufMut};
+use ottla_protocol::crc32c;
 
 use crate::disk::files::FileSystem;
 
@@ -75,6 +76,11 @@ impl AbortedIndex {
     /// The file was invalid: the index has to be rebuilt from the segment.
     pub fn is_damaged(&self) -> bool {
         self.is_damaged
+    }
+
+    pub(super) fn checksum(&self) -> u32 {
+        let append = |crc, entry: &AbortedEntry| crc32c::append(crc, &entry.encode());
+        self.entries.iter().fold(u32::from(self.is_damaged), append)
     }
 
     /// In the order of the markers.

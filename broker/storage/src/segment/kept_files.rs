@@ -77,7 +77,7 @@ fn unused_path(file_system: &FileSystem, path: &Path) -> PathBuf {
         name.push(format!(".{number}"));
         PathBuf::from(name)
     };
-    let mut candidates = std::iter::once(path.to_owned()).chain((1..).map(numbered));
+    let mut candidates = std::iter::once(path.to_owned()).chain((1..1000).map(numbered));
     candidates.find(|path| !file_system.exists(path)).unwrap_or_else(|| path.to_owned())
 }
 

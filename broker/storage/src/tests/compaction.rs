@@ -383,7 +383,7 @@ fn a_cleaner_takes_another_config_while_it_runs() {
     let log = manager.get_or_create(&key, id, Arc::new(compacted()), NOW_MS).unwrap();
     put(&log, BatchOptions::default(), &[("a", Some("1")), ("a", Some("2"))]);
     roll(&log);
-    manager.set_cleaner_config(CleanerConfig { threads: 2, ..sleepy }).unwrap();
+    manager.set_cleaner_config(CleanerConfig { threads: 2, ..sleepy });
     assert_eq!(manager.cleaner_threads(), 2);
     let started = std::time::Instant::now();
     while log.dir().cleaner_offset(&key).is_none() {
@@ -392,7 +392,7 @@ fn a_cleaner_takes_another_config_while_it_runs() {
     }
     assert_eq!(contents(&log), "a=2@1");
     manager.close(1);
-    manager.set_cleaner_config(CleanerConfig { threads: 3, ..sleepy }).unwrap();
+    manager.set_cleaner_config(CleanerConfig { threads: 3, ..sleepy });
     assert_eq!(manager.cleaner_threads(), 0, "closed logs are not compacted");
 }
 

@@ -198,7 +198,7 @@ fn after_a_failed_pass_other_logs_are_compacted_first() {
         roll(&log);
         log
     });
-    manager.set_cleaner_config(sleepy).unwrap();
+    manager.set_cleaner_config(sleepy);
     let started = std::time::Instant::now();
     while good.dir().cleaner_offset(good.topic_partition()).is_none() {
         assert!(started.elapsed().as_secs() < 60, "it was not compacted");

@@ -13,7 +13,7 @@ fn killed(recovery_point: i64) -> OpenOptions {
     OpenOptions { is_same_boot: true, known_end: recovery_point, ..crashed(recovery_point) }
 }
 
-fn missing(log: &Log) -> Vec<(i64, i64)> {
+pub(super) fn missing(log: &Log) -> Vec<(i64, i64)> {
     log.missing_offsets().iter().map(|range| (range.first, range.next)).collect()
 }
 
@@ -60,6 +60,19 @@ fn damage_before_the_recovery_point_costs_no_more_after_a_power_cut() {
     assert_eq!(offsets, (0..36).chain(38..40).collect::<Vec<_>>());
     assert_eq!(missing, [(36, 38)]);
     assert_eq!(std::fs::read(fixture.path("00000000000000000036.damaged")).unwrap().len(), size);
+}
+
+#[test]
+fn a_flipped_bit_before_intact_batches_is_damage_after_a_power_cut_too() {
+    // In the records, in the length of the batch, and in its offset, which no CRC covers.
+    for position in [100, 9, 6] {
+        let fixture = fixture();
+        let size = filled(&fixture);
+        flip(&fixture.path("00000000000000000012.log"), size + position);
+        let (offsets, missing) = opened_twice(&fixture, crashed(0), 40);
+        assert_eq!(offsets, (0..14).chain(16..40).collect::<Vec<_>>(), "byte {position}");
+        assert_eq!(missing, [(14, 16)], "byte {position}");
+    }
 }
 
 #[test]

@@ -6,6 +6,7 @@ use ottla_protocol::compression::Compression;
 use ottla_protocol::records::EndTransactionMarker;
 
 use super::*;
+use crate::dir::ownership::ADOPTION_FILE;
 use crate::log_manager::{LogManager, LogManagerConfig};
 use crate::recovery;
 
@@ -50,6 +51,7 @@ fn write(path: &Path) -> i64 {
 /// Opens all logs of a data directory, reads them completely, and prints what is in them.
 fn read(path: &Path) -> i64 {
     let broker_id = variable("OTTLA_FOREIGN_BROKER").map_or(1, |id| id.parse().unwrap());
+    std::fs::write(path.join(ADOPTION_FILE), "").unwrap();
     let config = LogManagerConfig::new(vec![path.to_owned()], BrokerId(broker_id));
     let manager = LogManager::open(config, NOW_MS).unwrap();
     println!("clean: {}, damaged: {:?}", manager.was_clean_start(), manager.damaged());
@@ -98,5 +100,48 @@ fn a_whole_directory_is_read() {
             assert_eq!(read(folder.path()), written);
             assert_eq!(read(folder.path()), written, "after a clean stop");
         }
+    }
+}
+
+#[test]
+fn a_directory_with_logs_of_kafka_is_refused_and_left_as_it_is() {
+    let (own, kafkas) = (folder(), folder());
+    write(kafkas.path());
+    std::fs::remove_file(kafkas.path().join(".lock")).unwrap();
+    let properties = "#\n#Sun Nov 22 17:00:00 UTC 2026\nnode.id=1\nversion=1\n";
+    std::fs::write(kafkas.path().join("meta.properties"), properties).unwrap();
+    let listed = |path: &Path| FileSystem::real().list(path).unwrap();
+    let all = || (listed(own.path()), listed(kafkas.path()), files(&kafkas.path().join("t-0")));
+    let before = all();
+    let config = LogManagerConfig::new(vec![own.path().into(), kafkas.path().into()], BrokerId(1));
+    let refusal = LogManager::open(config.clone(), NOW_MS).err().unwrap().to_string();
+    assert!(refusal.contains("logs of Apache Kafka, such as t-0"), "{refusal}");
+    assert_eq!(all(), before);
+    // The first versions of this program left no other trace than the missing date.
+    std::fs::write(kafkas.path().join("meta.properties"), "#\nnode.id=1\nversion=1\n").unwrap();
+    assert_eq!(LogManager::open(config, NOW_MS).unwrap().logs().len(), 1);
+}
+
+#[test]
+fn messages_of_an_old_format_are_not_repaired() {
+    for (format, batches_before) in [(0, 0), (1, 0), (1, 1)] {
+        let fixture = Fixture::new(LogConfig::default());
+        let log = fixture.open();
+        (0..batches_before).for_each(|_| drop(append(&log, plain(1, NOW_MS)).unwrap()));
+        drop(log);
+        // Attributes, a timestamp from format 1 on, no key, and a value of one byte.
+        let timestamp = vec![1; 8 * usize::from(format)];
+        let covered = [&[format, 0], &timestamp[..], &[0xff; 4], &[0, 0, 0, 1, b'v']].concat();
+        let crc = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32IsoHdlc, &covered) as u32;
+        let path = fixture.path("00000000000000000000.log");
+        let mut bytes = std::fs::read(&path).unwrap();
+        bytes.extend(i64::from(batches_before).to_be_bytes());
+        bytes.extend((covered.len() as u32 + 4).to_be_bytes());
+        bytes.extend(crc.to_be_bytes());
+        bytes.extend(covered);
+        std::fs::write(&path, &bytes).unwrap();
+        let refusal = fixture.try_open(crashed(0)).unwrap_err().to_string();
+        assert!(refusal.contains(&format!("messages of format v{format}")), "{refusal}");
+        assert_eq!(std::fs::read(&path).unwrap(), bytes);
     }
 }

@@ -1,8 +1,9 @@
 //! The journal: when it is used, what it restores, and what happens when it fails.
 
-use ottla_common::types::{BrokerId, TopicId};
+use ottla_common::types::{BrokerId, TopicId, Uuid};
 
 use super::*;
+use crate::disk::folder_names::parse_folder;
 use crate::flush::journal_committer::JournalCommitter;
 use crate::log_manager::{LogManager, LogManagerConfig};
 
@@ -75,11 +76,11 @@ fn start() -> (tempfile::TempDir, Arc<Faults>, Journaled) {
 
 fn journal_syncs(faults: &Faults) -> usize {
     let syncs = |name| faults.count(FileOperation::SyncData, name);
-    syncs("journal-0") + syncs("journal-1")
+    syncs("journal.a") + syncs("journal.b")
 }
 
 fn has_journal(dir: &Path) -> bool {
-    dir.join("journal-0").exists() || dir.join("journal-1").exists()
+    dir.join("journal.a").exists() || dir.join("journal.b").exists()
 }
 
 fn reopened_end(dir: &Path) -> i64 {
@@ -98,7 +99,7 @@ fn after_a_power_cut() -> tempfile::TempDir {
 
 /// Runs a broker on the directory that does not know the journal.
 fn without_the_journal(dir: &Path, run: impl FnOnce(Journaled)) {
-    let names = ["journal-0", "journal-1"].map(|name| dir.join(name));
+    let names = ["journal.a", "journal.b"].map(|name| dir.join(name));
     let kept = names.clone().map(|path| std::fs::read(path).unwrap());
     names.iter().for_each(|path| std::fs::remove_file(path).unwrap());
     run(Journaled::open(dir, FileSystem::real()));
@@ -185,15 +186,75 @@ fn replay_writes_nothing_into_another_topic_of_the_same_name() {
 }
 
 #[test]
-fn a_replay_that_fails_keeps_the_journal_for_the_next_start() {
-    let (dir, faults) = (after_a_power_cut(), Arc::new(Faults::default()));
-    faults.fail(FileOperation::Write, ".log", io::ErrorKind::StorageFull);
-    let manager = LogManager::open(config(dir.path(), FileSystem::with_hook(faults)), NOW_MS);
-    let manager = manager.unwrap();
-    assert!(!manager.has_online_dir());
-    manager.close(1);
-    drop(manager);
-    assert_eq!(reopened_end(dir.path()), 4);
+fn entries_that_cannot_be_replayed_wait_for_a_later_start_and_other_logs_go_on() {
+    let (dir, faults, broker) = start();
+    for partition in [0, 1, 0, 1] {
+        broker.write(partition, NOW_MS);
+    }
+    drop(broker);
+    std::fs::write(dir.path().join(SEGMENT), b"").unwrap();
+    for _ in 0..2 {
+        faults.fail(FileOperation::Open, SEGMENT, io::ErrorKind::PermissionDenied);
+        let broker = Journaled::open(dir.path(), FileSystem::with_hook(faults.clone()));
+        assert_eq!(broker.manager.damaged().len(), 1);
+        broker.log(1).truncate_to(2).unwrap();
+        broker.manager.close(1);
+    }
+    let broker = Journaled::open(dir.path(), FileSystem::real());
+    assert_eq!([0, 1].map(|partition| broker.log(partition).log_end_offset()), [4, 2]);
+    assert!(!dir.path().join("journal.pending").exists());
+}
+
+#[test]
+fn a_damaged_commit_costs_its_own_batches_and_every_log_knows() {
+    // In the magic, the salt, the length and the batches of the first commit, and in the second.
+    for position in [0, 20, 26, 200, 4096 + 200] {
+        let (dir, _, broker) = start();
+        (0..3).for_each(|round| broker.write(0, NOW_MS + round));
+        drop(broker);
+        std::fs::write(dir.path().join(SEGMENT), b"").unwrap();
+        let path = dir.path().join("journal.b");
+        let mut bytes = std::fs::read(&path).unwrap();
+        bytes[position] ^= 1;
+        std::fs::write(&path, &bytes).unwrap();
+        let broker = Journaled::open(dir.path(), FileSystem::real());
+        let first = 2 * (position / 4096) as i64;
+        let intact: Vec<_> = (0..first).chain(first + 2..6).collect();
+        assert_eq!(offsets_of(&broker.log(0)), intact, "byte {position}");
+        assert_eq!(damage::missing(&broker.log(0)), [(first, first + 2), (6, 6)]);
+        assert_eq!(damage::missing(&broker.log(1)), [(0, 0)], "the commit may have had its batches");
+        assert!(!broker.log(1).has_lost_all());
+        assert_eq!(std::fs::read(dir.path().join("journal.kept")).unwrap(), bytes);
+        broker.log(1).refetch_missing().unwrap();
+        drop(broker);
+        assert!(Journaled::open(dir.path(), FileSystem::real()).log(1).missing_offsets().is_empty());
+    }
+}
+
+#[test]
+fn a_segment_that_is_gone_is_missed_if_the_journal_has_batches_of_it() {
+    let dir = after_a_power_cut();
+    std::fs::remove_dir_all(dir.path().join("t-0")).unwrap();
+    assert!(Journaled::open(dir.path(), FileSystem::real()).log(0).has_lost_all());
+}
+
+#[test]
+fn a_journal_of_an_earlier_version_is_replayed_and_no_file_has_the_name_of_a_log() {
+    let dir = after_a_power_cut();
+    for (name, earlier) in [("journal.a", "journal-0"), ("journal.b", "journal-1")] {
+        std::fs::rename(dir.path().join(name), dir.path().join(earlier)).unwrap();
+    }
+    let name = TopicPartition::new("journal", 0);
+    for round in 0..2 {
+        let broker = Journaled::open(dir.path(), FileSystem::real());
+        assert_eq!(broker.log(0).log_end_offset(), 4);
+        broker.maintain();
+        let log = broker.manager.get_or_create(&name, Uuid([1; 16]), Arc::default(), NOW_MS);
+        assert_eq!(append(&log.unwrap(), plain(1, NOW_MS)).unwrap().first_offset, round);
+        let entries = FileSystem::real().list(dir.path()).unwrap();
+        let mut files = entries.iter().filter(|entry| !entry.is_folder);
+        assert!(files.all(|file| parse_folder(&file.name).is_none()), "{entries:?}");
+    }
 }
 
 #[test]
@@ -201,12 +262,12 @@ fn logs_sync_their_own_files_while_the_journal_cannot_be_written() {
     let (dir, faults, broker) = start();
     // The second failure is that of clearing the file, which is then removed.
     for _ in 0..2 {
-        faults.fail(FileOperation::Write, "journal-1", io::ErrorKind::StorageFull);
+        faults.fail(FileOperation::Write, "journal.b", io::ErrorKind::StorageFull);
     }
     broker.write(0, NOW_MS);
     broker.maintain();
     broker.write(0, NOW_MS);
-    assert!(broker.manager.has_online_dir() && !dir.path().join("journal-1").exists());
+    assert!(broker.manager.has_online_dir() && !dir.path().join("journal.b").exists());
     assert_eq!((broker.log(0).offsets().synced, journal_syncs(&faults)), (4, 0));
 
     broker.manager.checkpoint();
@@ -256,7 +317,7 @@ fn files_that_fill_up_grow_to_their_limit() {
         broker.maintain();
     }
     let size = |name| std::fs::metadata(dir.path().join(name)).unwrap().len();
-    assert_eq!(size("journal-0") + size("journal-1"), JOURNAL_BYTES_MAX);
+    assert_eq!(size("journal.a") + size("journal.b"), JOURNAL_BYTES_MAX);
 }
 
 #[test]

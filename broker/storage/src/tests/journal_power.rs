@@ -83,7 +83,9 @@ impl State {
             assert!(found.starts_with(&expected.flushed), "t-{partition} lost some before {step}");
             let is_written = expected.written.as_ref().is_none_or(|all| all.starts_with(&found));
             assert!(is_written, "t-{partition} has batches that it should not have before {step}");
-            assert!(log.is_none_or(|log| log.missing_offsets().is_empty()), "before {step}");
+            // Intact batches behind a hole leave a doubt, which is an empty range.
+            let missing = log.map(|log| log.missing_offsets()).unwrap_or_default();
+            assert!(missing.iter().all(|it| it.first == it.next), "{missing:?} before {step}");
         }
     }
 }

@@ -259,6 +259,7 @@ fn a_damaged_log_does_not_stop_the_others() {
     manager.close(1);
     drop(manager);
     // We cannot tell whose records these are.
+    std::fs::remove_file(dir.path().join("segment-inventory")).unwrap();
     std::fs::write(dir.path().join("t-0/partition.metadata"), "nonsense").unwrap();
     let manager = LogManager::open(config(&[dir.path()]), NOW_MS).unwrap();
     let key = TopicPartition::new("t", 0);

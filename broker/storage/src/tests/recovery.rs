@@ -97,16 +97,18 @@ fn garbage_zeros_and_flipped_bits_behind_the_recovery_point_are_cut() {
 }
 
 #[test]
-fn damage_in_an_unflushed_closed_segment_cuts_all_that_follows() {
+fn a_hole_that_a_power_cut_left_cuts_all_that_follows_and_leaves_a_doubt() {
     let fixture = fixture();
     let size = filled(&fixture);
     let path = fixture.path("00000000000000000012.log");
     let mut bytes = std::fs::read(&path).unwrap();
-    bytes[size + 100] ^= 1;
+    bytes[size..512].fill(0);
     std::fs::write(&path, bytes).unwrap();
+    assert_eq!(damage::missing(&fixture.try_open(crashed(5)).unwrap()), [(14, 14)]);
     assert_eq!(recovered_twice(&fixture, 5), (0..14).collect::<Vec<_>>());
     assert!(!fixture.path(ACTIVE).exists());
     assert!(fixture.path("00000000000000000036.log.kept").exists(), "it was intact");
+    assert!(fixture.open().missing_offsets().is_empty(), "the log has grown since");
 }
 
 #[test]

@@ -100,6 +100,20 @@ fn logs_are_flushed_one_by_one_when_something_of_the_volume_fails() {
 }
 
 #[test]
+fn the_volume_does_not_stand_for_a_log_on_another_disk() {
+    use std::os::unix::fs::MetadataExt;
+    let (dir, other, faults) = (folder(), tempfile::tempdir().unwrap(), Arc::new(Faults::default()));
+    let device = |path: &Path| path.metadata().unwrap().dev();
+    if device(dir.path()) == device(other.path()) {
+        return println!("there is no second disk");
+    }
+    std::os::unix::fs::symlink(other.path(), dir.path().join("t-3")).unwrap();
+    let manager = open(&faults, dir.path());
+    assert_eq!(manager.logs().len(), 1);
+    assert_eq!(manager.dirs()[0].syncing(LOGS as usize), Syncing::Each);
+}
+
+#[test]
 fn a_flush_listener_may_wait_for_another_log() {
     let (dir, faults) = (folder(), Arc::new(Faults::default()));
     let manager = open(&faults, dir.path());

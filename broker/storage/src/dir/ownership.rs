@@ -1,0 +1,58 @@
+//! Keeps a broker out of a log directory with Kafka's logs. The formats are the same, so it would
+//! open them, and set aside all that its own cluster does not know.
+
+use std::path::{Path, PathBuf};
+
+use super::generation::GENERATION_FILE;
+use super::inventory::{EARLIER_FILES, INVENTORY_FILE};
+use crate::disk::files::FileSystem;
+use crate::disk::folder_names::parse_folder;
+use crate::error::StorageError;
+use crate::formats::checkpoints::{PARTITION_METADATA_FILE, TOPIC_ID_CHECKSUM_KEY};
+use crate::formats::meta_properties;
+
+/// An operator creates this file to hand a directory over.
+pub const ADOPTION_FILE: &str = "adopted-from-kafka";
+
+/// Reads only. A directory that cannot be read passes, and fails when it is opened.
+///
+/// # Errors
+/// If a directory has records that another program wrote, and was not handed over.
+pub fn refuse_foreign(file_system: &FileSystem, dirs: &[PathBuf]) -> Result<(), StorageError> {
+    for dir in dirs.iter().filter(|dir| !is_ours(file_system, dir)) {
+        let entries = file_system.list(dir).unwrap_or_default();
+        let mut logs = entries.iter().filter(|it| it.is_folder && parse_folder(&it.name).is_some());
+        if let Some(log) = logs.find(|log| has_foreign_records(file_system, &dir.join(&log.name))) {
+            let what = format!(
+                "this log directory holds logs of Apache Kafka, such as {}, and was left \
+                 unchanged. Give this broker an empty directory (log.dirs). To take the logs over, \
+                 make a backup and create an empty file {ADOPTION_FILE} in the directory; only \
+                 topics that this cluster has under the same IDs are served",
+                log.name
+            );
+            return Err(StorageError::WrongDirectory { path: dir.clone(), what });
+        }
+    }
+    Ok(())
+}
+
+fn is_ours(file_system: &FileSystem, dir: &Path) -> bool {
+    let mut names = [ADOPTION_FILE, GENERATION_FILE, INVENTORY_FILE].into_iter().chain(EARLIER_FILES);
+    // The first versions left none of these files. Kafka writes the date into a comment; we do not.
+    let is_undated = |text: String| !text.lines().any(|line| line.starts_with('#') && line != "#");
+    names.any(|name| file_system.exists(&dir.join(name)))
+        || text_of(file_system, &dir.join(meta_properties::FILE))
+            .is_some_and(|text| text.starts_with("#\n") && is_undated(text))
+}
+
+/// False for the folder of one of our logs that was copied into a new directory.
+fn has_foreign_records(file_system: &FileSystem, folder: &Path) -> bool {
+    let files = file_system.list(folder).unwrap_or_default();
+    let metadata = text_of(file_system, &folder.join(PARTITION_METADATA_FILE));
+    files.iter().any(|file| file.name.ends_with(".log") && file.length > 0)
+        && !metadata.is_some_and(|text| text.contains(TOPIC_ID_CHECKSUM_KEY))
+}
+
+fn text_of(file_system: &FileSystem, path: &Path) -> Option<String> {
+    Some(String::from_utf8_lossy(&file_system.read(path).ok()??).into_owned())
+}
