@@ -108,6 +108,7 @@ impl Broker {
         background: Shutdown,
     ) -> Result<RunningBroker, Error> {
         let problems = Problems::default();
+        logs::refuse_foreign(&config)?;
 
         // Bind.
         let mut listeners = listeners::bind(&config).await?;

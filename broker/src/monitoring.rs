@@ -117,7 +117,11 @@ impl Pages for BrokerPages {
         });
         let problems = self.parts.problems.sentences();
         let logs = self.parts.replicas.logs().problems();
-        full.chain(logs).chain(silence).chain(problems).chain(self.protected_mode.warning()).collect()
+        full.chain(logs)
+            .chain(silence)
+            .chain(problems)
+            .chain(self.protected_mode.warning())
+            .collect()
     }
 
     fn readiness(&self) -> BoxFuture<'_, Result<(), String>> {

@@ -21,7 +21,7 @@ use ottla_metadata::image::{Delta, MetadataImage};
 use ottla_metadata::limits::{CONNECTIONS_LOOPBACK_RESERVE, LIMITED_HOSTS_MAX};
 use ottla_storage::cleaner::CleanerConfig;
 use parking_lot::Mutex;
-use tracing::{error, warn};
+use tracing::warn;
 
 use crate::network::accept_rate::CreationRate;
 use crate::network::unread_replies::UnreadReplies;

@@ -6,6 +6,8 @@ use ottla_common::clock::{Clock, wall_time_ms};
 use ottla_common::tasks;
 use ottla_common::types::Uuid;
 use ottla_metadata::config::broker::BrokerConfig;
+use ottla_storage::dir::ownership;
+use ottla_storage::disk::files::FileSystem;
 use ottla_storage::error::StorageError;
 use ottla_storage::log_manager::{LogManager, LogManagerConfig};
 use ottla_storage::trusted_clock::TrustedClock;
@@ -16,6 +18,11 @@ use crate::error::Error;
 /// Flush threads per log directory: several, so that a slow partition does not hold up the others,
 /// but few, since one disk serves them all.
 const FLUSH_THREADS_PER_DIR: usize = 4;
+
+/// Must come before anything is written to a log directory, the mark of protected mode included.
+pub fn refuse_foreign(config: &BrokerConfig) -> Result<(), Error> {
+    Ok(ownership::refuse_foreign(&FileSystem::real(), &config.log_dirs)?)
+}
 
 pub async fn open_logs(config: &BrokerConfig, cluster_id: Uuid) -> Result<Arc<LogManager>, Error> {
     let recovery_threads = usize::try_from(config.logs.num_recovery_threads_per_data_dir);

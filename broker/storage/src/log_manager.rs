@@ -159,9 +159,11 @@ impl LogManager {
 
     /// Starts the cleaner's threads that are not running. Housekeeping calls this again.
     fn keep_cleaner_running(&self) {
-        let Some(started) = self.cleaner.lock().as_ref().map(Cleaner::start_threads) else { return };
+        let Some(started) = self.cleaner.lock().as_ref().map(Cleaner::start_threads) else {
+            return;
+        };
         match started {
-            Ok(()) => drop(self.background.clear("cleaner")),
+            Ok(()) => _ = self.background.clear("cleaner"),
             Err(error) => {
                 let sentence = format!("cannot start the threads that compact logs: {error}");
                 if self.background.set("cleaner", &sentence) {

@@ -245,7 +245,11 @@ impl Recovery<'_> {
 
     /// Forgets missing records before the log's start, which would be deleted by now, and a doubt
     /// about an end that the log has since grown past. Returns the others.
-    fn forget_outdated_missing(&self, start: i64, end: i64) -> Result<Vec<OffsetRange>, StorageError> {
+    fn forget_outdated_missing(
+        &self,
+        start: i64,
+        end: i64,
+    ) -> Result<Vec<OffsetRange>, StorageError> {
         let mut missing = self.missing.take();
         let count = missing.len();
         // A range that ends right at the start stays: it marks a log that has lost all its records.
@@ -308,10 +312,12 @@ impl Recovery<'_> {
     fn load_epochs(&self, segments: &[Arc<Segment>]) -> Result<StoredEpochs, StorageError> {
         let folder = self.folder.display();
         let (mut epochs, right_until) = match read_epochs(&self.file_system, self.folder)? {
-            Content::Found(epochs) => match self.expected.and_then(|it| it.vouches_until(&epochs)) {
-                Some(right_until) => (epochs, right_until),
-                None => return Ok(StoredEpochs { epochs, are_rebuilt: false }),
-            },
+            Content::Found(epochs) => {
+                match self.expected.and_then(|it| it.vouches_until(&epochs)) {
+                    Some(right_until) => (epochs, right_until),
+                    None => return Ok(StoredEpochs { epochs, are_rebuilt: false }),
+                }
+            }
             Content::Missing if self.is_empty(segments)? => return Ok(StoredEpochs::default()),
             Content::Missing => {
                 // Usual after a crash: the file is first written by the next checkpoint.

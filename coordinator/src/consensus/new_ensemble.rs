@@ -186,7 +186,8 @@ impl RecoverySource {
         }
         let replaced = self.folder.join(format!("replaced-{index}"));
         self.files.create_folder(&replaced)?;
-        for part in PARTS.iter().filter(|part| self.folder.join(part).try_exists().unwrap_or(true)) {
+        for part in PARTS.iter().filter(|part| self.folder.join(part).try_exists().unwrap_or(true))
+        {
             if *part == "hard_state" {
                 // Copied, not moved: without it the folder would look like that of a new member.
                 let content = self.files.read(&self.folder.join(part))?.unwrap_or_default();

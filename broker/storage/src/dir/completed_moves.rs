@@ -61,7 +61,8 @@ pub(crate) fn finish_all(
                 continue;
             };
             // A folder that cannot be read is reported when its log is opened.
-            if !entry.is_folder || !file_system.is_file(&copy.join(COMPLETE_FILE)).unwrap_or(false) {
+            if !entry.is_folder || !file_system.is_file(&copy.join(COMPLETE_FILE)).unwrap_or(false)
+            {
                 continue;
             }
             info!(log = %partition, "finishing the move to another directory");

@@ -37,7 +37,8 @@ pub fn refuse_foreign(file_system: &FileSystem, dirs: &[PathBuf]) -> Result<(), 
 }
 
 fn is_ours(file_system: &FileSystem, dir: &Path) -> bool {
-    let mut names = [ADOPTION_FILE, GENERATION_FILE, INVENTORY_FILE].into_iter().chain(EARLIER_FILES);
+    let mut names =
+        [ADOPTION_FILE, GENERATION_FILE, INVENTORY_FILE].into_iter().chain(EARLIER_FILES);
     // The first versions left none of these files. Kafka writes the date into a comment; we do not.
     let is_undated = |text: String| !text.lines().any(|line| line.starts_with('#') && line != "#");
     names.any(|name| file_system.exists(&dir.join(name)))

@@ -213,7 +213,8 @@ impl FileSystem {
                 Err(error) => return Err(error),
             };
             if let Ok(name) = entry.file_name().into_string() {
-                let target = if metadata.is_symlink() { entry.path().metadata() } else { Ok(metadata) };
+                let target =
+                    if metadata.is_symlink() { entry.path().metadata() } else { Ok(metadata) };
                 let (is_folder, length) = target.map_or((true, 0), |it| (it.is_dir(), it.len()));
                 entries.push(FolderEntry { name, is_folder, length });
             }

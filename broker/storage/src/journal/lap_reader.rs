@@ -58,7 +58,8 @@ impl LapReader {
         bytes: &mut Vec<u8>,
     ) -> io::Result<Option<CommitHeader>> {
         self.read(position, COMMIT_HEADER_BYTES, bytes)?;
-        let is_of_lap = |it: &CommitHeader| (it.lap.salt ^ salt).count_ones() <= FLIPPED_SALT_BITS_MAX;
+        let is_of_lap =
+            |it: &CommitHeader| (it.lap.salt ^ salt).count_ones() <= FLIPPED_SALT_BITS_MAX;
         let Some(header) = CommitHeader::parse(bytes).filter(is_of_lap) else { return Ok(None) };
         self.read(position, header.size, bytes)?;
         Ok(header.entries(bytes).map(|_| header))

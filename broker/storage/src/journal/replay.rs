@@ -19,10 +19,10 @@ use tracing::{error, info, warn};
 
 use super::super::error::StorageError;
 use super::super::segment::segment_file;
+use super::Journal;
 use super::file::{DAMAGED_FILE, EARLIER_FILES, FILES, KEPT_FILE, PENDING_FILE};
 use super::format::{CommitBuffer, EntryPlace, LapId};
 use super::lap_reader::LapReader;
-use super::Journal;
 use crate::disk::files::DataFile;
 use crate::disk::folder_names::parse_folder;
 use crate::disk::volume::sync_files;

@@ -25,7 +25,7 @@ impl LogManager {
             let directory = dir.path().display();
             let key = format!("checkpoint/{directory}");
             match self.checkpoint_dir(dir) {
-                Ok(()) => drop(self.background.clear(&key)),
+                Ok(()) => _ = self.background.clear(&key),
                 Err(error) => {
                     warn!(%directory, %error, "checkpoint failed");
                     self.background.set(&key, format!("the last checkpoint failed: {error}"));

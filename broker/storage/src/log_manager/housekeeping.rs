@@ -60,8 +60,8 @@ impl LogManager {
             log.remove_deleted_files(now_ms);
         }
         match retention_failure {
-            Some(sentence) => drop(self.background.set("retention", sentence)),
-            None if retention => drop(self.background.clear("retention")),
+            Some(sentence) => _ = self.background.set("retention", sentence),
+            None if retention => _ = self.background.clear("retention"),
             None => {}
         }
         self.keep_cleaner_running();

@@ -17,11 +17,16 @@ impl LogManager {
         });
         problems.extend(first_few(damaged));
         let uncreated = logs.uncreated.iter();
-        let uncreated = uncreated.map(|(name, why)| format!("{name} is offline on this broker: {why}"));
+        let uncreated =
+            uncreated.map(|(name, why)| format!("{name} is offline on this broker: {why}"));
         problems.extend(first_few(uncreated));
         problems.extend(first_few(logs.online.iter().filter_map(|(name, log)| {
             let lost = log.missing_offsets().into_iter().find(|range| range.first < range.next)?;
-            Some(format!("{name} has lost the records at offsets {} to {}", lost.first, lost.next - 1))
+            Some(format!(
+                "{name} has lost the records at offsets {} to {}",
+                lost.first,
+                lost.next - 1
+            ))
         })));
         problems.extend(first_few(logs.online.iter().filter_map(|(name, log)| {
             Some(format!("{name} is not being compacted: {}", log.cleaning().failure()?))

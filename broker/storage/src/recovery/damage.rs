@@ -63,7 +63,8 @@ impl Recovery<'_> {
         let next = next.map_err(segment.error("read"))?;
         let is_followed = next.is_some() || !later.is_empty();
         let invalid = failure.position..next.map_or(length, |next| next.position);
-        let is_altered = is_altered(segment, invalid, next.is_some()).map_err(segment.error("read"))?;
+        let is_altered =
+            is_altered(segment, invalid, next.is_some()).map_err(segment.error("read"))?;
         // The bytes were once complete if they are known to have been on disk, or if something
         // follows them and they are not a hole that a power cut has left. Behind such a hole nothing
         // was acknowledged, and keeping it would make a producer's retry look like a duplicate.
@@ -171,7 +172,10 @@ impl Recovery<'_> {
         let expected = self.expected.and_then(|expected| expected.first_base_offset());
         let first = expected.or(contents.removed.first().copied());
         if let (Some(first), Some(&next)) = (first, contents.base_offsets.first()) {
-            self.note_missing(OffsetRange { first: first.max(self.options.log_start_offset), next })?;
+            self.note_missing(OffsetRange {
+                first: first.max(self.options.log_start_offset),
+                next,
+            })?;
         }
         for &base_offset in &contents.removed {
             for suffix in [".index", ".timeindex", ".txnindex"] {
@@ -194,7 +198,11 @@ impl Recovery<'_> {
     }
 
     /// Takes the `later` segments out of a log that ends with `last`.
-    pub(super) fn end_log_at(&self, last: &Segment, later: &[Arc<Segment>]) -> Result<(), StorageError> {
+    pub(super) fn end_log_at(
+        &self,
+        last: &Segment,
+        later: &[Arc<Segment>],
+    ) -> Result<(), StorageError> {
         for segment in later {
             if has_intact(segment)? {
                 self.note_doubtful_end(last.end_offset())?;

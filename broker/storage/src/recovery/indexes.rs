@@ -71,7 +71,8 @@ impl Recovery<'_> {
             }
             end_offset = batch.header.next_offset();
         }
-        match self.expected.is_some_and(|it| it.had_records_behind(segment, end_offset, next_base)) {
+        match self.expected.is_some_and(|it| it.had_records_behind(segment, end_offset, next_base))
+        {
             true => Err(corrupt(format!("the records from offset {end_offset} on are missing"))),
             false => Ok(()),
         }
@@ -141,11 +142,7 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    fn rebuild_indexes(
-        &self,
-        segment: &Segment,
-        end_offset: i64,
-    ) -> Result<(), StorageError> {
+    fn rebuild_indexes(&self, segment: &Segment, end_offset: i64) -> Result<(), StorageError> {
         // An adopted segment counts as synced: without this, `sync_indexes` would do nothing.
         segment.activate().map_err(segment.error("load the indexes of"))?;
         {

@@ -47,7 +47,8 @@ impl Recovery<'_> {
             let is_cut = failure.is_some();
             // Whether missing bytes were once complete. If so, this is damage: what follows is
             // kept, and `fill` puts an empty batch in the gap. If not, the log ends here.
-            let mut was_whole = self.options.is_same_boot || segment.end_offset() < self.whole_until();
+            let mut was_whole =
+                self.options.is_same_boot || segment.end_offset() < self.whole_until();
             if let Some(failure) = failure {
                 let later = segments.get(number + 1..).unwrap_or_default();
                 let damage = self.assess(&segment, &failure, later)?;
@@ -159,7 +160,10 @@ impl Recovery<'_> {
     /// (Compaction, which leaves gaps on purpose, moves the recovery point past them first.)
     fn lost_its_end(&self, segment: &Segment, next: &Segment) -> bool {
         let end_offset = segment.end_offset();
-        if self.expected.is_some_and(|it| it.had_records_behind(segment, end_offset, next.base_offset())) {
+        if self
+            .expected
+            .is_some_and(|it| it.had_records_behind(segment, end_offset, next.base_offset()))
+        {
             return true;
         }
         if self.options.was_clean || self.options.recovery_point_is_lost {
@@ -213,7 +217,8 @@ impl Recovery<'_> {
         batch: &ScannedBatch,
         next_base: Option<i64>,
     ) -> Result<bool, ScanError> {
-        let (gap, next_offset) = (batch.header.base_offset - segment.end_offset(), batch.header.next_offset());
+        let (gap, next_offset) =
+            (batch.header.base_offset - segment.end_offset(), batch.header.next_offset());
         if gap == 0 {
             return Ok(false);
         }

@@ -137,7 +137,8 @@ fn check(is_clean: bool, file: &Path, accident: Accident) {
     for start in 1..=2 {
         let case = format!("{} {accident:?}, clean: {is_clean}, start {start}", file.display());
         let manager = open(dir.path());
-        let log = manager.log(&name()).unwrap_or_else(|| panic!("{case}: {:?}", manager.problems()));
+        let log =
+            manager.log(&name()).unwrap_or_else(|| panic!("{case}: {:?}", manager.problems()));
         let missing = log.missing_offsets();
         if file.extension().is_some_and(|extension| extension == "log") {
             let is_named = |offset| missing.iter().any(|it| (it.first..it.next).contains(offset));

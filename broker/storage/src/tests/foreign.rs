@@ -127,7 +127,9 @@ fn messages_of_an_old_format_are_not_repaired() {
     for (format, batches_before) in [(0, 0), (1, 0), (1, 1)] {
         let fixture = Fixture::new(LogConfig::default());
         let log = fixture.open();
-        (0..batches_before).for_each(|_| drop(append(&log, plain(1, NOW_MS)).unwrap()));
+        for _ in 0..batches_before {
+            append(&log, plain(1, NOW_MS)).unwrap();
+        }
         drop(log);
         // Attributes, a timestamp from format 1 on, no key, and a value of one byte.
         let timestamp = vec![1; 8 * usize::from(format)];

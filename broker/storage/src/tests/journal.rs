@@ -222,12 +222,18 @@ fn a_damaged_commit_costs_its_own_batches_and_every_log_knows() {
         let intact: Vec<_> = (0..first).chain(first + 2..6).collect();
         assert_eq!(offsets_of(&broker.log(0)), intact, "byte {position}");
         assert_eq!(damage::missing(&broker.log(0)), [(first, first + 2), (6, 6)]);
-        assert_eq!(damage::missing(&broker.log(1)), [(0, 0)], "the commit may have had its batches");
+        assert_eq!(
+            damage::missing(&broker.log(1)),
+            [(0, 0)],
+            "the commit may have had its batches"
+        );
         assert!(!broker.log(1).has_lost_all());
         assert_eq!(std::fs::read(dir.path().join("journal.kept")).unwrap(), bytes);
         broker.log(1).refetch_missing().unwrap();
         drop(broker);
-        assert!(Journaled::open(dir.path(), FileSystem::real()).log(1).missing_offsets().is_empty());
+        assert!(
+            Journaled::open(dir.path(), FileSystem::real()).log(1).missing_offsets().is_empty()
+        );
     }
 }
 

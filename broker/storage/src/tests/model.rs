@@ -132,6 +132,7 @@ fn run(seed: u64) {
                     was_clean,
                     recovery_point,
                     known_end: recovery_point,
+                    is_journal_damaged: false,
                     is_same_boot: random.bool(),
                     recovery_point_is_lost: false,
                     log_start_offset: model.start,

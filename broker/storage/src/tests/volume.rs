@@ -102,7 +102,8 @@ fn logs_are_flushed_one_by_one_when_something_of_the_volume_fails() {
 #[test]
 fn the_volume_does_not_stand_for_a_log_on_another_disk() {
     use std::os::unix::fs::MetadataExt;
-    let (dir, other, faults) = (folder(), tempfile::tempdir().unwrap(), Arc::new(Faults::default()));
+    let (dir, other, faults) =
+        (folder(), tempfile::tempdir().unwrap(), Arc::new(Faults::default()));
     let device = |path: &Path| path.metadata().unwrap().dev();
     if device(dir.path()) == device(other.path()) {
         return println!("there is no second disk");

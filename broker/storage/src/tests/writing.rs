@@ -325,5 +325,5 @@ fn deleted_records_stay_deleted() {
     drop(log);
     let text =
         std::fs::read_to_string(fixture.folder.path().join("log-start-offset-checkpoint")).unwrap();
-    assert_eq!(text, "0\n1\nt 0 3\n");
+    assert_eq!(text.trim_end(), "0\n1\nt 0 3");
 }
