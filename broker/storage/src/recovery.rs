@@ -265,7 +265,7 @@ impl Recovery<'_> {
         match (self.stored_id, self.expected.and_then(Expected::topic_id)) {
             (Content::Found(topic_id), _) => Ok(Some(*topic_id)),
             (_, Some(topic_id)) => {
-                warn!(file = %path.display(), %topic_id, "restoring the topic ID from the inventory");
+                warn!(file = %path.display(), %topic_id, "restoring the topic ID");
                 write_topic_id(&self.file_system, self.folder, topic_id)?;
                 let synced = self.file_system.open(&path).and_then(|file| file.sync_data());
                 synced.map_err(StorageError::io("flush", &path))?;
@@ -276,8 +276,8 @@ impl Recovery<'_> {
             (Content::Damaged(_), None) if is_empty => Ok(None),
             (Content::Damaged(what), None) => {
                 let what = format!(
-                    "{what}, so the records may be those of an earlier topic of this name. Copy the \
-                     file from another partition of the topic, or remove it if they are not"
+                    "{what}, so the records may be those of an earlier topic of this name. If not, \
+                     remove the file; otherwise move the partition's folder away"
                 );
                 Err(StorageError::Corrupt { path, what })
             }

@@ -66,7 +66,7 @@ impl Volume {
             && !self.is_partial.swap(true, Ordering::AcqRel)
         {
             let folder = folder.display();
-            info!(%folder, "a log is on another disk than its directory: syncing each log by itself");
+            info!(%folder, "a log is on another disk: syncing each log by itself");
         }
     }
 

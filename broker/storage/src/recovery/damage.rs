@@ -66,8 +66,9 @@ impl Recovery<'_> {
         let is_altered =
             is_altered(segment, invalid, next.is_some()).map_err(segment.error("read"))?;
         // The bytes were once complete if they are known to have been on disk, or if something
-        // follows them and they are not a hole that a power cut has left. Behind such a hole nothing
-        // was acknowledged, and keeping it would make a producer's retry look like a duplicate.
+        // follows them and they are not a hole that a power cut has left. Nothing behind such a
+        // hole was acknowledged, and keeping it would make a producer's retry look like a
+        // duplicate.
         let was_whole = end_offset < self.whole_until()
             || is_followed && (self.options.was_clean || self.options.is_same_boot || is_altered);
         if !was_whole && (next.is_some() || is_altered) {
