@@ -1,4 +1,4 @@
-#!/usr/bin/env python3
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/../harness/python" "$0" "$@"'
 """Compares one broker of Ottla with one of Apache Kafka that is warmed up, under Kafka's own benchmark tools.
 
 usage: compare.py --ottla PATH [--kafka PATH] [--rounds N] [--only WORD…] [--other PATH…] [--config KEY=VALUE…]
@@ -20,7 +20,7 @@ import sys
 import tempfile
 from typing import NamedTuple
 
-from single_broker import Server, fdatasync_ms
+from single_broker import SingleBroker, fdatasync_ms
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 WARM_UP_ROUNDS = 2
@@ -136,7 +136,7 @@ def rounds(load, servers, cases, count):
                 for unit, value in load.measure(server, case).items():
                     if number > 0:
                         figures.setdefault((case.name, unit), {}).setdefault(server.kind, []).append(value)
-    figures["resident memory at the end", "MB"] = {server.kind: [server.resident_mb()] for server in servers}
+    figures["resident memory at the end", "MB"] = {server.kind: [server.memory_mb()] for server in servers}
     return figures
 
 
@@ -159,9 +159,9 @@ def main():
     running = []
     try:
         for kind in ("ottla", "kafka"):
-            running.append(Server(kind, arguments))
+            running.append(SingleBroker(kind, arguments, configs=arguments.config))
         for program in arguments.other:
-            running.append(Server(program, arguments, program))
+            running.append(SingleBroker(program, arguments, program, arguments.config))
         servers = list(running)
         running.append(load := Load(arguments))
         for server in servers:

@@ -1,4 +1,4 @@
-#!/usr/bin/env python3
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/../harness/python" "$0" "$@"'
 """Compares consumer groups of Ottla and of Apache Kafka, with the same members on the same machine.
 
 usage: compare_groups.py --ottla PATH --kafka tests/compat/java/kafka [--rounds N] [--seconds S]
@@ -15,52 +15,21 @@ their protocol, but every 200 ms during a rebalance, so that the server and not 
 import argparse
 import json
 import os
-import random
 import resource
 import signal
-import socket
 import statistics
 import subprocess
 import sys
-import tempfile
 import time
 
-
-def free_port():
-    """A port outside the ephemeral range. Kafka's controller uses the port 10,000 above it."""
-    for _ in range(100):
-        port = random.randrange(12000, 22000)
-        with socket.socket() as first, socket.socket() as second:
-            try:
-                first.bind(("127.0.0.1", port))
-                second.bind(("127.0.0.1", port + 10000))
-                return port
-            except OSError:
-                pass
-    sys.exit("there is no free port between 12000 and 22000")
+from single_broker import SingleBroker, fdatasync_ms
 
 
-class Server:
-    """A server in its own folder. `stop` also kills its child processes."""
-
+class Server(SingleBroker):
     def __init__(self, kind, arguments):
-        self.kind, self.arguments = kind, arguments
-        self.folder = tempfile.TemporaryDirectory(prefix="compare-groups-")
-        self.port = free_port()
-        self.bootstrap = f"127.0.0.1:{self.port}"
-        if kind == "ottla":
-            self.launch([
-                arguments.ottla, "dev", "--dir", self.folder.name, "--port", str(self.port),
-                "--coordinator-port", str(free_port()),
-                # All members connect from one address, for which the default limit is 4,096 connections.
-                "--config", "max.connections.per.ip.overrides=127.0.0.1:16000"])
-        else:
-            self.launch([arguments.kafka, "serve", str(self.port), self.folder.name])
+        # All members connect from one address, for which the default limit is 4,096 connections.
+        super().__init__(kind, arguments, configs=["max.connections.per.ip.overrides=127.0.0.1:16000"])
         self.wait_until_it_answers()
-
-    def launch(self, command):
-        log = open(os.path.join(self.folder.name, "server.out"), "w")
-        self.process = subprocess.Popen(command, stdout=log, stderr=log, start_new_session=True)
 
     def ottla(self, *command):
         full = [self.arguments.ottla, *command, "-b", self.bootstrap, "--json"]
@@ -91,46 +60,6 @@ class Server:
             self.give_up(f"{self.kind}: {done.stderr}")
         return json.loads(done.stdout.strip().splitlines()[-1])
 
-    def pids(self):
-        found = []
-        for entry in filter(str.isdigit, os.listdir("/proc")):
-            try:
-                if os.getpgid(int(entry)) == self.process.pid:
-                    found.append(entry)
-            except OSError:
-                pass
-        return found
-
-    def memory_mb(self):
-        """The sum of the peak resident sizes of all processes."""
-        total = 0
-        for pid in self.pids():
-            try:
-                with open(f"/proc/{pid}/status") as status:
-                    total += sum(int(l.split()[1]) for l in status if l.startswith("VmHWM:"))
-            except OSError:
-                pass
-        return total / 1024
-
-    def cpu_seconds(self):
-        ticks = 0
-        for pid in self.pids():
-            try:
-                with open(f"/proc/{pid}/stat") as stat:
-                    fields = stat.read().rsplit(")", 1)[1].split()
-                ticks += int(fields[11]) + int(fields[12])
-            except OSError:
-                pass
-        return ticks / os.sysconf("SC_CLK_TCK")
-
-    def stop(self):
-        try:
-            os.killpg(self.process.pid, signal.SIGKILL)
-        except ProcessLookupError:
-            pass
-        self.process.wait()
-        self.folder.cleanup()
-
 
 def measure(kind, arguments, case):
     groups, members, partitions, protocol = case
@@ -144,7 +73,7 @@ def measure(kind, arguments, case):
             groups, members, partitions, *common, "--seconds", str(arguments.seconds),
             "--rebalances", str(arguments.rebalances))
         figures["cpu"] = server.cpu_seconds() - before
-        figures["memory"] = server.memory_mb()
+        figures["memory"] = server.memory_mb("VmHWM")
         return figures
     finally:
         server.stop()
@@ -165,18 +94,6 @@ def rows(figures):
     yield "CPU time of the server", "s", figures["cpu"]
     yield "peak resident memory", "MB", figures["memory"]
     yield "errors", "", sum(figures["errors"].values())
-
-
-def fdatasync_ms():
-    with tempfile.NamedTemporaryFile(prefix="compare-") as file:
-        times = []
-        for _ in range(200):
-            os.write(file.fileno(), b"x" * 4096)
-            began = time.perf_counter()
-            os.fdatasync(file.fileno())
-            times.append((time.perf_counter() - began) * 1000)
-    times.sort()
-    return times[100], times[198]
 
 
 def cases(arguments):

@@ -1,4 +1,4 @@
-#!/usr/bin/env python3
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/../harness/python" "$0" "$@"'
 """Compares three brokers of Ottla and of Apache Kafka, with the same load on the same machine.
 
 usage: compare_replication.py --binaries FOLDER --kafka tests/compat/java/kafka
@@ -29,30 +29,28 @@ import sys
 import tempfile
 import time
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "harness"))
-from ports import free_ports
+from servers import Failed, until
+from servers.local import Servers
+from servers.ports import free_ports
 
 NODES = (1, 2, 3)
 STEP = 5000
 SENT = ["--acks", "all", "--record-size", "1000"]
 
 
-class Failed(Exception):
-    """Something that a cluster could not do, as a sentence."""
-
-
-class Cluster:
-    """Three brokers with their coordinators, each process in its own process group."""
+class Cluster(Servers):
+    """Three brokers with their coordinators."""
 
     def __init__(self, kind, arguments, durability):
         self.kind, self.arguments, self.durability = kind, arguments, durability
         self.folder = tempfile.TemporaryDirectory(prefix="compare-replication-")
-        self.processes, self.brokers, self.commands = [], {}, {}
+        super().__init__(arguments.binaries, self.folder.name)
         self.ports = dict(zip(NODES, free_ports(3)))
         if kind == "ottla":
-            self.start_ottla(durability)
+            self.add_ottla(durability)
         else:
-            self.start_kafka()
+            self.add_kafkas()
+        self.start()
         self.bootstrap = ",".join(f"127.0.0.1:{port}" for port in self.ports.values())
         try:
             self.until(lambda: self.live_brokers() == 3, "all brokers are registered")
@@ -60,50 +58,28 @@ class Cluster:
             self.stop()
             raise
 
-    def launch(self, name, command, environment=None):
-        self.commands[name] = command, environment
-        log = open(os.path.join(self.folder.name, f"{name}.out"), "a")
-        process = subprocess.Popen(
-            command, stdout=log, stderr=log, start_new_session=True,
-            env={**os.environ, **(environment or {})})
-        self.processes.append(process)
-        return process
-
-    def start_ottla(self, durability):
-        at = self.arguments.binaries
-        clients, peers = free_ports(3), free_ports(3)
-        members = ",".join(f"{node}=127.0.0.1:{port}" for node, port in zip(NODES, peers))
-        coordinators = ",".join(f"127.0.0.1:{port}" for port in clients)
-        for node, port in zip(NODES, clients):
-            self.launch(f"coordinator-{node}", [
-                f"{at}/ottla-coordinator", "serve", "--id", str(node),
-                "--dir", f"{self.folder.name}/coordinator-{node}",
-                "--listen", f"127.0.0.1:{port}", "--members", members])
+    def add_ottla(self, durability):
+        self.add_coordinators(free_ports(3), free_ports(3))
         for node, port in self.ports.items():
-            self.brokers[node] = self.launch(f"broker-{node}", [
-                f"{at}/ottla-broker", "serve", "--id", str(node),
-                "--dir", f"{self.folder.name}/broker-{node}",
-                "--listen", f"127.0.0.1:{port}", "--coordinators", coordinators,
-                "--override", f"acks.all.durability={durability}"])
+            self.add_broker(node, port, [f"acks.all.durability={durability}"])
 
-    def start_kafka(self):
+    def add_kafkas(self):
         controllers = dict(zip(NODES, free_ports(3)))
         voters = ",".join(f"{node}@127.0.0.1:{port}" for node, port in controllers.items())
         for node, port in self.ports.items():
-            self.brokers[node] = self.launch(f"broker-{node}", [
-                self.arguments.kafka, "serve", str(port), f"{self.folder.name}/broker-{node}",
+            self.add_kafka(self.arguments.kafka, node, port, [
                 f"node.id={node}", f"controller.quorum.voters={voters}",
                 f"listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controllers[node]}",
-            ], {"KAFKA_PLAIN": "1"})
+            ], env={**os.environ, "KAFKA_PLAIN": "1"})
 
     def kill(self, node, number):
-        os.killpg(self.brokers[node].pid, number)
-        self.brokers[node].wait()
+        self.brokers[node].signal(number)
+        self.brokers[node].process.wait()
 
     def start_again(self, node, topic, partitions):
         """Starts a broker. Returns the time until it is in every ISR, in seconds."""
         began = time.monotonic()
-        self.brokers[node] = self.launch(f"broker-{node}", *self.commands[f"broker-{node}"])
+        self.brokers[node].start()
         self.wait_until_whole(topic, partitions, self.others(node))
         return time.monotonic() - began
 
@@ -160,60 +136,13 @@ class Cluster:
         self.until(is_done, f"{topic} can be written to")
 
     def until(self, condition, what):
-        deadline = time.monotonic() + self.arguments.timeout
-        while not condition():
-            if time.monotonic() > deadline:
-                raise Failed(f"timed out after {self.arguments.timeout} s, waiting until {what}")
-            time.sleep(0.2)
-
-    def pids(self):
-        groups = {process.pid for process in self.processes if process.poll() is None}
-        found = []
-        for entry in filter(str.isdigit, os.listdir("/proc")):
-            try:
-                if os.getpgid(int(entry)) in groups:
-                    found.append(entry)
-            except OSError:
-                pass
-        return found
-
-    def memory_mb(self):
-        total = 0
-        for pid in self.pids():
-            try:
-                with open(f"/proc/{pid}/status") as status:
-                    total += sum(int(l.split()[1]) for l in status if l.startswith("VmRSS:"))
-            except OSError:
-                pass
-        return total / 1024
-
-    def cpu_seconds(self):
-        ticks = 0
-        for pid in self.pids():
-            try:
-                with open(f"/proc/{pid}/stat") as stat:
-                    fields = stat.read().rsplit(")", 1)[1].split()
-                ticks += int(fields[11]) + int(fields[12])
-            except OSError:
-                pass
-        return ticks / os.sysconf("SC_CLK_TCK")
+        until(condition, what, self.arguments.timeout, pause_s=0.2)
 
     def last_errors(self):
-        """The last warnings and errors of each server."""
-        lines = []
-        for name in self.commands:
-            with open(os.path.join(self.folder.name, f"{name}.out"), errors="replace") as output:
-                lines += [f"{name}: {line.strip()[:300]}" for line in output
-                          if " ERROR " in line or " WARN " in line or "panicked" in line][-3:]
-        return lines
+        return [line[:300] for line in self.lines() if " ERROR " in line or " WARN " in line or "panicked" in line][-12:]
 
     def stop(self):
-        for process in self.processes:
-            try:
-                os.killpg(process.pid, signal.SIGKILL)
-            except ProcessLookupError:
-                pass
-            process.wait()
+        super().stop()
         self.folder.cleanup()
 
 

@@ -1,4 +1,4 @@
-#!/usr/bin/env python3
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/../harness/python" "$0" "$@"'
 """Compares one broker of Ottla and of Apache Kafka over TLS, on the same machine.
 
 usage: compare_tls.py --ottla PATH --kafka tests/compat/java/kafka [--rounds N] [--seconds S] [--connections N]
@@ -29,10 +29,10 @@ import sys
 import tempfile
 import time
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path.insert(0, os.path.join(HERE, "..", "harness"))
-from ports import free_port
+from servers.local import Servers
+from servers.ports import free_ports
 
+HERE = os.path.dirname(os.path.abspath(__file__))
 FIXTURES = os.path.normpath(os.path.join(HERE, "..", "..", "common", "src", "tls", "fixtures"))
 AUTHORITY, KEY = os.path.join(FIXTURES, "ca.pem"), os.path.join(FIXTURES, "broker.pem")
 API_VERSIONS = struct.pack(">ihhih", 10, 18, 0, 1, -1)
@@ -41,37 +41,31 @@ RECORD_SIZE = 1000
 WARM_UP_SECONDS = 15
 
 
-class Server:
-    """A server in its own folder. `stop` also kills its child processes."""
+class Server(Servers):
+    """One broker with an SSL listener."""
 
     def __init__(self, kind, arguments):
-        self.arguments, self.processes = arguments, []
+        self.arguments = arguments
         self.folder = tempfile.TemporaryDirectory(prefix="compare-tls-")
-        self.port = free_port()
-        self.log = open(os.path.join(self.folder.name, "server.out"), "w")
+        super().__init__(arguments.ottla, self.folder.name)
+        self.port, other_port = free_ports(2)
         self.client = os.path.join(self.folder.name, "client.properties")
         with open(self.client, "w") as file:
             file.write(f"security.protocol=SSL\nssl.truststore.location={AUTHORITY}\n")
-        listener, other = f"SSL://127.0.0.1:{self.port}", f"127.0.0.1:{free_port()}"
+        listener, other = f"SSL://127.0.0.1:{self.port}", f"127.0.0.1:{other_port}"
         settings = [
             f"advertised.listeners={listener}", "security.inter.broker.protocol=SSL",
             "ssl.keystore.type=PEM", f"ssl.keystore.location={KEY}",
             "ssl.truststore.type=PEM", f"ssl.truststore.location={AUTHORITY}",
             f"max.connections.per.ip={2 * arguments.connections + 1000}"]
         if kind == "ottla":
-            self.launch([arguments.ottla, "coordinator", "serve", "--listen", other,
-                         "--dir", os.path.join(self.folder.name, "coordinator")])
-            overrides = [word for one in [f"listeners={listener}", *settings] for word in ("--override", one)]
-            self.launch([arguments.ottla, "broker", "serve", "--id", "1", "--coordinators", other,
-                         "--dir", os.path.join(self.folder.name, "broker"), *overrides])
+            self.add_coordinators([other_port])
+            self.add_broker(1, self.port, settings, protocol="SSL")
         else:
-            self.launch([
-                arguments.kafka, "serve", str(self.port), self.folder.name, *settings,
-                f"listeners={listener},CONTROLLER://{other}", f"controller.quorum.voters=1@{other}",
+            self.add_kafka(arguments.kafka, 1, self.port, [
+                *settings, f"listeners={listener},CONTROLLER://{other}", f"controller.quorum.voters=1@{other}",
                 "listener.security.protocol.map=SSL:SSL,CONTROLLER:PLAINTEXT"])
-
-    def launch(self, command):
-        self.processes.append(subprocess.Popen(command, stdout=self.log, stderr=self.log, start_new_session=True))
+        self.start()
 
     def try_bench(self, *words):
         at = ["--bootstrap-server", f"127.0.0.1:{self.port}", "--command-config", self.client]
@@ -88,29 +82,12 @@ class Server:
         """Creates the topic. Kafka names the leaders of a new topic before they accept records."""
         deadline = time.monotonic() + 90
         while (done := self.try_bench("produce", topic, "-n", "1000")).returncode != 0:
-            if time.monotonic() > deadline or any(process.poll() is not None for process in self.processes):
-                with open(self.log.name) as log:
-                    sys.exit(f"the server does not answer: {done.stderr}\n{log.read()[-2000:]}")
+            if time.monotonic() > deadline or not self.all_run():
+                sys.exit("\n".join([f"the server does not answer: {done.stderr}", *self.lines()[-20:]]))
             time.sleep(0.5)
 
-    def statistics(self):
-        """For each process, the fields of /proc/PID/stat from the third on."""
-        for process in self.processes:
-            with open(f"/proc/{process.pid}/stat") as file:
-                yield file.read().rpartition(")")[2].split()
-
-    def cpu_seconds(self):
-        return sum(int(fields[11]) + int(fields[12]) for fields in self.statistics()) / os.sysconf("SC_CLK_TCK")
-
-    def memory_mb(self):
-        return sum(int(fields[21]) for fields in self.statistics()) * resource.getpagesize() / 2**20
-
     def stop(self):
-        for process in self.processes:
-            if process.poll() is None:
-                os.killpg(process.pid, signal.SIGKILL)
-            process.wait()
-        self.log.close()
+        super().stop()
         self.folder.cleanup()
 
 

@@ -1,4 +1,4 @@
-#!/usr/bin/env python3
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/../harness/python" "$0" "$@"'
 """Compares transactions of Ottla and of Apache Kafka, with the same producers on the same machine.
 
 usage: compare_transactions.py --ottla PATH --kafka tests/compat/java/kafka [--rounds N] [--seconds S] [--warm-up S]
@@ -24,7 +24,7 @@ import statistics
 import subprocess
 import sys
 
-from single_broker import Server, fdatasync_ms
+from single_broker import SingleBroker, fdatasync_ms
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 # Enough for the buffers of 100 producers.
@@ -126,7 +126,7 @@ def main():
     figures, running = {}, []
     try:
         for kind in ("ottla", "kafka"):
-            running.append(Server(kind, arguments))
+            running.append(SingleBroker(kind, arguments, configs=arguments.config))
         servers = list(running)
         for server in servers:
             server.create_topic("transactions")

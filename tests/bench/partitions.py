@@ -1,4 +1,4 @@
-#!/usr/bin/env python3
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/../harness/python" "$0" "$@"'
 """Measures one broker with a topic of many partitions: its creation, the broker's stops and starts, and its memory.
 
 usage: partitions.py --ottla PATH [--partitions N] [--rounds N]
@@ -16,30 +16,37 @@ import sys
 import tempfile
 import time
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "harness"))
-from ports import free_ports
+from servers import Failed, until
+from servers.local import Servers
+from servers.ports import free_port
 
 SETTLE_SECONDS = 2
 
 
-class Server:
-    def __init__(self, *command):
-        self.command, self.process = command, None
+def start(server):
+    """Starts a server and waits until it says that it listens."""
+    size = os.path.getsize(server.log.name)
 
-    def start(self):
-        self.process = subprocess.Popen(self.command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)
-        if not self.process.stdout.readline():
-            sys.exit(f"{' '.join(self.command)} did not start")
+    def listens():
+        if not server.runs():
+            raise Failed(f"{server.name} did not start: {server.printed()[-3:]}")
+        with open(server.log.name, "rb") as log:
+            log.seek(size)
+            return b" listens on " in log.read()
 
-    def stop(self, number):
-        if self.process:
-            self.process.send_signal(number)
-            self.process.wait()
+    server.start()
+    until(listens, f"{server.name} listens", timeout_s=900, pause_s=0.005)
 
-    def memory_mb(self):
-        time.sleep(SETTLE_SECONDS)
-        with open(f"/proc/{self.process.pid}/status") as status:
-            return next(int(line.split()[1]) for line in status if line.startswith("RssAnon:")) / 1024
+
+def stop(server):
+    server.signal(signal.SIGTERM)
+    # Without a timeout, with which Python would poll and add up to 50 ms.
+    server.process.wait()
+
+
+def memory_mb(server):
+    time.sleep(SETTLE_SECONDS)
+    return server.memory_mb("RssAnon")
 
 
 def seconds(work):
@@ -49,24 +56,20 @@ def seconds(work):
 
 
 def measure(ottla, partitions, folder):
-    at_coordinator, at_broker = (f"127.0.0.1:{port}" for port in free_ports(2))
-    coordinator = Server(ottla, "coordinator", "serve", "--dir", f"{folder}/coordinator", "--listen", at_coordinator)
-    broker = Server(ottla, "broker", "serve", "--id", "1", "--dir", f"{folder}/broker", "--listen", at_broker,
-                    "--coordinators", at_coordinator)
-    create = [ottla, "-b", at_broker, "topics", "create", "many", "--partitions", str(partitions)]
-    try:
-        coordinator.start()
-        broker.start()
+    port = free_port()
+    create = [ottla, "-b", f"127.0.0.1:{port}", "topics", "create", "many", "--partitions", str(partitions)]
+    with Servers(ottla, folder) as servers:
+        servers.add_coordinators()
+        broker = servers.add_broker(1, port)
+        start(servers.members[1])
+        start(broker)
         yield "create the topic | s", seconds(lambda: subprocess.run(create, check=True, capture_output=True))
-        yield "memory after that | MB", broker.memory_mb()
-        yield "clean stop | s", seconds(lambda: broker.stop(signal.SIGTERM))
-        yield "start after a clean stop | s", seconds(broker.start)
-        yield "memory after that start | MB", broker.memory_mb()
-        broker.stop(signal.SIGKILL)
-        yield "start after `kill -9` | s", seconds(broker.start)
-    finally:
-        broker.stop(signal.SIGKILL)
-        coordinator.stop(signal.SIGKILL)
+        yield "memory after that | MB", memory_mb(broker)
+        yield "clean stop | s", seconds(lambda: stop(broker))
+        yield "start after a clean stop | s", seconds(lambda: start(broker))
+        yield "memory after that start | MB", memory_mb(broker)
+        broker.kill()
+        yield "start after `kill -9` | s", seconds(lambda: start(broker))
 
 
 def main():

@@ -1,37 +1,33 @@
 """One broker of Ottla or of Kafka with its default configuration, for the comparisons that keep both running."""
 
 import os
-import signal
 import subprocess
 import sys
 import tempfile
 import time
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "harness"))
-from ports import free_port
+from servers.local import Servers
+from servers.ports import free_ports
 
 PARTITIONS = 6
 
 
-class Server:
-    """A server in its own folder. `stop` also kills its child processes."""
-
-    def __init__(self, kind, arguments, program=None):
-        """`kind` is "kafka", or the name of a build of Ottla: `program`, or else `arguments.ottla`."""
+class SingleBroker(Servers):
+    def __init__(self, kind, arguments, program=None, configs=()):
+        """`kind` is "kafka", or the name of a build of Ottla: `program`, or else `arguments.ottla`. `configs` are only
+        for Ottla."""
         self.kind, self.arguments = kind, arguments
         self.folder = tempfile.TemporaryDirectory(prefix="compare-")
-        self.port = free_port()
-        self.bootstrap = f"127.0.0.1:{self.port}"
+        super().__init__(program or arguments.ottla, self.folder.name)
         if kind == "kafka":
-            command = [arguments.kafka, "serve", str(self.port), self.folder.name]
+            port, controller = free_ports(2)
+            self.add_kafka(arguments.kafka, 1, port, [
+                f"listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}",
+                f"controller.quorum.voters=1@127.0.0.1:{controller}"])
         else:
-            command = [
-                program or arguments.ottla, "dev", "--dir", self.folder.name, "--port", str(self.port),
-                "--coordinator-port", str(free_port())]
-            for setting in arguments.config:
-                command += ["--config", setting]
-        log = open(os.path.join(self.folder.name, "server.out"), "w")
-        self.process = subprocess.Popen(command, stdout=log, stderr=log, start_new_session=True)
+            port = self.add_dev(configs).port
+        self.bootstrap = f"127.0.0.1:{port}"
+        self.start()
 
     def create_topic(self, name):
         """Creates a topic as soon as the server is ready."""
@@ -39,37 +35,12 @@ class Server:
         command = [
             self.arguments.ottla, "topics", "create", name, "--partitions", str(PARTITIONS), "-b", self.bootstrap]
         while (done := subprocess.run(command, capture_output=True, text=True)).returncode != 0:
-            if time.monotonic() > deadline or self.process.poll() is not None:
+            if time.monotonic() > deadline or not self.all_run():
                 sys.exit(f"{self.kind}: cannot create a topic: {done.stderr}")
             time.sleep(0.5)
 
-    def sum_of_processes(self, measure):
-        total = 0
-        for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):
-            try:
-                if os.getpgid(pid) == self.process.pid:
-                    total += measure(pid)
-            except OSError:
-                pass
-        return total
-
-    def cpu_seconds(self):
-        # This is the ID of a process's CPU clock, which is finer than the ticks in /proc.
-        return self.sum_of_processes(lambda pid: time.clock_gettime(~pid << 3 | 2))
-
-    def resident_mb(self):
-        def pages(pid):
-            with open(f"/proc/{pid}/statm") as statm:
-                return int(statm.read().split()[1])
-
-        return self.sum_of_processes(pages) * os.sysconf("SC_PAGE_SIZE") / 2**20
-
     def stop(self):
-        try:
-            os.killpg(self.process.pid, signal.SIGKILL)
-        except ProcessLookupError:
-            pass
-        self.process.wait()
+        super().stop()
         self.folder.cleanup()
 
 

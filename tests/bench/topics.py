@@ -1,4 +1,4 @@
-#!/usr/bin/env python3
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/../harness/python" "$0" "$@"'
 """Measures the cost of creating and deleting topics as their number grows.
 
 usage: topics.py --binaries FOLDER [--sizes N…] [--brokers N…] [--batches N…] [--port P]
@@ -11,26 +11,20 @@ number of topics, the last column stays the same in all rows.
 
 import argparse
 import glob
-import os
-import signal
 import socket
 import struct
-import subprocess
 import sys
 import tempfile
 import time
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "harness"))
-from ports import free_ports
+from servers import Failed, until
+from servers.local import Servers
+from servers.ports import free_ports
 
 CREATE_TOPICS, DELETE_TOPICS = 19, 20
 VERSIONS = {CREATE_TOPICS: 2, DELETE_TOPICS: 1}
 TIMEOUT_S = 900
 PREFIX = "bench.topic_"
-
-
-class Failed(Exception):
-    """Something that a cluster could not do, as a sentence."""
 
 
 def text(value):
@@ -74,72 +68,42 @@ class Connection:
                 raise Failed(f"topic {name}: error code {error}")
 
 
-class Cluster:
+class Cluster(Servers):
     """A number of brokers with one coordinator, or with three if there are several brokers."""
 
     def __init__(self, arguments, brokers):
         self.folder = tempfile.TemporaryDirectory(prefix="bench-topics-")
-        self.nodes = range(1, brokers + 1)
+        super().__init__(arguments.binaries, self.folder.name)
         members = 3 if brokers > 1 else 1
         if arguments.port:
             ports = list(range(arguments.port, arguments.port + 2 * members + brokers))
         else:
             ports = free_ports(2 * members + brokers)
         clients, peers, self.ports = ports[:members], ports[members:2 * members], ports[2 * members:]
-        addresses = ",".join(f"127.0.0.1:{port}" for port in clients)
-        ensemble = ",".join(f"{id}=127.0.0.1:{port}" for id, port in enumerate(peers, 1))
-        self.coordinators = [self.launch(
-            f"{arguments.binaries}/ottla-coordinator", "serve", "--id", str(id),
-            "--dir", f"{self.folder.name}/coordinator-{id}", "--listen", f"127.0.0.1:{port}",
-            *(["--members", ensemble] if members > 1 else []))
-            for id, port in enumerate(clients, 1)]
-        self.brokers = [self.launch(
-            f"{arguments.binaries}/ottla-broker", "serve", "--id", str(id),
-            "--dir", f"{self.folder.name}/broker-{id}", "--listen", f"127.0.0.1:{port}",
-            "--coordinators", addresses, "--override", "log.segment.delete.delay.ms=1000")
-            for id, port in zip(self.nodes, self.ports)]
-
-    def launch(self, *command):
-        log = open(os.path.join(self.folder.name, "servers.log"), "a")
-        return subprocess.Popen(command, stdout=log, stderr=log)
+        self.add_coordinators(clients, peers if members > 1 else [])
+        for node, port in enumerate(self.ports, 1):
+            self.add_broker(node, port, ["log.segment.delete.delay.ms=1000"])
+        self.start()
 
     def connect(self):
-        deadline = time.monotonic() + 60
-        while True:
-            try:
-                for port in self.ports[1:]:
-                    socket.create_connection(("127.0.0.1", port)).close()
-                return Connection(self.ports[0])
-            except OSError:
-                if time.monotonic() > deadline:
-                    raise Failed("the brokers accept no connections after 60 s")
-                time.sleep(0.1)
+        for node, port in enumerate(self.ports, 1):
+            self.brokers[node].until_it_listens(port)
+        return Connection(self.ports[0])
 
     def folders(self):
         """The number of partition folders on all brokers."""
         return len(glob.glob(f"{self.folder.name}/broker-*/{PREFIX}*"))
 
     def until_there_are(self, folders):
-        deadline = time.monotonic() + TIMEOUT_S
-        while self.folders() != folders:
-            if time.monotonic() > deadline:
-                raise Failed(f"there are {self.folders()} partition folders instead of {folders} after {TIMEOUT_S} s")
-            time.sleep(0.2)
+        until(lambda: self.folders() == folders, f"there are {folders} partition folders", TIMEOUT_S, pause_s=0.2)
 
     def stop(self):
-        for process in self.brokers + self.coordinators:
-            process.send_signal(signal.SIGKILL)
-            process.wait()
+        super().stop()
         self.folder.cleanup()
 
 
 def cpu_seconds(processes):
-    ticks = 0
-    for process in processes:
-        with open(f"/proc/{process.pid}/stat") as stat:
-            fields = stat.read().rsplit(")", 1)[1].split()
-        ticks += int(fields[11]) + int(fields[12])
-    return ticks / os.sysconf("SC_CLK_TCK")
+    return sum(process.cpu_seconds() for process in processes.values())
 
 
 def measure(arguments, brokers, batch, size):
@@ -152,14 +116,14 @@ def measure(arguments, brokers, batch, size):
         works = [("create", CREATE_TOPICS, create, size * min(brokers, 3)),
                  ("delete", DELETE_TOPICS, [text(name) for name in names], 0)]
         for name, api_key, topics, folders in works:
-            before = cpu_seconds(cluster.brokers), cpu_seconds(cluster.coordinators)
+            before = cpu_seconds(cluster.brokers), cpu_seconds(cluster.members)
             began = time.monotonic()
             for first in range(0, size, batch):
                 connection.change(api_key, topics[first:first + batch])
             seconds = time.monotonic() - began
             cluster.until_there_are(folders)
             used = [cpu_seconds(processes) - earlier for processes, earlier in
-                    zip((cluster.brokers, cluster.coordinators), before)]
+                    zip((cluster.brokers, cluster.members), before)]
             print(f"| {name} | {brokers} | {batch:,} | {size:,} | {seconds:.1f} | {used[0]:.1f} "
                   f"| {used[1]:.1f} | {sum(used) / size * 1000:.2f} |", flush=True)
     finally:

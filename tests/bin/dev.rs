@@ -45,6 +45,13 @@ enum Task {
         /// Flags of the script
         arguments: Vec<String>,
     },
+    /// Damage the files and znodes of a stopped cluster and check that no record is lost. All
+    /// flags go to `tests/faults/accidents.py`: see `cargo dev accidents --help`
+    #[command(trailing_var_arg = true, allow_hyphen_values = true, disable_help_flag = true)]
+    Accidents {
+        /// Flags of the script
+        arguments: Vec<String>,
+    },
     /// Build a Debian package, and with --static an archive of static programs. All flags go to
     /// `deploy/package`: see `cargo dev package --help`
     #[command(trailing_var_arg = true, allow_hyphen_values = true, disable_help_flag = true)]
@@ -68,6 +75,7 @@ fn main() -> ExitCode {
         Task::History { file } => check_history(&file),
         Task::Sim { arguments } => simulate(&arguments),
         Task::Faults { arguments } => faults(&arguments),
+        Task::Accidents { arguments } => accidents(&arguments),
         Task::Package { arguments } => package(&arguments),
     };
     match done {
@@ -137,9 +145,18 @@ fn faults(arguments: &[String]) -> anyhow::Result<()> {
     }
     build.current_dir(root());
     run(build)?;
-    let mut command = Command::new("python3");
-    command.args(["tests/faults/brokers.py", "--binaries", "target/release"]);
-    command.args(arguments).current_dir(root());
+    fault_script("brokers.py", arguments)
+}
+
+/// Builds a release binary of `ottla`, then runs the generator of accidents.
+fn accidents(arguments: &[String]) -> anyhow::Result<()> {
+    cargo("build --quiet --release --package ottla")?;
+    fault_script("accidents.py", arguments)
+}
+
+fn fault_script(name: &str, arguments: &[String]) -> anyhow::Result<()> {
+    let mut command = Command::new(root().join("tests/faults").join(name));
+    command.args(["--binaries", "target/release"]).args(arguments).current_dir(root());
     run(command)
 }
 

@@ -1,4 +1,4 @@
-#!/usr/bin/env python3
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/../harness/python" "$0" "$@"'
 """Lets a real Prometheus scrape a secure cluster, and fires and clears each alert of deploy/monitoring by a fault.
 First checks that all metrics which alerts and dashboards name exist, and that Prometheus answers each panel.
 
@@ -22,13 +22,14 @@ import tempfile
 import urllib.parse
 import urllib.request
 
+from servers import network
+from servers import power_cut
+from servers import Failed, until
+from servers.cluster import NODES, PARTITIONS, TOPIC, Cluster
+from servers.load import Load
+
 HERE = os.path.dirname(os.path.abspath(__file__))
 MONITORING = os.path.join(HERE, "..", "..", "deploy", "monitoring")
-sys.path.insert(0, os.path.join(HERE, "..", "faults"))
-import network  # noqa: E402
-import power_cut  # noqa: E402
-from cluster import NODES, PARTITIONS, TOPIC, Cluster, Failed, Load, until  # noqa: E402
-
 HTTP_PORT, DISK_SIZE = 9180, 256 << 20
 
 

@@ -4,14 +4,14 @@
 # usage: manifests.sh FOLDER      FOLDER has `ottla`
 # Installs kubernetes-validate into $SUITES_DIR (default: target/suites). Needs python3 with venv, and Docker Compose 2.
 set -euo pipefail
-PATH=$(realpath "${1:?usage: manifests.sh FOLDER}"):$PATH
-top=$(cd "$(dirname "$0")/../.." && pwd)
-venv=${SUITES_DIR:-$top/target/suites}/manifests/venv
-[ -x "$venv/bin/kubernetes-validate" ] || { python3 -m venv "$venv" && "$venv/bin/pip" install -q kubernetes-validate; }
+. "$(dirname "$0")/../harness/suite.sh"
+use_binaries "${1:-}"
+PATH=$binaries:$PATH
+environment=$(venv manifests kubernetes-validate)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 "$top/deploy/kubernetes/make-secrets" test "$work/secure" >"$work/secrets.yaml"
-"$venv/bin/kubernetes-validate" --strict "$work/secrets.yaml" "$top"/deploy/kubernetes/*.yaml
+"$environment/bin/kubernetes-validate" --strict "$work/secrets.yaml" "$top"/deploy/kubernetes/*.yaml
 
 if docker compose version >/dev/null 2>&1; then
     compose="docker compose"

@@ -1,4 +1,4 @@
-#!/usr/bin/env python3
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/../harness/python" "$0" "$@"'
 """Injects faults into three brokers under load and checks every acknowledged record.
 
 usage: brokers.py [--binaries FOLDER] [--cells NAME…] [--rounds N] [--seed N] [--outage SECONDS] [--busy]
@@ -6,7 +6,7 @@ usage: brokers.py [--binaries FOLDER] [--cells NAME…] [--rounds N] [--seed N] 
 
 FOLDER holds `ottla`, `ottla-broker`, `ottla-coordinator` and `replication-load` (a target folder). Three
 coordinators and three brokers run as processes, each in its own network namespace where possible
-(`network.py`). The topic has three replicas and min.insync.replicas=2. Idempotent producers write unique
+(`servers/network.py`). The topic has three replicas and min.insync.replicas=2. Idempotent producers write unique
 values with acks=all, and consumers read all the time.
 
 A cell is one kind of fault (`cells/`, listed by `--list`). It is injected `--rounds` times; after each
@@ -14,8 +14,7 @@ round all processes must run and every replica must be back in sync. In the end 
 checked (`tests/harness/history/records.rs`, `readings.rs`), everything is killed, restarted and read once
 more, and the replicas' logs are compared byte for byte.
 
-In the cells `transactions-…`, real clients run transactions instead (`transactions/`). They need
-confluent-kafka.
+In the cells `transactions-…`, real clients run transactions instead (`transactions/`).
 
 Network namespaces need root and iproute2; power cuts and disk faults need root and loop devices. Cells
 whose requirements are missing are skipped and reported as such.
@@ -23,31 +22,28 @@ whose requirements are missing are skipped and reported as such.
 
 import argparse
 import contextlib
-import importlib.util
 import os
 import random
 import shutil
 import statistics
 import sys
 import tempfile
-import time
 import traceback
 
 import clocks
-import network
-import power_cut
+import transactions
+from servers import network
+from servers import power_cut
 from cells import CELLS
-from cluster import NODES, PARTITIONS, TOPIC, Cluster, Failed, Load, until
+from servers import Failed, until
+from servers.cluster import NODES, PARTITIONS, TOPIC, Cluster
+from servers.load import Load
 
 PLACES = [(kind, node) for kind in ("coordinator", "broker") for node in NODES]
 DISK_SIZE = 256 << 20
 HEAD = ["fault", "rounds", "acknowledged", "lost", "duplicated", "out of order", "anomalies",
         "replicas that differ", "gap, median ms", "gap, longest ms", "new leader, median s",
         "all in sync, median s"]
-
-
-def can_have_disks():
-    return os.geteuid() == 0 and os.path.exists("/dev/loop-control") and shutil.which("mkfs.ext4")
 
 
 def build(cell, arguments, stack):
@@ -81,14 +77,8 @@ def build(cell, arguments, stack):
     return cluster
 
 
-def transactions_module():
-    """The load with transactions. Only its cells need confluent-kafka, so import it late."""
-    import transactions
-    return transactions
-
-
 def head_of(cell):
-    return transactions_module().HEAD if cell.has_transactions else HEAD
+    return transactions.HEAD if cell.has_transactions else HEAD
 
 
 def run_cell(name, cell, arguments):
@@ -98,7 +88,7 @@ def run_cell(name, cell, arguments):
     with contextlib.ExitStack() as stack:
         cluster = build(cell, arguments, stack)
         if cell.has_transactions:
-            return transactions_module().run(name, cell, cluster, arguments.rounds)
+            return transactions.run(name, cell, cluster, arguments.rounds)
         load = Load(cluster)
         stack.callback(load.end)
         gaps, reading_gaps, healed, leaders, before = [], [], [], [], 0
@@ -146,9 +136,7 @@ def print_row(row):
 
 def why_not(cell):
     """The requirement of a cell that this machine does not meet, if any."""
-    if cell.has_transactions and importlib.util.find_spec("confluent_kafka") is None:
-        return "needs the Python package confluent-kafka"
-    if cell.needs == "disks" and not can_have_disks():
+    if cell.needs == "disks" and not power_cut.is_possible():
         return "needs root, mkfs.ext4 and loop devices"
     if cell.needs == "clocks" and not clocks.library():
         return "needs libfaketime (Debian's package faketime)"

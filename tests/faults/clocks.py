@@ -3,7 +3,7 @@
 import glob
 import os
 
-import network
+from servers import network
 
 LIBRARIES = "/usr/lib/*/faketime/libfaketime.so.1"
 

@@ -1,4 +1,4 @@
-#!/usr/bin/env python3
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/../harness/python" "$0" "$@"'
 """Crashes a broker under load, again and again, and checks every acknowledged record.
 
 usage: crashes.py kill  --ottla PATH [--rounds 50] [--seed N]
@@ -18,8 +18,6 @@ import argparse
 import os
 import random
 import signal
-import socket
-import subprocess
 import sys
 import tempfile
 import threading
@@ -28,39 +26,10 @@ import time
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-import power_cut
-
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "harness"))
-from ports import free_port
+from servers import power_cut
+from servers.local import DevServer
 
 TOPIC, PARTITIONS, PRODUCERS = "crashes", 4, 3
-
-
-class Server:
-    """`ottla dev` in a folder, on fixed ports."""
-
-    def __init__(self, binary, folder, log):
-        self.binary, self.folder, self.log = binary, folder, log
-        self.port, self.coordinator_port = free_port(), free_port()
-        self.process = None
-
-    def start(self):
-        began = time.monotonic()
-        self.process = subprocess.Popen(
-            [self.binary, "dev", "--dir", self.folder, "--port", str(self.port),
-             "--coordinator-port", str(self.coordinator_port)],
-            stdout=self.log, stderr=self.log)
-        while True:
-            assert self.process.poll() is None, f"the server exited with status {self.process.returncode}"
-            assert time.monotonic() - began < 60, "the server accepts no connection after 60 s"
-            with socket.socket() as probe:
-                if probe.connect_ex(("127.0.0.1", self.port)) == 0:
-                    return time.monotonic() - began
-            time.sleep(0.01)
-
-    def kill(self):
-        self.process.send_signal(signal.SIGKILL)
-        self.process.wait()
 
 
 class PageCacheSurvives:
@@ -87,7 +56,7 @@ class PowerCut:
         power_cut.sync(self.folder)
 
     def strike(self, server):
-        server.process.send_signal(signal.SIGSTOP)
+        server.signal(signal.SIGSTOP)
         self.disk.cut()
         server.kill()
         self.disk.restore()
@@ -203,12 +172,11 @@ def main():
     with tempfile.TemporaryDirectory(prefix="crashes-") as base:
         log = open(arguments.keep_log or os.path.join(base, "server.out"), "w")
         fault = {"kill": PageCacheSurvives, "power": PowerCut}[arguments.fault](base)
-        server = Server(arguments.ottla, fault.folder, log)
+        server = DevServer(arguments.ottla, fault.folder, log)
         try:
             good = crash_repeatedly(server, fault, rounds, chance)
         finally:
-            if server.process.poll() is None:
-                server.kill()
+            server.kill()
             fault.close()
     print(f"{arguments.fault}: {rounds} passed, 0 failed" if good else f"{arguments.fault}: FAILED")
     sys.exit(0 if good else 1)

@@ -1,4 +1,4 @@
-#!/usr/bin/env python3
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/../harness/python" "$0" "$@"'
 """Injects faults into a coordinator ensemble under load and checks the history of all requests.
 
 usage: ensemble.py kill    --coordinator COMMAND [--rounds 30]  SIGKILL of the leader
@@ -42,26 +42,23 @@ from kazoo.exceptions import (
     BadVersionError, ConnectionLoss, KazooException, NoNodeError, NodeExistsError)
 from kazoo.handlers.threading import KazooTimeoutError
 
-import power_cut
-
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "harness"))
-from ports import free_ports
+from servers import Process, power_cut
+from servers.ports import free_ports
 
 MEMBERS, REGISTERS, REGISTER_CLIENTS, SEQUENCE_CLIENTS = 3, 5, 4, 2
 TICK_MS, SESSION_TIMEOUT_S, OPERATION_TIMEOUT_S = 500, 4.0, 20
 ROUNDS = {"kill": 30, "pause": 5, "all": 5, "power": 6, "rolling": 3}
 
 
-class Member:
+class Member(Process):
     """A member process in its own folder, on fixed ports."""
 
     def __init__(self, number, folder, log):
-        self.number, self.folder, self.log = number, folder, log
+        super().__init__(f"member {number}", None, folder, log)
+        self.number = number
         self.client_port, self.peer_port, self.election_port = free_ports(3)
-        self.process = None
 
     def configure(self, binary, members):
-        self.binary = binary
         data = os.path.join(self.folder, "data")
         os.makedirs(data, exist_ok=True)
         with open(os.path.join(data, "myid"), "w") as myid:
@@ -73,17 +70,7 @@ class Member:
         self.zoo_cfg = os.path.join(self.folder, "zoo.cfg")
         with open(self.zoo_cfg, "w") as file:
             file.write("\n".join(lines) + "\n")
-
-    def start(self):
-        self.process = subprocess.Popen(
-            [*self.binary.split(), self.zoo_cfg], stdout=self.log, stderr=self.log)
-
-    def signal(self, number):
-        self.process.send_signal(number)
-
-    def kill(self):
-        self.signal(signal.SIGKILL)
-        self.process.wait()
+        self.command = [*binary.split(), self.zoo_cfg]
 
     def mode(self):
         """Its mode according to the command `srvr`, or `None` if it does not answer."""
@@ -119,7 +106,7 @@ class Ensemble:
         deadline = time.monotonic() + timeout_s
         while True:
             for member in self.members:
-                assert member.process.poll() is None, f"member {member.number} exited unexpectedly"
+                assert member.runs(), f"member {member.number} exited unexpectedly"
                 if member.mode() == "leader":
                     return member
             assert time.monotonic() < deadline, f"the ensemble has no leader after {timeout_s} s"
@@ -130,8 +117,7 @@ class Ensemble:
 
     def end(self):
         for member in self.members:
-            if member.process is not None and member.process.poll() is None:
-                member.kill()
+            member.kill()
 
 
 class Load(threading.Thread):

@@ -1,7 +1,7 @@
-#!/usr/bin/env python3
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/../harness/python" "$0" "$@"'
 """Kills the broker while consumer groups rebalance and commit, and checks offsets and assignments.
 
-usage: group_crashes.py --ottla OTTLA [--rounds 50] [--seed N]      needs confluent-kafka
+usage: group_crashes.py --ottla OTTLA [--rounds 50] [--seed N]
 
 Members of two groups, one for each rebalance protocol, join, leave, read and commit. Each round kills the
 broker with SIGKILL at a random time and starts it again. These must hold:
@@ -28,13 +28,11 @@ import tempfile
 import threading
 import time
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "compat", "groups"))
-
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import NewTopic
-from groups import Server, admin_of
 
 import group_records
+from servers.groups import GroupServer, admin_of
 
 PARTITIONS, MEMBERS, TOPIC = 8, 4, "work"
 BEGAN = time.monotonic()
@@ -288,7 +286,7 @@ def main():
     arguments = parser.parse_args()
     print(f"seed {arguments.seed}", flush=True)
     with tempfile.TemporaryDirectory() as folder:
-        server = Server(arguments.ottla, folder, CONFIGS)
+        server = GroupServer(arguments.ottla, folder, CONFIGS)
         account = os.path.join(folder, "librdkafka")
         stderr = os.dup(2)
         os.dup2(os.open(account, os.O_CREAT | os.O_WRONLY | os.O_APPEND), 2)

@@ -1,4 +1,4 @@
-#!/usr/bin/env python3
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/../harness/python" "$0" "$@"'
 """Checks that clients with many large requests that read one byte a second cannot bring down a broker.
 
 usage: slow_readers.py BINARIES [--connections N] [--topics N] [--cap-mib MIB] [--port PORT]
@@ -14,10 +14,11 @@ import os
 import select
 import socket
 import struct
-import subprocess
 import sys
 import tempfile
 import time
+
+from servers.local import Servers
 
 METADATA, CREATE_TOPICS = 3, 19
 TIMEOUT_S = 300
@@ -164,26 +165,18 @@ def main():
     group = ControlGroup(arguments.cap_mib)
     if not group.path:
         print("cannot create a control group: the broker's memory is measured but not limited")
-    coordinators, address = f"127.0.0.1:{arguments.port}", ("127.0.0.1", arguments.port + 1)
-    processes = []
-    with tempfile.TemporaryDirectory(prefix="slow-readers-") as base, open(f"{base}/log", "w+") as log:
-        def start(program, *flags, **options):
-            command = [f"{arguments.binaries}/{program}", "serve", "--dir", f"{base}/{program}", *flags]
-            processes.append(subprocess.Popen(command, stdout=log, stderr=log, **options))
-            return processes[-1]
-
+    address = ("127.0.0.1", arguments.port + 1)
+    with tempfile.TemporaryDirectory(prefix="slow-readers-") as base:
+        servers = Servers(arguments.binaries, base)
         try:
-            start("ottla-coordinator", "--listen", coordinators)
-            broker = start("ottla-broker", "--id", "1", "--listen", f"{address[0]}:{address[1]}",
-                           "--coordinators", coordinators, preexec_fn=group.enter)
-            all_closed, grown_mib = trial(arguments, broker, address)
+            servers.add_coordinators([arguments.port])
+            broker = servers.add_broker(1, address[1], preexec_fn=group.enter)
+            servers.start()
+            all_closed, grown_mib = trial(arguments, broker.process, address)
         finally:
-            for process in reversed(processes):
-                process.kill()
-                process.wait()
+            servers.stop()
             group.remove()
-            log.seek(0)
-            print(*[line for line in log if "WARN" in line or "ERROR" in line][:5], sep="")
+            print(*[line for line in servers.lines() if "WARN" in line or "ERROR" in line][:5], sep="\n")
     passed = all_closed and grown_mib < arguments.cap_mib
     print("passed" if passed else "failed")
     sys.exit(0 if passed else 1)

@@ -1,11 +1,9 @@
 #!/usr/bin/env bash
 # Compares the results of all calls of Kafka's Admin on an Apache Kafka 4.4.0 and on Ottla. Starts both, each new
 # and with two log directories.
-# usage: run.sh OTTLA [KEEP]     OTTLA: the program `ottla`; KEEP: a folder that keeps both results
+# usage: run.sh FOLDER [KEEP]     KEEP: a folder that keeps both results
 set -euo pipefail
-ottla=${1:?usage: run.sh OTTLA [KEEP]}
 here=$(cd "$(dirname "$0")" && pwd)
-keep=${2:-}
 . "$here/servers.sh"
 dump() { timeout 240 "$kafka" source "$here/AdminCalls.java" dump "$1"; }
 

@@ -1,11 +1,13 @@
 # shellcheck shell=bash
-# Starts and stops the two sides of a comparison. The suite sets $ottla, and $keep if it wants to keep the results.
-kafka=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)/../java/kafka
+# Starts and stops the two sides of a comparison. It reads the suite's arguments: FOLDER [KEEP].
+. "$(dirname "${BASH_SOURCE[0]}")/../../harness/suite.sh"
+use_binaries "${1:-}"
+kafka=$top/tests/compat/java/kafka
 work=$(mktemp -d)
-keep=${keep:-$work}
-pid=
+keep=${2:-$work}
 stop() {
-    [ -z "$pid" ] || { kill "$pid" && wait "$pid"; } 2>/dev/null || true
+    stop_dev
+    [ "$keep" = "$work" ] || cp "$work/ottla.log" "$keep" 2>/dev/null || true
     "$kafka" stop "$work/kafka" 2>/dev/null || true
     rm -rf "$work"
 }
@@ -22,13 +24,4 @@ while is_taken "$port" || is_taken "$((port + 10000))"; do port=$((port + 1)); d
 start_kafka() { "$kafka" start "$port" "$work/kafka" "$@" >/dev/null; } # [key=value]...
 stop_kafka() { "$kafka" stop "$work/kafka"; }
 
-start_ottla() { # FLAGS... of `ottla dev`; sets $address
-    "$ottla" dev --json --dir "$work/ottla" --port 0 --coordinator-port 0 "$@" >"$work/ready" 2>"$keep/ottla.log" &
-    pid=$!
-    for _ in $(seq 100); do
-        [ -s "$work/ready" ] && break
-        sleep 0.2
-    done
-    address=$(sed -n 's/.*"1": *"\([^"]*\)".*/\1/p' "$work/ready" | head -1)
-    [ -n "$address" ] || { echo "ottla dev was not ready within 20 seconds"; cat "$keep/ottla.log"; exit 1; }
-}
+start_ottla() { start_dev "$work/ottla" "$@"; } # FLAG... of `ottla dev`; sets $address

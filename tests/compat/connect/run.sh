@@ -1,30 +1,15 @@
 #!/usr/bin/env bash
 # Kafka Connect, standalone: a source copies the lines of a file to a topic, a sink copies them to another file.
-# usage: run.sh HOST:PORT
-#        run.sh class-path     download Connect, and print the class path of a distributed worker
+# usage: run.sh FOLDER
 # Downloads Connect from Maven Central into $SUITES_DIR (default: target/suites). Needs a JDK (17 or later) and mvn.
 set -euo pipefail
-address=${1:?usage: run.sh HOST:PORT}
 here=$(cd "$(dirname "$0")" && pwd)
-top=$(cd "$here/../../.." && pwd)
-work=${SUITES_DIR:-$top/target/suites}/connect
-command -v java >/dev/null || { echo "skipped: no java on the PATH" >&2; exit 77; }
-mkdir -p "$work"
-work=$(cd "$work" && pwd)
-if [ ! -f "$work/lib/.complete" ] || [ "$here/pom.xml" -nt "$work/lib/.complete" ]; then
-    command -v mvn >/dev/null || { echo "skipped: no mvn on the PATH" >&2; exit 77; }
-    rm -rf "$work/lib"
-    mvn -q -B -f "$here/pom.xml" dependency:copy-dependencies -DincludeScope=runtime \
-        -DoutputDirectory="$work/lib" >&2
-    mvn -q -B dependency:copy -Dartifact=org.apache.kafka:kafka-clients:4.4.0 \
-        -DoutputDirectory="$work/lib/first" >&2
-    touch "$work/lib/.complete"
-fi
-# A distributed worker needs the client library of its own version.
-[ "$address" != class-path ] || { echo "$work/lib/*"; exit; }
-folder=$(mktemp -d -p "$work")
-worker=
-trap '[ -z "$worker" ] || kill "$worker" 2>/dev/null; wait; rm -rf "$folder"' EXIT
+. "$here/../../harness/suite.sh"
+jars=$("$here/../java/kafka" libs "$here/pom.xml")
+use_broker "${1:-}"
+folder=$scratch worker=
+stop_worker() { [ -z "$worker" ] || { kill "$worker" && wait "$worker"; }; }
+trap 'end_broker stop_worker' EXIT
 topic=connect-$RANDOM$RANDOM lines=2000
 cat >"$folder/worker.properties" <<PROPERTIES
 bootstrap.servers=$address
@@ -47,10 +32,9 @@ file=$folder/out
 topics=$topic
 PROPERTIES
 
-# The client library of 4.4.0 comes first. Connect also needs a few classes of 4.3.1's.
 start() {
     java -Xmx256m -XX:TieredStopAtLevel=1 -Dlog4j2.configurationFile="$here/../java/log4j2-tools.properties" \
-        -cp "$work/lib/first/*:$work/lib/*" org.apache.kafka.connect.cli.ConnectStandalone \
+        -cp "$jars/*" org.apache.kafka.connect.cli.ConnectStandalone \
         "$folder/worker.properties" "$folder/source.properties" "$folder/sink.properties" >"$folder/log" 2>&1 &
     worker=$!
 }

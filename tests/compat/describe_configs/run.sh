@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
-# Compares DescribeConfigs of a running broker with that of a real Kafka, key by key.
-# usage: run.sh HOST:PORT     Changes configs of the broker and resets them.
+# Compares DescribeConfigs with that of a real Kafka, key by key.
+# usage: run.sh FOLDER     Changes configs of the broker and resets them.
 set -euo pipefail
-address=${1:?usage: run.sh HOST:PORT}
 here=$(cd "$(dirname "$0")" && pwd)
+. "$here/../../harness/suite.sh"
 kafka=$here/../java/kafka
-work=$(mktemp -d)
-trap '"$kafka" stop "$work/kafka" 2>/dev/null || true; rm -rf "$work"' EXIT
+use_broker "${1:-}"
+work=$scratch
+trap 'end_broker "$kafka" stop "$work/kafka"' EXIT
 "$kafka" fetch >/dev/null || exit $?
 
 # Not the port in the recorded answers, which may be in use.

@@ -1,4 +1,4 @@
-#!/usr/bin/env python3
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/../../harness/python" "$0" "$@"'
 """Kafka Connect with `exactly.once.source.support=enabled`: a worker copies the lines of a file to a topic, and is
 killed and started again while it does. The topic must have each line once, in the file's order."""
 
@@ -10,7 +10,7 @@ import random
 import sys
 
 from programs import STEP_TIMEOUT_S, Failed, JavaProgram, committed, compare, three_brokers, until
-from ports import free_port
+from servers.ports import free_port
 
 TOPIC = "lines"
 

@@ -1,4 +1,4 @@
-#!/usr/bin/env python3
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/../../harness/python" "$0" "$@"'
 """Kafka's TransactionalMessageCopier, killed and started again while it copies, with random aborts. The brokers are
 killed too. The output must equal the input, in its order."""
 

@@ -7,11 +7,11 @@ import subprocess
 import sys
 import tempfile
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path.insert(0, os.path.join(HERE, "../../faults"))
-import network  # noqa: E402
-from cluster import Cluster, Failed, Process, until  # noqa: E402
+from servers import network
+from servers import Failed, Process, until
+from servers.cluster import Cluster
 
+HERE = os.path.dirname(os.path.abspath(__file__))
 # How long a Java program may take for one step. On a busy machine its start alone takes a minute.
 STEP_TIMEOUT_S = 300
 LOG4J = os.path.join(HERE, "../java/log4j2-tools.properties")
@@ -52,11 +52,6 @@ class JavaProgram(Process):
                    f"-Dlog4j2.configurationFile={LOG4J}", f"-Djava.io.tmpdir={folder}",
                    "-cp", class_path, *arguments]
         super().__init__(name, command, folder, open(self.log_path, "ab"))
-
-    def printed(self):
-        """The complete lines of all runs."""
-        with open(self.log_path, errors="replace") as log:
-            return log.read().split("\n")[:-1]
 
     def fail(self, what):
         raise Failed(f"{self.name} {what}; its last lines: {self.printed()[-5:]}")

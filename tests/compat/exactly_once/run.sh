@@ -9,40 +9,24 @@
 # FOLDER has `ottla`, `ottla-broker` and `ottla-coordinator`.
 # Downloads the programs from Maven Central into $SUITES_DIR (default: target/suites). Needs a JDK (17 or later) and mvn.
 set -euo pipefail
-binaries=$(realpath "${1:?usage: run.sh FOLDER [copier|connect|streams [OPTION…]]}")
 here=$(cd "$(dirname "$0")" && pwd)
-top=$(cd "$here/../../.." && pwd)
-suites=${SUITES_DIR:-$top/target/suites}
-java=${OTTLA_JAVA_LIBS:-$top/target/compat-java}
+. "$here/../../harness/suite.sh"
+use_binaries "${1:-}"
+kafka=$here/../java/kafka
 
-class_path() { # PROGRAM
+jars_of() { # PROGRAM
     case "$1" in
-    copier)
-        "$here/../java/kafka" fetch >/dev/null
-        echo "$java/server/kafka-clients-4.4.0.jar:$java/tools/*"
-        ;;
-    connect) "$here/../connect/run.sh" class-path ;;
-    streams)
-        command -v mvn >/dev/null || { echo "skipped: no mvn on the PATH" >&2; exit 77; }
-        mkdir -p "$suites"
-        local jars
-        jars=$(cd "$suites" && pwd)/streams
-        if [ ! -f "$jars/.complete" ] || [ "$here/streams-pom.xml" -nt "$jars/.complete" ]; then
-            rm -rf "$jars"
-            mvn -q -B -f "$here/streams-pom.xml" dependency:copy-dependencies -DincludeScope=runtime \
-                -DoutputDirectory="$jars" >&2
-            touch "$jars/.complete"
-        fi
-        echo "$jars/*"
-        ;;
+    copier) "$kafka" fetch >/dev/null && echo "${OTTLA_JAVA_LIBS:-$SUITES_DIR/java}/tools" ;;
+    connect) "$kafka" libs "$here/../connect/pom.xml" ;;
+    streams) "$kafka" libs "$here/streams-pom.xml" ;;
     *) echo "unknown program: $1 (expected copier, connect or streams)" >&2; exit 2 ;;
     esac
 }
 
 run() { # PROGRAM [OPTION…]
-    local path
-    path=$(class_path "$1") || exit $?
-    python3 "$here/$1.py" "$binaries" "$path" "${@:2}"
+    local jars
+    jars=$(jars_of "$1") || exit $?
+    "$here/$1.py" "$binaries" "$jars/*" "${@:2}"
 }
 
 if [ $# -gt 1 ]; then

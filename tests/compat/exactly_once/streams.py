@@ -1,4 +1,4 @@
-#!/usr/bin/env python3
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/../../harness/python" "$0" "$@"'
 """Kafka's StreamsSmokeTest with `exactly_once_v2`: two applications count, sum and join what a driver writes, while a
 broker or an application is killed every few seconds. The driver checks the results."""
 

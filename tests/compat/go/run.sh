@@ -1,16 +1,15 @@
 #!/usr/bin/env bash
-# franz-go against a running broker: produces, consumes in groups of both protocols, and copies a topic in transactions.
-# usage: run.sh HOST:PORT [TEST]     TEST: runs this test of franz-go's own instead, for example TestTxnEtl, with 50,000
+# franz-go produces, consumes in groups of both protocols, and copies a topic in transactions.
+# usage: run.sh FOLDER [TEST]        TEST: runs this test of franz-go's own instead, for example TestTxnEtl, with 50,000
 #                                    records (RECORDS: another number)
 # Needs Go, which downloads and builds in $SUITES_DIR (default: target/suites).
 set -euo pipefail
-address=${1:?usage: run.sh HOST:PORT}
 here=$(cd "$(dirname "$0")" && pwd)
-top=$(cd "$here/../../.." && pwd)
-work=${SUITES_DIR:-$top/target/suites}/go
+. "$here/../../harness/suite.sh"
+work=$SUITES_DIR/go
 command -v go >/dev/null || { echo "skipped: no go on the PATH"; exit 77; }
 mkdir -p "$work"
-work=$(cd "$work" && pwd)
+use_broker "${1:-}"
 export GOPATH=$work/path GOCACHE=$work/cache GOFLAGS=-modcacherw
 if [ -n "${2:-}" ]; then
     source=$(cd "$here" && go mod download all && go list -m -f '{{.Dir}}' github.com/twmb/franz-go)
@@ -18,7 +17,7 @@ if [ -n "${2:-}" ]; then
         go test -C "$source" -count 1 -timeout 10m -run "^$2\$" ./pkg/kgo
     exit
 fi
-(cd "$here" && go build -o "$work/compat" .)
+(cd "$here" && nice go build -o "$work/compat" .)
 failed=0
 for part in classic consumer transactions; do
     timeout 120 "$work/compat" "$address" "$part" || failed=$((failed + 1))

@@ -1,4 +1,4 @@
-#!/usr/bin/env python3
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/../../harness/python" "$0" "$@"'
 """Consumer groups of the classic protocol, as applications and operators use them.
 
 usage: groups.py OTTLA KAFKA     the program `ottla`; the script tests/compat/java/kafka
@@ -10,8 +10,6 @@ delete offsets, and describe, list and delete groups. In the end `dump-log` read
 
 import os
 import re
-import signal
-import socket
 import subprocess
 import sys
 import tempfile
@@ -20,10 +18,9 @@ import time
 from confluent_kafka import (
     Consumer, ConsumerGroupState, ConsumerGroupTopicPartitions, KafkaError, KafkaException, Producer,
     TopicPartition)
-from confluent_kafka.admin import AdminClient, NewTopic
+from confluent_kafka.admin import NewTopic
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", "harness"))
-from ports import free_port
+from servers.groups import GroupServer, admin_of
 
 RECORDS, PARTITIONS = 1000, 4
 passed = failed = 0
@@ -36,37 +33,6 @@ def check(name, got, want):
     else:
         failed += 1
         print(f"FAILED {name}: got {got!r}, expected {want!r}", flush=True)
-
-
-def admin_of(server):
-    return AdminClient({"bootstrap.servers": server.address, "log_level": 0})
-
-
-class Server:
-    def __init__(self, binary, folder, configs=("group.initial.rebalance.delay.ms=100",)):
-        self.binary, self.folder, self.configs = binary, folder, configs
-        self.port, self.coordinator_port = free_port(), free_port()
-        self.address = f"127.0.0.1:{self.port}"
-        self.log = open(os.path.join(folder, "log"), "wb")
-
-    def start(self):
-        self.process = subprocess.Popen(
-            [self.binary, "dev", "--dir", os.path.join(self.folder, "data"), "--port", str(self.port),
-             "--coordinator-port", str(self.coordinator_port),
-             *(word for config in self.configs for word in ("--config", config))],
-            stdout=self.log, stderr=self.log)
-        for _ in range(3000):
-            with socket.socket() as probe:
-                if probe.connect_ex(("127.0.0.1", self.port)) == 0:
-                    # The port is open before the broker serves.
-                    return admin_of(self).list_topics(timeout=100)
-            assert self.process.poll() is None, f"the server exited with status {self.process.returncode}"
-            time.sleep(0.02)
-        raise AssertionError("the server accepts no connection after 60 s")
-
-    def kill(self):
-        self.process.send_signal(signal.SIGKILL)
-        self.process.wait()
 
 
 class Member:
@@ -238,7 +204,7 @@ def operate(server, kafka, members):
 def dump(server, kafka):
     """Reads the broker's group records with Kafka's `dump-log`."""
     text = ""
-    root = os.path.join(server.folder, "data", "broker-1")
+    root = os.path.join(server.folder, "broker-1")
     for folder, _, files in os.walk(root):
         if os.path.basename(folder).startswith("__consumer_offsets-"):
             logs = [os.path.join(folder, name) for name in files if name.endswith(".log")]
@@ -262,7 +228,7 @@ def main():
     ottla, kafka = sys.argv[1:3]
     began = time.monotonic()
     with tempfile.TemporaryDirectory() as folder:
-        server = Server(ottla, folder)
+        server = GroupServer(ottla, folder)
         server.start()
         try:
             admin = admin_of(server)

@@ -1,4 +1,4 @@
-#!/usr/bin/env python3
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/../../harness/python" "$0" "$@"'
 """Consumer groups of the consumer protocol (KIP-848), and groups with members of both protocols.
 
 usage: protocols.py OTTLA KAFKA     the program `ottla`; the script tests/compat/java/kafka
@@ -19,7 +19,8 @@ import time
 import groups
 from confluent_kafka import Consumer, KafkaException, Producer
 from confluent_kafka.admin import NewTopic
-from groups import Server, admin_of, check, rows, run_until, tool
+from groups import check, rows, run_until, tool
+from servers.groups import GroupServer, admin_of
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 PARTITIONS = 6
@@ -254,7 +255,7 @@ def operate(place, member):
 def dumped(place):
     """Reads the broker's group records with Kafka's `dump-log`."""
     server, kafka, _ = place
-    data = os.path.join(server.folder, "data", "broker-1")
+    data = os.path.join(server.folder, "broker-1")
     logs = [os.path.join(data, folder, "00000000000000000000.log")
             for folder in os.listdir(data) if folder.startswith("__consumer_offsets-")]
     logs = [log for log in logs if os.path.getsize(log) > 0]
@@ -270,7 +271,7 @@ def dumped(place):
 
 def main(ottla, kafka):
     with tempfile.TemporaryDirectory() as folder:
-        server = Server(ottla, folder, CONFIGS)
+        server = GroupServer(ottla, folder, CONFIGS)
         try:
             server.start()
             names = ["orders", "events"]

@@ -1,14 +1,13 @@
 #!/usr/bin/env bash
-# Apache Kafka's own tools, with the client library of 4.4.0, against a running broker.
-# usage: run.sh HOST:PORT DATA_FOLDER     HOST:PORT: a broker, or a coordinator, which also answers Metadata requests
-#                                         DATA_FOLDER: the broker's folder, whose logs `dump-log` reads
+# Apache Kafka's own tools. `dump-log` reads the broker's files, so with $BROKER, $BROKER_DATA must name its folder.
+# usage: run.sh FOLDER
 set -u
-address=${1:?usage: run.sh HOST:PORT DATA_FOLDER}
-data=${2:?usage: run.sh HOST:PORT DATA_FOLDER}
 here=$(cd "$(dirname "$0")" && pwd)
+. "$here/../../harness/suite.sh"
+use_broker "${1:-}"
+: "${data:?BROKER_DATA must name the data folder of the broker}"
 topic=java$RANDOM passed=0 failed=0
-work=$(mktemp -d)
-trap 'rm -rf "$work"' EXIT
+work=$scratch
 
 "$here/kafka" fetch >/dev/null || exit $?
 

@@ -4,19 +4,16 @@
 # Downloads kafka-python from PyPI into $SUITES_DIR (default: target/suites). Needs python3 with venv and pip,
 # openssl and Java's keytool.
 set -euo pipefail
-binaries=$(realpath "${1:?usage: run.sh FOLDER [pytest arguments]}")
-shift
 here=$(cd "$(dirname "$0")" && pwd)
-top=$(cd "$here/../../.." && pwd)
-work=${SUITES_DIR:-$top/target/suites}/kafka_python
+. "$here/../../harness/suite.sh"
+use_binaries "${1:-}"
+shift
+work=$SUITES_DIR/kafka_python
 version=3.0.12
-mkdir -p "$work"
-work=$(cd "$work" && pwd)
+environment=$(venv kafka_python "kafka-python==$version" pytest pytest-timeout pytest-rerunfailures py lz4 zstandard \
+    python-snappy crc32c mock)
 if [ ! -f "$work/kafka_python-$version/.complete" ]; then
-    [ -x "$work/venv/bin/pip" ] || python3 -m venv "$work/venv"
-    "$work/venv/bin/pip" install -q "kafka-python==$version" pytest pytest-timeout \
-        pytest-rerunfailures py lz4 zstandard python-snappy crc32c mock
-    "$work/venv/bin/pip" download -q --no-deps --no-binary :all: -d "$work" "kafka-python==$version"
+    "$environment/bin/pip" download -q --no-deps --no-binary :all: -d "$work" "kafka-python==$version"
     tar xzf "$work/kafka_python-$version.tar.gz" -C "$work"
     touch "$work/kafka_python-$version/.complete"
 fi
@@ -26,7 +23,7 @@ cp "$here/service.py" "$work/kafka_python-$version/test/service.py"
 folder=$(mktemp -d -p "$work")
 pids=
 trap 'kill $pids 2>/dev/null; wait $pids 2>/dev/null; rm -rf "$folder"' EXIT
-read -r port coordinator < <(python3 "$here/../../harness/ports.py" 2)
+read -r port coordinator < <(free_ports 2)
 address=127.0.0.1:$port
 # The broker settings that the tests expect: ID 0, four partitions, sessions of three seconds, and an advertised
 # address.
@@ -89,7 +86,8 @@ cd "$work/kafka_python-$version"
 # Tests get three attempts: if a consumer of kafka-python 3.0.12 subscribes while its first Metadata response is being
 # read, it sleeps for five minutes before it asks for its topics.
 pytest() {
-    timeout 240 ../venv/bin/pytest -o addopts= -p no:cacheprovider -p no:logging -p no:warnings --timeout 60 -q --reruns 2 \
+    PYTHONPATH=$top/tests/harness timeout 240 "$environment/bin/pytest" \
+        -o addopts= -p no:cacheprovider -p no:logging -p no:warnings --timeout 60 -q --reruns 2 \
         --basetemp "$folder/tests" "$@" | sed -uE "/^(Instance already stopped|Done!)$/d" | tee -a "$folder/output"
 }
 tests=test/integration status=0

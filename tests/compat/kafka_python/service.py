@@ -1,10 +1,10 @@
 """Replaces a module that is missing in kafka-python's source package. The original starts Kafka; this one starts Ottla."""
 
 import os
-import socket
-import subprocess
-import time
+import signal
 from pathlib import Path
+
+from servers import Process
 
 
 class ExternalService:
@@ -45,23 +45,13 @@ class SpawnedService:
 
     def spawn(self, program, *arguments):
         command = [os.path.join(self.env["OTTLA_BINARIES"], program), "serve", *arguments]
-        with open(self.env["SERVERS_LOG"], "ab") as log:
-            self.processes.append(subprocess.Popen(command, stdout=log, stderr=log))
+        self.processes.append(Process(program, command, None, open(self.env["SERVERS_LOG"], "ab")))
+        self.processes[-1].start()
 
     def wait_for(self, pattern, timeout=30):
         """The pattern is a line of Kafka's log, so this waits for the listener instead."""
-        host, port = self.settings["listeners"].split("//")[1].split(":")
-        deadline = time.monotonic() + timeout
-        while time.monotonic() < deadline:
-            if any(process.poll() is not None for process in self.processes):
-                self.stop()
-                raise RuntimeError("a server has ended:\n" + Path(self.env["SERVERS_LOG"]).read_text()[-2000:])
-            try:
-                socket.create_connection((host, int(port)), timeout=1).close()
-                return True
-            except OSError:
-                time.sleep(0.05)
-        return False
+        self.processes[-1].until_it_listens(int(self.settings["listeners"].rsplit(":", 1)[1]))
+        return True
 
     def dump_logs(self):
         pass
@@ -69,5 +59,5 @@ class SpawnedService:
     def stop(self):
         while self.processes:
             process = self.processes.pop()
-            process.terminate()
+            process.signal(signal.SIGTERM)
             process.wait()

@@ -1,30 +1,27 @@
 #!/usr/bin/env bash
 # kazoo's own tests against ensembles of Ottla's coordinator.
-# usage: run.sh COORDINATOR [pytest arguments]     COORDINATOR: the program ottla-coordinator
+# usage: run.sh FOLDER [pytest arguments]
 # kazoo's harness starts, stops and restarts three servers with `java ... QuorumPeerMain zoo.cfg`. The script `java` in
 # this folder replaces that command and starts the coordinator with the same zoo.cfg. Needs python3 with venv and pip.
 # Environment: SUITES_DIR (folder for downloads, default: target/suites), QUICK=1 (omits the two files that repeat
 # other tests over gevent and eventlet, a third of the time).
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
-COORDINATOR=$(realpath "${1:?usage: run.sh COORDINATOR [pytest arguments]}")
+. "$here/../../harness/suite.sh"
+use_binaries "${1:-}"
+COORDINATOR=$binaries/ottla-coordinator
 shift
 version=2.11.0
-work=${SUITES_DIR:-$here/../../../target/suites}/kazoo
-mkdir -p "$work"
+work=$SUITES_DIR/kazoo
+environment=$(venv kazoo "kazoo==$version" 'pyopenssl<24.3' pyjks pure-sasl gevent eventlet objgraph pytest pytest-timeout \
+    mock setuptools wheel)
 cd "$work"
-if [ ! -e venv/ready ]; then
-    python3 -m venv venv
-    venv/bin/pip install --quiet "kazoo==$version" 'pyopenssl<24.3' pyjks pure-sasl gevent eventlet \
-        objgraph pytest pytest-timeout mock setuptools wheel
-    venv/bin/pip download --quiet --no-deps --no-binary :all: "kazoo==$version"
-    tar xzf "kazoo-$version.tar.gz"
-    touch venv/ready
-fi
+[ -f "kazoo-$version.tar.gz" ] || "$environment/bin/pip" download --quiet --no-deps --no-binary :all: "kazoo==$version"
+tar xzf "kazoo-$version.tar.gz"
 cd "kazoo-$version"
 # Two tests of locks wait until nobody holds the lock. If the next contender gets it before they look, they wait for
 # ever, and so does their tearDown, beyond pytest's timeout. Make them wait for the current holder to leave instead.
-sed -i -E 's/^( {16}while self.active_thread):$/\1 == contender:/' kazoo/tests/test_lock.py
+patch_with_sed 's/^\( \{16\}while self.active_thread\):$/\1 == contender:/' kazoo/tests/test_lock.py
 export COORDINATOR SERVERS_LOG=$work/servers.log PATH="$here:$PATH"
 # The version in our answer to `srvr`. With CI set, the tests compare it.
 export CI=1 ZOOKEEPER_VERSION=3.9.5 ZOOKEEPER_CLASSPATH=unused
@@ -37,8 +34,8 @@ if [ $# = 0 ]; then
 fi
 # The harness logs thousands of lines to standard error. The stacks of a test that hangs go there too.
 status=0
-../venv/bin/python -m pytest -p no:cacheprovider --timeout 120 -o faulthandler_timeout=110 -o log_cli=false -o addopts= \
-    -W ignore -q -rfE --tb=short "$@" 2>"$work/harness.log" || status=$?
+"$environment/bin/python" -m pytest -p no:cacheprovider --timeout 120 -o faulthandler_timeout=110 -o log_cli=false \
+    -o addopts= -W ignore -q -rfE --tb=short "$@" 2>"$work/harness.log" || status=$?
 if grep -aE 'panicked|ERROR' "$SERVERS_LOG"; then
     echo "the servers' log $SERVERS_LOG has errors"
     [ "$status" != 0 ] || status=1

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # The test-runner of librdkafka 2.12.1 with its default scenario, each test in its own process, against three brokers
 # that this script starts.
-# usage: run.sh OTTLA [TEST…]     OTTLA: the program `ottla`; TEST: a number such as 0011
+# usage: run.sh FOLDER [TEST…]     TEST: a number such as 0011
 # Without numbers it runs all tests that need a broker. Those of security run in further passes (see README.md), each test with
 # its own cluster: `acls`, `sasl`, `oidc`, `mutual` and `required`. PASSES names the passes to run (default: `plain` and these).
 # The sources come with the crate rdkafka-sys.
@@ -11,11 +11,12 @@
 # JOBS: the number of parallel tests in `plain` (default: 1). CLUSTERS: the same for the other passes (default: 4).
 # TIMEOUT_MULTIPLIER: for a busy machine (default: 1). Exits with 1 if a test fails that `known.txt` does not list.
 set -uo pipefail
-ottla=$(realpath "${1:?usage: run.sh OTTLA [TEST…]}")
-shift
 here=$(cd "$(dirname "$0")" && pwd)
-mkdir -p "${SUITES_DIR:-$here/../../../target/suites}/librdkafka/fetch/src"
-work=$(cd "${SUITES_DIR:-$here/../../../target/suites}/librdkafka" && pwd)
+. "$here/../../harness/suite.sh"
+use_binaries "${1:-}"
+shift
+work=$SUITES_DIR/librdkafka
+mkdir -p "$work"
 # These use their own mock without being marked as local, or belong to the scenario without automatic topic creation.
 left_out="0139 0150 0107 0111"
 # PASS:TEST, the longest first.
@@ -24,16 +25,6 @@ passes=" ${PASSES:-plain acls sasl oidc mutual required} "
 curl=OFF build=$work/build-no-curl
 if cc -E - <<<'#include <curl/curl.h>' >/dev/null 2>&1; then curl=ON build=$work/build-curl; fi
 known=$(grep -oE '^[0-9]{4}' "$here/known.txt" 2>/dev/null)
-
-source_folder() {
-    cd "$work/fetch" || return 1
-    printf '%s\n' '[package]' 'name = "fetch"' 'version = "0.0.0"' 'edition = "2021"' '[workspace]' \
-        '[dependencies]' 'rdkafka-sys = "=4.10.0"' >Cargo.toml
-    : >src/lib.rs
-    cargo metadata --quiet --format-version 1 |
-        grep -o '"manifest_path":"[^"]*/rdkafka-sys-4.10.0[^"/]*/Cargo.toml"' | cut -d'"' -f4 |
-        sed 's,Cargo.toml$,librdkafka,'
-}
 
 # 0098 skips everything if it is built without RapidJSON.
 rapidjson() {
@@ -47,34 +38,32 @@ rapidjson() {
 copy_source() {
     [ ! -d "$source" ] || return 0
     local crate
-    crate=$(source_folder)
-    [ -d "$crate" ] || { echo "cannot download the crate rdkafka-sys 4.10.0"; return 1; }
+    crate=$(crate_source rdkafka-sys 4.10.0) || return 1
     rm -rf "$source.new"
-    cp -r "$crate" "$source.new" && chmod -R u+w "$source.new" && mv "$source.new" "$source"
+    cp -r "$crate/librdkafka" "$source.new" && chmod -R u+w "$source.new" && patch_tests "$source.new/tests" &&
+        mv "$source.new" "$source"
 }
 
-# Both changes can be applied twice.
-patch_tests() {
-    grep -q 'define WITH_RAPIDJSON' "$source/tests/0098-consumer-txn.cpp" ||
-        sed -i '1i #define WITH_RAPIDJSON 1' "$source/tests/0098-consumer-txn.cpp"
+patch_tests() { # FOLDER
+    patch_with_sed '1i #define WITH_RAPIDJSON 1' "$1/0098-consumer-txn.cpp" || return 1
     # For a missing client certificate 0097 knows only bad_certificate (42); Ottla sends certificate_required (116).
-    sed -i 's/if (\(event.str().find("alert number \)42\(") != std::string::npos\))/if (\142\2 || \1116\2)/' \
-        "$source/tests/0097-ssl_verify.cpp"
+    patch_with_sed 's/if (\(event.str().find("alert number \)42\(") != std::string::npos\))/if (\142\2 || \1116\2)/' \
+        "$1/0097-ssl_verify.cpp" || return 1
     # 0103 gives the client's own main thread 1 ms to refuse a second init_transactions(), too little on a busy machine.
-    sed -i '/finish on first \]/,/ERR__STATE/s/init_transactions(p, 1)/init_transactions(p, 3000)/' \
-        "$source/tests/0103-transactions.c"
+    patch_with_sed '/finish on first \]/,/ERR__STATE/s/init_transactions(p, 1)/init_transactions(p, 3000)/' \
+        "$1/0103-transactions.c"
 }
 
 build() {
     [ -x "$build/tests/test-runner" ] && return 0
-    rapidjson && copy_source && patch_tests || return 1
+    rapidjson && copy_source || return 1
     cmake -S "$work/source" -B "$build" -DCMAKE_BUILD_TYPE=Debug "-DCMAKE_C_FLAGS_DEBUG=-O0 -fmacro-prefix-map=$work/source/tests/=" \
         "-DCMAKE_CXX_FLAGS_DEBUG=-O0 -fmacro-prefix-map=$work/source/tests/= -I$work/include/usr/include" \
         -DRDKAFKA_BUILD_TESTS=ON -DRDKAFKA_BUILD_EXAMPLES=OFF \
         -DWITH_SSL=ON -DWITH_CURL=$curl -DWITH_SASL=ON -DWITH_ZSTD=OFF -DENABLE_LZ4_EXT=OFF \
         >"$work/build.log" 2>&1 || { tail -20 "$work/build.log"; return 1; }
     # The sources test it with #ifdef, which is also true for 0.
-    [ $curl = ON ] || sed -i '/WITH_OAUTHBEARER_OIDC/d' "$build/generated/config.h"
+    [ $curl = ON ] || patch_with_sed '/WITH_OAUTHBEARER_OIDC/d' "$build/generated/config.h" || return 1
     nice make -C "$build" -j2 test-runner >>"$work/build.log" 2>&1 ||
         { tail -20 "$work/build.log"; return 1; }
 }

@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
 # Compares our links with Apache Kafka's tools of the same names: output, errors and exit code of each call, on the same
 # cluster of Ottla, with one broker and with three. allowed.tsv lists the intended differences with their reasons.
-# usage: run.sh OTTLA [KEEP]     OTTLA: the program `ottla`; KEEP: a folder that keeps both outputs of each call
+# usage: run.sh FOLDER [KEEP]     KEEP: a folder that keeps both outputs of each call
 # BROKERS=1 and PARTS=groups run only a part.
 set -euo pipefail
-ottla=$(realpath "${1:?usage: run.sh OTTLA [KEEP]}")
 here=$(cd "$(dirname "$0")" && pwd)
+. "$here/../../harness/suite.sh"
+use_binaries "${1:-}"
 kafka=$here/../java/kafka
 work=$(mktemp -d)
 keep=${2:-$work/keep}
@@ -14,7 +15,7 @@ stop() { # The newest process first: consumers that leave a group need its broke
     for ((at = ${#pids[@]} - 1; at >= 0; at--)); do kill "${pids[at]}" 2>/dev/null && wait "${pids[at]}" 2>/dev/null || true; done
     pids=()
 }
-trap 'stop; rm -rf "$work"' EXIT
+trap 'stop; cp "$work"/*.log "$keep" 2>/dev/null || true; rm -rf "$work"' EXIT
 "$kafka" fetch >/dev/null || exit $?
 export KAFKA_TIER=1 KAFKA_HEAP_OPTS=-Xmx256M
 mkdir -p "$keep"
@@ -75,12 +76,8 @@ until_shown() { # TEXT ARGS... of a link
 }
 
 begin() { # Starts $brokers brokers and creates two topics, records, and groups with and without members.
-    "$ottla" dev --json --dir "$work/$brokers" --port 0 --coordinator-port 0 --brokers "$brokers" \
-        >"$work/ready" 2>"$keep/ottla-$brokers.log" &
-    pids+=($!)
-    for _ in $(seq 100); do [ -s "$work/ready" ] && break; sleep 0.2; done
-    address=$(sed -n 's/.*"1": *"\([^"]*\)".*/\1/p' "$work/ready" | head -1)
-    [ -n "$address" ] || { echo "ottla dev was not ready within 20 seconds"; exit 1; }
+    start_dev "$work/dev-$brokers" --brokers "$brokers"
+    pids+=("$dev_pid")
     at=(--bootstrap-server "$address")
     link topics "${at[@]}" --create --topic links-a --partitions 3 --config retention.ms=86400000 \
         --replication-factor $((brokers > 1 ? 2 : 1)) >/dev/null
@@ -232,10 +229,9 @@ transactions() { # One transaction is committed, another stays open until the cl
 
 security() { # On a cluster of its own, with TLS and SCRAM. Each change is made by one tool and undone by the other.
     local dir=$work/secure-$brokers
-    "$ottla" dev --secure --json --dir "$dir" --port 0 --coordinator-port 0 --brokers "$brokers" \
-        >"$dir.ready" 2>"$keep/ottla-secure-$brokers.log" &
-    pids+=($!)
-    for _ in $(seq 100); do [ -s "$dir.ready" ] && break; sleep 0.2; done
+    local address
+    start_dev "$dir" --secure --brokers "$brokers"
+    pids+=("$dev_pid")
     local file=$dir/secure/client.properties
     local at=(--bootstrap-server "$(sed -n 's/^bootstrap.servers=//p' "$file")" --command-config "$file")
     local producer=(--allow-principal User:alice --producer --topic orders)

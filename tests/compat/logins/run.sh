@@ -9,12 +9,11 @@
 # The clients' programs read the file `logins`, with lines NAME ADDRESS MECHANISM USER SECRET. The mechanism is also the topic.
 # For `certificate` and OAUTHBEARER the secret is a file. They print CLIENT NAME accepted|refused|error [REASON].
 set -euo pipefail
-binaries=$(realpath "${1:?usage: run.sh FOLDER [CLIENT…]}")
+here=$(cd "$(dirname "$0")" && pwd)
+. "$here/../../harness/suite.sh"
+use_binaries "${1:-}"
 shift
 [ $# -gt 0 ] || set -- java confluent kcat go kafkajs
-here=$(cd "$(dirname "$0")" && pwd)
-mkdir -p "${SUITES_DIR:=$here/../../../target/suites}"
-suites=$(cd "$SUITES_DIR" && pwd)
 folder=$(mktemp -d)
 pids=
 trap 'kill $pids 2>/dev/null; wait $pids 2>/dev/null; rm -rf "$folder"' EXIT
@@ -48,7 +47,7 @@ ottla() { "$binaries/ottla" "$@" --command-config admin.properties; }
 
 start_broker() {
     local coordinator module=org.apache.kafka.common.security
-    read -r mutual sasl tls coordinator < <(python3 "$here/../../harness/ports.py" 4)
+    read -r mutual sasl tls coordinator < <(free_ports 4)
     mutual=127.0.0.1:$mutual sasl=127.0.0.1:$sasl tls=127.0.0.1:$tls
     cat >server.properties <<PROPERTIES
 broker.id=1
@@ -120,27 +119,25 @@ run_java() {
 }
 
 run_confluent() {
-    local venv=$suites/confluent_kafka/venv
     expect confluent-kafka $everyone OAUTHBEARER
-    [ -x "$venv/bin/python" ] || { python3 -m venv "$venv" && "$venv/bin/pip" install -q confluent-kafka; }
-    timeout 240 "$venv/bin/python" "$here/logins.py"
+    timeout 240 "$top/tests/harness/python" "$here/logins.py"
 }
 
 run_go() {
     need go
     expect franz-go $everyone OAUTHBEARER token
     expect sarama $everyone OAUTHBEARER
-    GOPATH=$suites/go/path GOCACHE=$suites/go/cache GOFLAGS=-modcacherw go build -C "$here/go" -o "$suites/go/logins" . &&
-        timeout 240 "$suites/go/logins"
+    GOPATH=$SUITES_DIR/go/path GOCACHE=$SUITES_DIR/go/cache GOFLAGS=-modcacherw go build -C "$here/go" -o "$SUITES_DIR/go/logins" . &&
+        timeout 240 "$SUITES_DIR/go/logins"
 }
 
 run_kafkajs() {
     need npm
     expect kafkajs $everyone OAUTHBEARER
-    mkdir -p "$suites/node"
-    cp "$here/../node/package.json" "$suites/node"
-    [ -d "$suites/node/node_modules/kafkajs" ] || (cd "$suites/node" && npm install --silent --no-audit --no-fund)
-    NODE_PATH=$suites/node/node_modules KAFKAJS_NO_PARTITIONER_WARNING=1 timeout 240 node "$here/logins.js"
+    mkdir -p "$SUITES_DIR/node"
+    cp "$here/../node/package.json" "$SUITES_DIR/node"
+    [ -d "$SUITES_DIR/node/node_modules/kafkajs" ] || (cd "$SUITES_DIR/node" && npm install --silent --no-audit --no-fund)
+    NODE_PATH=$SUITES_DIR/node/node_modules KAFKAJS_NO_PARTITIONER_WARNING=1 timeout 240 node "$here/logins.js"
 }
 
 kcat_login() { # NAME TOPIC ARGUMENT...

@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# kafkajs against a running broker: produces, consumes in a group of the classic protocol, the only one that it knows, and
+# kafkajs produces, consumes in a group of the classic protocol, the only one that it knows, and
 # copies a topic in transactions.
-# usage: run.sh HOST:PORT
+# usage: run.sh FOLDER
 # Needs node and npm, which downloads kafkajs into $SUITES_DIR (default: target/suites).
 set -euo pipefail
-address=${1:?usage: run.sh HOST:PORT}
 here=$(cd "$(dirname "$0")" && pwd)
-top=$(cd "$here/../../.." && pwd)
-work=${SUITES_DIR:-$top/target/suites}/node
+. "$here/../../harness/suite.sh"
+work=$SUITES_DIR/node
 command -v npm >/dev/null || { echo "skipped: no npm on the PATH"; exit 77; }
+use_broker "${1:-}"
 mkdir -p "$work"
 cp "$here"/{package.json,roundtrip.js,transactions.js} "$work"
 cd "$work"

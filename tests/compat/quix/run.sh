@@ -1,14 +1,10 @@
 #!/usr/bin/env bash
-# A word count with Quix Streams against a running broker, at least once.  usage: run.sh HOST:PORT
+# A word count with Quix Streams, at least once.
+# usage: run.sh FOLDER
 # Installs Quix Streams from PyPI into $SUITES_DIR (default: target/suites). Needs python3 with venv and pip.
 set -euo pipefail
-address=${1:?usage: run.sh HOST:PORT}
 here=$(cd "$(dirname "$0")" && pwd)
-top=$(cd "$here/../../.." && pwd)
-work=${SUITES_DIR:-$top/target/suites}/quix
-if ! "$work/venv/bin/python" -c "import quixstreams" 2>/dev/null; then
-    mkdir -p "$work"
-    python3 -m venv "$work/venv"
-    "$work/venv/bin/pip" install -q quixstreams
-fi
-timeout 240 "$work/venv/bin/python" "$here/word_count.py" "$address"
+. "$here/../../harness/suite.sh"
+environment=$(venv quix quixstreams)
+use_broker "${1:-}"
+timeout 240 "$environment/bin/python" "$here/word_count.py" "$address"

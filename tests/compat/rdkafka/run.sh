@@ -1,45 +1,35 @@
+#!/usr/bin/env bash
 # The tests of the crate rdkafka 0.39.0 (Rust's client on librdkafka), each in its own process, against a broker that this
 # script starts. The tests expect broker ID 0. waiting.tsv lists the tests that cannot pass yet: the run fails if another
 # test fails, or if a listed one passes.
-# usage: run.sh OTTLA [NAME]     OTTLA: the program `ottla`; NAME: run only tests whose names contain this text
+# usage: run.sh FOLDER [NAME]     NAME: run only tests whose names contain this text
+# Builds the crate once, in $SUITES_DIR (default: target/suites). Needs make, a C compiler and the headers of zlib.
 set -uo pipefail
-ottla=$(realpath "${1:?usage: run.sh OTTLA [NAME]}")
-only=${2:-}
 here=$(cd "$(dirname "$0")" && pwd)
-suites=${SUITES_DIR:-$here/../../../target/suites}
-mkdir -p "$suites/rdkafka/fetch/src"
-work=$(cd "$suites/rdkafka" && pwd)
-data=$(mktemp -d)
-pid=
-stop() { [ -z "$pid" ] || { kill "$pid" && wait "$pid"; } 2>/dev/null; rm -rf "$data"; }
-trap stop EXIT
+. "$here/../../harness/suite.sh"
+use_binaries "${1:-}"
+only=${2:-}
+work=$SUITES_DIR/rdkafka
 
-cd "$work/fetch" || exit 1
-printf '%s\n' '[package]' 'name = "fetch"' 'version = "0.0.0"' 'edition = "2021"' '[workspace]' \
-    '[dependencies]' 'rdkafka = "=0.39.0"' >Cargo.toml
-: >src/lib.rs
-manifest=$(cargo metadata --quiet --format-version 1 |
-    grep -o '"manifest_path":"[^"]*/rdkafka-0.39.0/Cargo.toml"' | cut -d'"' -f4)
-[ -f "$manifest" ] || { echo "cannot download the crate rdkafka 0.39.0"; exit 1; }
-if [ ! -d "$work/crate" ]; then
-    cp -r "$(dirname "$manifest")" "$work/crate"
-    chmod -R u+w "$work/crate"
-fi
-grep -q '^\[workspace\]' "$work/crate/Cargo.toml" || echo '[workspace]' >>"$work/crate/Cargo.toml"
+copy_crate() {
+    local source copy=$work/crate.new
+    source=$(crate_source rdkafka 0.39.0) && mkdir -p "$work" && rm -rf "$copy" && cp -r "$source" "$copy" || return
+    chmod -R u+w "$copy" && echo '[workspace]' >>"$copy/Cargo.toml" || return
+    # Some tests use a fixed address or port.
+    patch_with_sed 's/"bootstrap.servers", "localhost"/"bootstrap.servers", std::env::var("KAFKA_HOST").unwrap()/' \
+        "$copy"/tests/*.rs || return
+    patch_with_sed 's/, 9092)/, std::env::var("KAFKA_PORT").unwrap().parse::<i32>().unwrap())/' \
+        "$copy/tests/test_metadata.rs" || return
+    mv "$copy" "$work/crate"
+}
+
+[ -d "$work/crate" ] || copy_crate || exit 1
 cd "$work/crate" || exit 1
-# Some tests use a fixed address or port.
-sed -i 's/"bootstrap.servers", "localhost"/"bootstrap.servers", std::env::var("KAFKA_HOST").unwrap()/' tests/*.rs
-sed -i 's/, 9092)/, std::env::var("KAFKA_PORT").unwrap().parse::<i32>().unwrap())/' tests/test_metadata.rs
-CARGO_TARGET_DIR=$work/target cargo test --no-run --tests >"$work/build" 2>&1 ||
-    { tail -30 "$work/build"; exit 1; }
+CARGO_TARGET_DIR=$work/target CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0 \
+    nice cargo test --no-run --tests >"$work/build" 2>&1 || { tail -30 "$work/build"; exit 1; }
 
-"$ottla" dev --json --dir "$data/ottla" --port 0 --coordinator-port 0 \
-    --config num.partitions=3 --config node.id=0 >"$data/ready" 2>"$work/ottla.log" &
-pid=$!
-for _ in $(seq 100); do [ -s "$data/ready" ] && break; sleep 0.2; done
-KAFKA_HOST=$(sed -n 's/.*"0": *"\([^"]*\)".*/\1/p' "$data/ready" | head -1)
-[ -n "$KAFKA_HOST" ] || { echo "ottla dev was not ready within 20 seconds"; exit 1; }
-export KAFKA_HOST KAFKA_PORT=${KAFKA_HOST##*:} RUST_LOG=off
+use_broker "$binaries" --config num.partitions=3 --config node.id=0
+export KAFKA_HOST=$address KAFKA_PORT=${address##*:} RUST_LOG=off
 
 passed=0 known=0 wrong=0
 for program in $(sed -n 's/.*Executable tests\/test_.*(\(.*\))/\1/p' "$work/build"); do
@@ -47,7 +37,7 @@ for program in $(sed -n 's/.*Executable tests\/test_.*(\(.*\))/\1/p' "$work/buil
     for entry in $("$program" --list 2>/dev/null | sed -n 's/: test$//p'); do
         case "$file::$entry" in *"$only"*) ;; *) continue ;; esac
         code=0
-        timeout 120 "$program" --exact "$entry" >"$data/out" 2>&1 || code=$?
+        timeout 120 "$program" --exact "$entry" >"$scratch/out" 2>&1 || code=$?
         if grep -qP "^\Q$file::$entry\E\t" "$here/waiting.tsv"; then
             known=$((known + 1))
             [ "$code" != 0 ] || { echo "PASSES BUT IS LISTED IN waiting.tsv: $file::$entry"; wrong=$((wrong + 1)); }
@@ -55,10 +45,10 @@ for program in $(sed -n 's/.*Executable tests\/test_.*(\(.*\))/\1/p' "$work/buil
             passed=$((passed + 1))
         else
             echo "FAILED ($code): $file::$entry"
-            tail -25 "$data/out" | sed 's/^/    /'
+            tail -25 "$scratch/out" | sed 's/^/    /'
             wrong=$((wrong + 1))
         fi
     done
 done
 echo "rdkafka: $passed passed, $wrong failed, $known cannot pass yet (waiting.tsv)"
-[ "$wrong" = 0 ]
+[ "$wrong" = 0 ] && [ $((passed + known)) != 0 ]

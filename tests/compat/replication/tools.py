@@ -1,4 +1,4 @@
-#!/usr/bin/env python3
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/../../harness/python" "$0" "$@"'
 """Apache Kafka's own tools on three brokers in three racks: leader election, reassignment, `kafka-topics` with missing
 replicas, and a consumer that fetches from followers.
 
@@ -14,11 +14,11 @@ import subprocess
 import sys
 import tempfile
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path.insert(0, os.path.join(HERE, "../../faults"))
-import network  # noqa: E402
-from cluster import NODES, Cluster, Failed, until  # noqa: E402
+from servers import network
+from servers import Failed, until
+from servers.cluster import NODES, Cluster
 
+HERE = os.path.dirname(os.path.abspath(__file__))
 SELECTOR = "org.apache.kafka.common.replica.RackAwareReplicaSelector"
 TOPIC, RECORDS = "tools", 20000
 

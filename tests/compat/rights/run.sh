@@ -1,11 +1,9 @@
 #!/usr/bin/env bash
 # Compares what users without rights, with some and with all may do on an Apache Kafka 4.4.0 and on Ottla, and the calls
 # for ACLs, SCRAM users and delegation tokens. Starts both, each new, with SASL and the StandardAuthorizer.
-# usage: run.sh OTTLA [KEEP]     OTTLA: the program `ottla`; KEEP: a folder that keeps both results
+# usage: run.sh FOLDER [KEEP]     KEEP: a folder that keeps both results
 set -euo pipefail
-ottla=${1:?usage: run.sh OTTLA [KEEP]}
 here=$(cd "$(dirname "$0")" && pwd)
-keep=${2:-}
 . "$here/../admin/servers.sh"
 export KAFKA_CLASSES=$work/classes
 "$kafka" compile "$KAFKA_CLASSES" "$here/../admin/AdminCalls.java" "$here"/*.java

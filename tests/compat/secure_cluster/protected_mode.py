@@ -1,4 +1,4 @@
-#!/usr/bin/env python3
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/../../harness/python" "$0" "$@"'
 """Checks protected mode against a peer at another address. usage: protected_mode.py FOLDER
 
 FOLDER has `ottla`, `ottla-broker` and `ottla-coordinator`. The test creates two network namespaces, "near" and "far", that
@@ -13,9 +13,7 @@ import subprocess
 import sys
 import tempfile
 
-sys.dont_write_bytecode = True
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../../faults"))
-from cluster import Failed, Process, until  # noqa: E402
+from servers import Failed, Process, until
 
 SKIPPED = 77
 NEAR, FAR = "192.0.2.1", "192.0.2.2"
@@ -70,8 +68,7 @@ class Servers:
 
     def __exit__(self, kind, _error, _trace):
         for server in self.servers:
-            if server.runs():
-                server.kill()
+            server.kill()
             server.log.close()
             if kind:
                 print(f"--- {server.name}\n{log_of(server)[-3000:]}", file=sys.stderr)

@@ -4,8 +4,7 @@
 # usage: run.sh FOLDER     FOLDER has `ottla`, `ottla-broker` and `ottla-coordinator`
 # Installs confluent-kafka into $SUITES_DIR (default: target/suites). Needs Linux, and python3 with venv and pip.
 set -euo pipefail
-binaries=$(realpath "${1:?usage: run.sh FOLDER}")
 here=$(cd "$(dirname "$0")" && pwd)
-venv=${SUITES_DIR:-$here/../../../target/suites}/confluent_kafka/venv
-[ -x "$venv/bin/python" ] || { python3 -m venv "$venv" && "$venv/bin/pip" install -q confluent-kafka; }
-exec "$venv/bin/python" -B "$here/secure_cluster.py" "$binaries"
+. "$here/../../harness/suite.sh"
+use_binaries "${1:-}"
+exec "$top/tests/harness/python" "$here/secure_cluster.py" "$binaries"

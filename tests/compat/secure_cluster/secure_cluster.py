@@ -16,9 +16,7 @@ import threading
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
 import anonymous
-
-sys.path.insert(0, os.path.join(os.path.dirname(__file__), "../../faults"))
-from cluster import Failed, Process, until  # noqa: E402
+from servers import Failed, Process, until
 
 HOSTS = ("127.0.0.1", "127.0.0.2", "127.0.0.3")
 TOPIC, PARTITIONS = "load", 3
@@ -90,8 +88,7 @@ class Cluster:
 
     def stop(self):
         for server in self.servers:
-            if server.runs():
-                server.kill()
+            server.kill()
 
     def logs(self):
         for path in sorted(glob.glob(os.path.join(self.base, "*.log"))):

@@ -3,7 +3,8 @@
 import random
 import time
 
-from cluster import NODES, until
+from servers import until
+from servers.cluster import NODES
 
 # Long enough for retention by age, which is checked every second.
 AHEAD_S = 10

@@ -4,7 +4,8 @@ import random
 import signal
 import time
 
-from cluster import NODES, Failed, until
+from servers import Failed, until
+from servers.cluster import NODES
 
 
 def age_of_metadata(cluster):

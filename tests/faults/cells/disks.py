@@ -1,11 +1,12 @@
 """Power cuts, and disks that fail, block or are full."""
 
-import errno
 import os
 import random
 import time
 
-from cluster import NODES, Failed, until
+from servers import Failed, until
+from servers.cluster import NODES
+from servers.power_cut import fill
 
 from . import processes
 
@@ -107,16 +108,3 @@ def disk_full(cluster):
     os.remove(ballast)
     if not cluster.brokers[old].runs():
         cluster.brokers[old].start()
-
-
-def fill(path):
-    """Writes to a file until the disk is full."""
-    block = bytes(1 << 16)
-    with open(path, "wb", buffering=0) as file:
-        while len(block) > 0:
-            try:
-                file.write(block)
-            except OSError as error:
-                if error.errno != errno.ENOSPC:
-                    raise
-                block = block[:len(block) // 2]

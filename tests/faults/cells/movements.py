@@ -5,7 +5,7 @@ import os
 import random
 import tempfile
 
-from cluster import until
+from servers import until
 
 from . import processes
 

@@ -4,9 +4,10 @@ import random
 import socket
 import time
 
-from network import HOST
+from servers.network import HOST
 
-from cluster import BROKER_PORT, CLIENT_PORT, NODES, Failed, until
+from servers import Failed, until
+from servers.cluster import BROKER_PORT, CLIENT_PORT, NODES
 
 from . import processes
 

@@ -6,7 +6,8 @@ import shutil
 import signal
 import time
 
-from cluster import NODES, Failed, until
+from servers import Failed, until
+from servers.cluster import NODES
 
 PAUSE_MAX_S = 2.5
 

@@ -6,7 +6,8 @@ import random
 import tempfile
 import time
 
-from cluster import TOPIC, Failed, until
+from servers import Failed, until
+from servers.cluster import TOPIC
 
 INTERNAL_TOPICS = ("__transaction_state", "__consumer_offsets")
 

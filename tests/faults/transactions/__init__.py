@@ -5,7 +5,8 @@ import statistics
 import threading
 from collections import Counter
 
-from cluster import NODES, PARTITIONS, TOPIC, Failed, until
+from servers import Failed, until
+from servers.cluster import NODES, PARTITIONS, TOPIC
 
 from . import bank, chain
 from .producer import ABORTED, CLIENT, COMMITTED, UNKNOWN

@@ -5,7 +5,7 @@ import threading
 import traceback
 from collections import Counter, namedtuple
 
-from cluster import PARTITIONS, TOPIC
+from servers.cluster import PARTITIONS, TOPIC
 
 from .producer import ABORT_EVERY, ABORTED, COMMITTED, Transactions
 

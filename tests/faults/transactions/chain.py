@@ -7,7 +7,7 @@ import traceback
 
 from confluent_kafka import Consumer, KafkaException, TopicPartition
 
-from cluster import TOPIC
+from servers.cluster import TOPIC
 
 from .producer import ABORT_EVERY, CALL_TIMEOUT_S, CLIENT, COMMITTED, Transactions, repeat
 

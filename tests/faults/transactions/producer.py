@@ -6,7 +6,7 @@ import time
 
 from confluent_kafka import KafkaError, KafkaException, Producer
 
-from cluster import Failed
+from servers import Failed
 
 CALL_TIMEOUT_S, RETRY_TIMEOUT_S = 10, 120
 # No fault lasts this long, so the coordinator ends only transactions whose producers are gone.

@@ -5,7 +5,7 @@ import threading
 from confluent_kafka import Consumer, IsolationLevel, KafkaError, KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient, OffsetSpec
 
-from cluster import Failed, until
+from servers import Failed, until
 
 from .producer import CALL_TIMEOUT_S, CLIENT
 

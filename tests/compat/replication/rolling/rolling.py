@@ -17,9 +17,9 @@ import sys
 import tempfile
 import time
 
-sys.path.insert(0, os.path.join(os.path.dirname(__file__), "../../../faults"))
-import network  # noqa: E402
-from cluster import NODES, TOPIC, Cluster, Failed, until  # noqa: E402
+from servers import network
+from servers import Failed, until
+from servers.cluster import NODES, TOPIC, Cluster
 
 CLIENT_TIMEOUT_S = 150
 # How long the clients work with each mix of brokers. A broker restarts in a fraction of a second; without a pause the

@@ -6,17 +6,14 @@
 # commit, which are built once, and is upgraded, downgraded and upgraded again.
 # Needs a JDK with mvn, python3 with venv, and Go. Downloads into $SUITES_DIR (default: target/suites).
 set -euo pipefail
-binaries=$(realpath "${1:?usage: run.sh FOLDER [COMMIT]}")
 here=$(cd "$(dirname "$0")" && pwd)
-suites=${SUITES_DIR:-$here/../../../../target/suites}
-work=$suites/rolling
+. "$here/../../../harness/suite.sh"
+use_binaries "${1:-}"
+work=$SUITES_DIR/rolling
 mkdir -p "$work"
-work=$(cd "$work" && pwd)
 kafka=$here/../../java/kafka
 "$kafka" fetch >/dev/null
-venv=$suites/confluent_kafka/venv
-[ -x "$venv/bin/python" ] || { python3 -m venv "$venv" && "$venv/bin/pip" install -q confluent-kafka; }
-(cd "$here" && GOPATH=$suites/go/path GOCACHE=$suites/go/cache GOFLAGS=-modcacherw go build -o "$work/client" .)
+(cd "$here" && GOPATH=$SUITES_DIR/go/path GOCACHE=$SUITES_DIR/go/cache GOFLAGS=-modcacherw go build -o "$work/client" .)
 earlier=$binaries
 if [ $# -gt 1 ]; then
     earlier=$work/$2/target/debug
@@ -26,13 +23,14 @@ if [ $# -gt 1 ]; then
     if [ ! -x "$earlier/ottla-broker" ] || [ ! -x "$earlier/ottla-coordinator" ]; then
         git -C "$here" cat-file -e "$2^{commit}" || { echo "skipped: this clone lacks the commit $2"; exit 77; }
         mkdir -p "$work/$2"
-        git -C "$here/../../../.." archive "$2" | tar -x -C "$work/$2"
+        git -C "$top" archive "$2" | tar -x -C "$work/$2"
         # At the lowest priority, so that suites that run meanwhile keep their timing.
         (cd "$work/$2" && CARGO_TARGET_DIR=target CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0 \
             nice -n 19 cargo build --quiet --locked --package ottla-broker --package ottla-coordinator)
     fi
 fi
-exec python3 "$here/rolling.py" "$binaries" "$earlier" \
+python=$top/tests/harness/python
+exec "$python" "$here/rolling.py" "$binaries" "$earlier" \
     "java=$kafka source $here/Client.java" \
-    "librdkafka=$venv/bin/python $here/client.py" \
+    "librdkafka=$python $here/client.py" \
     "franz-go=$work/client"

@@ -1,15 +1,13 @@
 #!/usr/bin/env bash
 # `ottla-coordinator serve --zoo-cfg` on the data of an Apache ZooKeeper that is started for it, filled, and
 # killed: the tree must be the same with all stats, sessions go on, and ZooKeeper's files stay as they are.
-# Once for each way in which ZooKeeper writes snapshots. Needs a JDK, mvn the first time, and the Python
-# environment of the kazoo suite.
-# usage: SERVER_COMMAND="/path/of/ottla-coordinator serve --zoo-cfg" run.sh
+# Once for each way in which ZooKeeper writes snapshots. Needs a JDK, and mvn the first time.
+# usage: run.sh FOLDER
 #        FIXTURE=FOLDER run.sh     only writes the files of a small ZooKeeper there, for tests
 set -uo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
-zookeeper=$here/../zookeeper
-python=${SUITES_DIR:-$here/../../../../target/suites}/kazoo/venv/bin/python
-[ -x "$python" ] || { echo "run the suite kazoo first: it makes $python" >&2; exit 1; }
+. "$here/../../../harness/suite.sh"
+zookeeper=$here/../zookeeper python=$top/tests/harness/python
 work=$(mktemp -d)
 trap '"$zookeeper" stop "$work/plain"; "$zookeeper" stop "$work/gz"; "$zookeeper" stop "$work/snappy"; rm -rf "$work"' EXIT
 
@@ -36,7 +34,8 @@ if [ -n "${FIXTURE:-}" ]; then
     cp "$work/plain/1/data/version-2"/{snapshot,log}.* "$work/plain.json" "$FIXTURE"
     exit
 fi
-: "${SERVER_COMMAND:?the command that serves a coordinator, to which a zoo.cfg is appended}"
+use_binaries "${1:-}"
+export SERVER_COMMAND="$binaries/ottla-coordinator serve --zoo-cfg"
 failed=0
 for mode in plain gz snappy; do
     fill "$mode" 40 || exit

@@ -7,7 +7,7 @@ import sys
 
 from kazoo.client import KazooClient
 from kazoo.exceptions import NoAuthError
-from kazoo.security import ACL, Id, OPEN_ACL_UNSAFE, make_acl, make_digest_acl
+from kazoo.security import ACL, Id, make_acl, make_digest_acl
 
 OTTLA, FROM, TO, *SURVIVOR = sys.argv[1:]
 SUPER, ALICE = ("digest", "super:secret"), ("digest", "alice:wonder")

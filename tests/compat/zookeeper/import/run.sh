@@ -1,16 +1,14 @@
 #!/usr/bin/env bash
 # `ottla coordinator import` from an Apache ZooKeeper that is started for it, into a coordinator that is
 # started, too: nodes, data, access lists and what else applications depend on must be the same. Then from the
-# only one of three ZooKeepers that is left, which lets clients read. Needs a JDK, mvn the first time, and the
-# Python environment of the kazoo suite.
-# usage: SERVER_COMMAND="/path/of/ottla-coordinator serve --zoo-cfg" run.sh OTTLA
+# only one of three ZooKeepers that is left, which lets clients read. Needs a JDK, and mvn the first time.
+# usage: run.sh FOLDER
 set -uo pipefail
-ottla=$(readlink -f "${1:?usage: run.sh OTTLA}")
-: "${SERVER_COMMAND:?the command that serves a coordinator, to which a zoo.cfg is appended}"
 here=$(cd "$(dirname "$0")" && pwd)
-zookeeper=$here/../zookeeper
-python=${SUITES_DIR:-$here/../../../../target/suites}/kazoo/venv/bin/python
-[ -x "$python" ] || { echo "run the suite kazoo first: it makes $python" >&2; exit 1; }
+. "$here/../../../harness/suite.sh"
+use_binaries "${1:-}"
+export SERVER_COMMAND="$binaries/ottla-coordinator serve --zoo-cfg"
+zookeeper=$here/../zookeeper python=$top/tests/harness/python
 work=$(mktemp -d)
 trap '"$zookeeper" stop "$work/from"; "$zookeeper" stop "$work/to"; "$zookeeper" stop "$work/three"; "$zookeeper" stop "$work/new"; rm -rf "$work"' EXIT
 

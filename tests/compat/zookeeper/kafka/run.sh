@@ -1,23 +1,17 @@
 #!/usr/bin/env bash
-# An Apache Kafka 3.9 broker that keeps its metadata in ZooKeeper, on a running server or ensemble.
-# usage: run.sh HOST:PORT[,HOST:PORT...]
-#        run.sh DIR      servers that `zookeeper start N DIR` started: their leader is killed with -9, and
-#                        the broker must go on in the session that it has, and make topics again
+# An Apache Kafka 3.9 broker that keeps its metadata in three coordinators. Their leader is killed with SIGKILL; the
+# broker must keep its session and still create topics. Servers in $COORDINATORS are not killed.
+# usage: run.sh FOLDER
 set -uo pipefail
-servers=${1:?usage: run.sh HOST:PORT[,...] | DIR}
 here=$(cd "$(dirname "$0")" && pwd)
+. "$here/../../../harness/suite.sh"
 zookeeper=$here/../zookeeper
-work=$(mktemp -d)
-passed=0 failed=0
+passed=0 failed=0 broker=""
 jars=$("$zookeeper" libs "$here/../kafka-pom.xml") || exit $?
-broker=""
-trap '[ -n "$broker" ] && kill -9 "$broker" 2>/dev/null; rm -rf "$work"' EXIT
-
-address=$servers
-if [ -d "$servers" ]; then
-    address=$(sed -n 's/^clientPort=/127.0.0.1:/p' "$servers"/*/zoo.cfg | paste -sd,)
-fi
-port=$(python3 -c 'import socket; s = socket.socket(); s.bind(("127.0.0.1", 0)); print(s.getsockname()[1])')
+use_coordinators "${1:-}" 3
+trap 'end_coordinators kill -9 "$broker"' EXIT
+work=$scratch servers=$scratch/members
+port=$(free_ports 1)
 
 check() { # NAME GOT WANT
     if [ "$2" = "$3" ]; then
@@ -102,7 +96,7 @@ check "restarted: topic's config is there" "$(configs --describe --entity-type t
     "retention.ms=86400000"
 check "restarted: produced and consumed" "$(exchange one 501 600)" 100
 
-if [ -d "$servers" ] && [ "$(ls -d "$servers"/*/ | wc -l)" -gt 1 ]; then
+if [ -d "$servers" ]; then
     for round in 1 2 3; do
         leader=$("$zookeeper" leader "$servers") || { check "leader, round $round" none one; break; }
         kill -9 "$(cat "$servers/$leader/pid")"

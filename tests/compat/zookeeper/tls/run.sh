@@ -1,18 +1,12 @@
 #!/usr/bin/env bash
 # kazoo and Curator over TLS, against a coordinator that this script starts and that demands a login by certificate (x509) or
 # password (digest). Each identity can read only its own node; a foreign certificate, a wrong password and no login get nothing.
-# usage: run.sh COORDINATOR     COORDINATOR: the program ottla-coordinator
+# usage: run.sh FOLDER
 # Needs openssl, python3 with venv, and a JDK (17 or later) with mvn. Downloads into $SUITES_DIR (default: target/suites).
 set -euo pipefail
-coordinator=$(realpath "${1:?usage: run.sh COORDINATOR}")
 here=$(cd "$(dirname "$0")" && pwd)
-mkdir -p "${SUITES_DIR:-$here/../../../../target/suites}/kazoo_tls"
-venv=$(cd "${SUITES_DIR:-$here/../../../../target/suites}/kazoo_tls" && pwd)/venv
-if [ ! -e "$venv/ready" ]; then
-    python3 -m venv "$venv"
-    "$venv/bin/pip" install -q kazoo==2.11.0
-    touch "$venv/ready"
-fi
+. "$here/../../../harness/suite.sh"
+use_binaries "${1:-}"
 jars=$("$here/../zookeeper" libs "$here/../curator-pom.xml")
 jars=$(realpath "$jars")
 folder=$(mktemp -d)
@@ -20,7 +14,7 @@ server=
 trap 'kill $server 2>/dev/null; wait $server 2>/dev/null; rm -rf "$folder"' EXIT
 cd "$folder"
 "$here/../../logins/certificates.sh"
-port=$(python3 "$here/../../../harness/ports.py" 1)
+port=$(free_ports 1)
 cat >coordinator.properties <<PROPERTIES
 data.dir=$folder/data
 listen=
@@ -31,7 +25,7 @@ tls.client.auth=want
 auth.required=digest,x509
 auth.digests=alice:$(printf alice:secret | openssl sha1 -binary | base64)
 PROPERTIES
-"$coordinator" serve --config coordinator.properties >coordinator.log 2>&1 &
+"$binaries/ottla-coordinator" serve --config coordinator.properties >coordinator.log 2>&1 &
 server=$!
 for _ in $(seq 100); do
     (: <"/dev/tcp/127.0.0.1/$port") 2>/dev/null && break
@@ -39,7 +33,7 @@ for _ in $(seq 100); do
 done
 (: <"/dev/tcp/127.0.0.1/$port") 2>/dev/null || { echo "the coordinator is not ready after 10 s"; cat coordinator.log; exit 1; }
 {
-    timeout 120 "$venv/bin/python" "$here/logins.py" "127.0.0.1:$port" || echo "FAILED kazoo: status $?"
+    timeout 120 "$top/tests/harness/python" "$here/logins.py" "127.0.0.1:$port" || echo "FAILED kazoo: status $?"
     timeout 120 java -Xmx256m -XX:TieredStopAtLevel=1 -cp "$jars/*" "$here/Logins.java" "127.0.0.1:$port" ||
         echo "FAILED Curator: status $?"
     grep -E 'ERROR|panicked' coordinator.log | sed 's/^/FAILED log: /' || true

@@ -1,13 +1,15 @@
 #!/usr/bin/env bash
 # zkCli's commands against a server; what it prints must be what it prints with Apache ZooKeeper, but for
-# times and ids. usage: run.sh HOST:PORT      run.sh record    (asks an Apache ZooKeeper, writes *.expected)
-# The server must be a fresh one, alone or of an ensemble, with SASLAuthenticationProvider in its zoo.cfg.
+# times and ids.
+# usage: run.sh FOLDER      RECORD=1 asks an Apache ZooKeeper instead, and writes *.expected
+# A server in $COORDINATORS must be a fresh one, with SASLAuthenticationProvider in its zoo.cfg.
 set -uo pipefail
-address=${1:?usage: run.sh HOST:PORT | record}
 here=$(cd "$(dirname "$0")" && pwd)
+. "$here/../../../harness/suite.sh"
 zookeeper=$here/../zookeeper
-work=$(mktemp -d)
-trap '[ "$address" = record ] && "$zookeeper" stop "$work/server"; rm -rf "$work"' EXIT
+provider=authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider
+use_coordinators "${1:-}" 1 "$provider"
+work=$scratch
 
 "$zookeeper" fetch >/dev/null || exit $?
 jars=$("$zookeeper" libs "$here/../server-pom.xml")
@@ -18,10 +20,11 @@ transcript() { # SCRIPT
         -cp "$work:$jars/*" Transcript "$1" "$here/$2.txt" | python3 "$here/normalize.py"
 }
 
-if [ "$address" = record ]; then
+if [ -n "${RECORD:-}" ]; then
+    trap 'end_coordinators "$zookeeper" stop "$work/server"' EXIT
+    unset SERVER_COMMAND
     # A ZooKeeper has no TTL nodes unless it is told to; ours always has.
-    export ZOOKEEPER_FLAGS="-Dzookeeper.extendedTypesEnabled=true
-        -Dzookeeper.authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider"
+    export ZOOKEEPER_FLAGS="-Dzookeeper.extendedTypesEnabled=true -Dzookeeper.$provider"
     server=$("$zookeeper" start 1 "$work/server") || exit 1
     for script in "$here"/*.txt; do
         transcript "$server" "$(basename "$script" .txt)" >"${script%.txt}.expected"

@@ -1,85 +1,19 @@
-"""Three coordinators, three brokers and a load generator, as processes."""
+"""Three coordinators and three brokers, as processes."""
 
 import hashlib
 import itertools
 import json
 import os
 import re
-import select
-import signal
 import subprocess
-import sys
-import time
 
-from secure import Security
+from .process import Failed, Process, until
+from .secure import Security
 
 NODES = (1, 2, 3)
 TOPIC, PARTITIONS = "faults", 12
-SESSION_TIMEOUT_MS, LAG_TIME_MS, TIMEOUT_S = 2000, 3000, 90
-LOAD_TIMEOUT_S = 180
+SESSION_TIMEOUT_MS, LAG_TIME_MS = 2000, 3000
 CLIENT_PORT, PEER_PORT, BROKER_PORT = 2181, 2881, 9092
-
-
-class Failed(Exception):
-    """A condition that does not hold, as a sentence."""
-
-
-def until(condition, what, timeout_s=TIMEOUT_S, pause_s=0.1):
-    """Waits for a condition. Returns how long that took, in seconds."""
-    began = time.monotonic()
-    while not condition():
-        if time.monotonic() - began > timeout_s:
-            raise Failed(f"timed out after {timeout_s} s, waiting until {what}")
-        time.sleep(pause_s)
-    return time.monotonic() - began
-
-
-class Process:
-    """A server process that can be started again after a fault."""
-
-    def __init__(self, name, command, folder, log):
-        self.name, self.command, self.folder, self.log = name, command, folder, log
-        self.process = None
-
-    def start(self):
-        assert not self.runs(), f"{self.name} is already running"
-        self.process = subprocess.Popen(self.command, stdout=self.log, stderr=self.log)
-
-    def signal(self, number):
-        self.process.send_signal(number)
-
-    def pause(self):
-        """Suspends the process. On a busy machine its threads run on for a while, so wait for them."""
-        self.signal(signal.SIGSTOP)
-        until(self.stands_still, f"{self.name} is suspended", pause_s=0.001)
-
-    def stands_still(self):
-        tasks = f"/proc/{self.process.pid}/task"
-        states = []
-        for task in os.listdir(tasks):
-            with open(os.path.join(tasks, task, "stat")) as stat:
-                states.append(stat.read().rsplit(")", 1)[1].split()[0])
-        # A thread in uninterruptible sleep (D) stops as soon as its disk answers.
-        return all(state in "TD" for state in states)
-
-    def kill(self):
-        self.signal(signal.SIGKILL)
-        self.wait()
-
-    def wait(self):
-        try:
-            self.process.wait(TIMEOUT_S)
-        except subprocess.TimeoutExpired:
-            raise Failed(f"{self.name} is still running after {TIMEOUT_S} s") from None
-
-    def terminate(self):
-        self.signal(signal.SIGTERM)
-        self.wait()
-        if self.process.returncode != 0:
-            raise Failed(f"{self.name} exited with status {self.process.returncode}")
-
-    def runs(self):
-        return self.process is not None and self.process.poll() is None
 
 
 class Cluster:
@@ -143,9 +77,7 @@ class Cluster:
 
     def stop(self):
         for process in [*self.brokers.values(), *self.members.values()]:
-            if process.runs():
-                process.signal(signal.SIGCONT)
-                process.kill()
+            process.kill()
 
     def ottla(self, *command):
         """Runs an `ottla` command against the brokers. Returns its JSON output, or `None` if it failed."""
@@ -250,52 +182,3 @@ class Cluster:
         """The number of partitions whose replicas have different logs. The brokers must be stopped."""
         logs = [self.logs_of(node, topics) for node in NODES]
         return sum(len(set(partition)) > 1 for partition in zip(*logs))
-
-
-class Load:
-    """The load generator, `load/main.rs`."""
-
-    def __init__(self, cluster):
-        self.cluster = cluster
-        self.process = subprocess.Popen([
-            f"{cluster.binaries}/replication-load", "--bootstrap-server", cluster.bootstrap(),
-            "--topic", TOPIC, "--partitions", str(PARTITIONS), *cluster.login],
-            stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=cluster.log, text=True)
-
-    def request(self, command):
-        try:
-            self.process.stdin.write(f"{command}\n")
-            self.process.stdin.flush()
-        except BrokenPipeError:
-            raise Failed(f"the load generator ended before the command `{command}`") from None
-        # Every command has one line of output and only one is in progress, so no line can be buffered.
-        if not select.select([self.process.stdout], [], [], LOAD_TIMEOUT_S)[0]:
-            raise Failed(f"the load generator did not answer `{command}` within {LOAD_TIMEOUT_S} s")
-        line = self.process.stdout.readline()
-        if not line:
-            raise Failed(f"the load generator exited with status {self.process.wait()}")
-        return json.loads(line)
-
-    def goes_on(self):
-        """Waits until every partition acknowledges new records, since the metadata that brokers report may
-        be older than the fault. Returns how long that took, in seconds."""
-        self.request("pulse")
-        silent = {}
-
-        def are_all():
-            nonlocal silent
-            # All partitions must be alive in the same interval.
-            silent = self.request("pulse")["silent"]
-            return not silent
-
-        try:
-            return until(are_all, "every partition acknowledges records", pause_s=0.5)
-        except Failed as failed:
-            silent_partitions = [each for each in self.cluster.partitions()
-                                 if str(each["partition"]) in silent]
-            raise Failed(f"{failed}; silent partitions with their writers' last errors: {silent}; "
-                         f"their metadata: {silent_partitions}; {self.cluster.ended()}") from None
-
-    def end(self):
-        self.process.kill()
-        self.process.wait(TIMEOUT_S)

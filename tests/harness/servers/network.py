@@ -7,10 +7,8 @@ import itertools
 import os
 import shutil
 import subprocess
-import sys
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "harness"))
-from ports import free_port
+from .ports import free_port
 
 NUMBERS = {"coordinator": 10, "broker": 20}
 ONE_AFTER_THE_OTHER = itertools.count()

@@ -4,6 +4,7 @@ FS_IOC_SHUTDOWN without a flush of the journal makes the file system drop everyt
 later writes fail until it is unmounted and mounted again. Needs root.
 """
 
+import errno
 import fcntl
 import os
 import shutil
@@ -24,6 +25,10 @@ def sync(folder):
     run("sync", "-f", folder)
 
 
+def is_possible():
+    return os.geteuid() == 0 and os.path.exists("/dev/loop-control") and shutil.which("mkfs.ext4") is not None
+
+
 def skip_unless_possible():
     """Exits with status 77 if this machine cannot simulate power cuts."""
     if os.geteuid() != 0:
@@ -38,6 +43,19 @@ def skip_unless_possible():
 def skip(reason):
     print(f"skipped: {reason}")
     sys.exit(77)
+
+
+def fill(path):
+    """Writes to a file until the disk is full."""
+    block = bytes(1 << 16)
+    with open(path, "wb", buffering=0) as file:
+        while len(block) > 0:
+            try:
+                file.write(block)
+            except OSError as error:
+                if error.errno != errno.ENOSPC:
+                    raise
+                block = block[:len(block) // 2]
 
 
 class Disk:

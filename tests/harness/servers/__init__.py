@@ -1,0 +1,15 @@
+"""Starts and stops servers for the tests that are written in Python. `tests/harness/python` runs a script with this
+package on its path.
+
+    process     one server process, and waiting for conditions
+    local       servers on the loopback interface: `ottla dev`, Apache Kafka, or any number of coordinators and brokers
+    groups      `ottla dev` for the tests of consumer groups
+    cluster     three coordinators and three brokers for fault tests, on a `network`, optionally `secure`
+    load        the load generator of the fault tests
+    power_cut   disks that lose what was not synced
+    ports       free ports
+"""
+
+from .process import Failed, Process, until
+
+__all__ = ["Failed", "Process", "until"]

@@ -1,0 +1,118 @@
+# shellcheck shell=bash
+# What the shell scripts of the tests share. Sourcing it sets $top, the top of the repository, and $SUITES_DIR, the
+# folder for downloads and builds of foreign code (default: target/suites).
+top=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
+SUITES_DIR=$(realpath -m "${SUITES_DIR:-$top/target/suites}")
+export SUITES_DIR PYTHONDONTWRITEBYTECODE=1
+
+# Sets $binaries and $ottla from a suite's first argument.
+use_binaries() { # FOLDER
+    if [ ! -d "${1:-}" ] || [ ! -x "$1/ottla" ]; then
+        echo "$0: expected a folder with the program ottla, such as target/debug${1:+, not $1}" >&2
+        exit 2
+    fi
+    binaries=$(realpath "$1")
+    ottla=$binaries/ottla
+}
+
+# Prints the folder of a Python environment with these packages, which it installs unless that was done before.
+venv() { # NAME PACKAGE...
+    local folder=$SUITES_DIR/$1/venv
+    shift
+    mkdir -p "$folder" || return
+    (
+        flock 9
+        [ "$(cat "$folder/packages" 2>/dev/null)" != "$*" ] || exit 0
+        python3 -m venv "$folder" && "$folder/bin/python" -m pip install -q --disable-pip-version-check "$@" &&
+            echo "$*" >"$folder/packages"
+    ) 9>"$folder.lock" >&2 || return
+    echo "$folder"
+}
+
+# Downloads a crate and prints the folder of its sources.
+crate_source() { # NAME VERSION
+    local folder=$SUITES_DIR/crates/$1 manifest
+    mkdir -p "$folder/src" && : >"$folder/src/lib.rs" || return
+    printf '%s\n' '[package]' 'name = "fetch"' 'version = "0.0.0"' 'edition = "2021"' '[workspace]' \
+        '[dependencies]' "$1 = \"=$2\"" >"$folder/Cargo.toml"
+    manifest=$(cd "$folder" && cargo metadata --quiet --format-version 1 |
+        grep -o "\"manifest_path\":\"[^\"]*/$1-$2[^\"/]*/Cargo.toml\"" | cut -d'"' -f4)
+    [ -f "$manifest" ] || { echo "cannot download the crate $1 $2" >&2; return 1; }
+    dirname "$manifest"
+}
+
+# Edits foreign sources with sed, and fails if that changes none of the files. Use it on a fresh copy.
+patch_with_sed() { # SCRIPT FILE...
+    local before
+    before=$(cat "${@:2}" | cksum) && sed -i -e "$1" "${@:2}" || return
+    [ "$(cat "${@:2}" | cksum)" != "$before" ] || { echo "the patch $1 does not apply to ${*:2}" >&2; return 1; }
+}
+
+free_ports() { python3 "$top/tests/harness/servers/ports.py" "$1"; } # COUNT
+
+# Starts `ottla dev` on free ports, with its data in FOLDER and its log in FOLDER.log. Sets $dev_pid, and $address to
+# that of the first broker.
+start_dev() { # FOLDER FLAG...
+    : >"$1.ready"
+    "$ottla" dev --json --dir "$1" --port 0 --coordinator-port 0 "${@:2}" >"$1.ready" 2>"$1.log" &
+    dev_pid=$!
+    for _ in $(seq 600); do
+        address=$(sed -n 's/.*"brokers": *{ *"[0-9]*": *"\([^"]*\)".*/\1/p' "$1.ready")
+        [ -z "$address" ] || return 0
+        kill -0 "$dev_pid" 2>/dev/null || break
+        sleep 0.1
+    done
+    echo "ottla dev did not start:" >&2
+    cat "$1.log" >&2
+    return 1
+}
+
+stop_dev() {
+    [ -z "${dev_pid:-}" ] || { kill "$dev_pid" && wait "$dev_pid"; } 2>/dev/null || true
+    dev_pid=
+}
+
+# For a suite that needs one broker: sets $address and $data (the broker's folder) and starts `ottla dev`, unless
+# $BROKER names a running one. Also sets $scratch, a temporary folder.
+use_broker() { # FOLDER [FLAG...]
+    scratch=$(mktemp -d)
+    trap end_broker EXIT
+    address=${BROKER:-} data=${BROKER_DATA:-}
+    [ -z "$address" ] || return 0
+    use_binaries "${1:-}"
+    # shellcheck disable=SC2034
+    data=$scratch/dev/broker-1
+    start_dev "$scratch/dev" "${@:2}" || exit 1
+}
+
+# Runs when the suite exits, and fails it if the broker has logged an error. A suite that has more to stop sets its own
+# trap, with the command for that as the arguments.
+end_broker() { # [COMMAND...]
+    local status=$?
+    "$@" 2>/dev/null || true
+    stop_dev
+    if grep -sE 'ERROR|panicked' "$scratch/dev.log" && [ "$status" = 0 ]; then status=1; fi
+    rm -rf "$scratch"
+    exit "$status"
+}
+
+# The same for a suite that needs coordinators: sets $address and $scratch, and starts COUNT members in $scratch/members
+# with these lines in their zoo.cfg, unless $COORDINATORS names running servers.
+use_coordinators() { # FOLDER COUNT [key=value]...
+    scratch=$(mktemp -d)
+    trap end_coordinators EXIT
+    address=${COORDINATORS:-}
+    [ -z "$address" ] || return 0
+    use_binaries "${1:-}"
+    export SERVER_COMMAND="$binaries/ottla-coordinator serve --zoo-cfg"
+    address=$("$top/tests/compat/zookeeper/zookeeper" start "$2" "$scratch/members" "${@:3}") || exit
+    address=$(tail -n 1 <<<"$address")
+}
+
+end_coordinators() { # [COMMAND...]
+    local status=$?
+    "$@" 2>/dev/null || true
+    [ ! -d "$scratch/members" ] || "$top/tests/compat/zookeeper/zookeeper" stop "$scratch/members" || true
+    rm -rf "$scratch"
+    exit "$status"
+}
