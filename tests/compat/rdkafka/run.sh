@@ -20,6 +20,9 @@ copy_crate() {
         "$copy"/tests/*.rs || return
     patch_with_sed 's/, 9092)/, std::env::var("KAFKA_PORT").unwrap().parse::<i32>().unwrap())/' \
         "$copy/tests/test_metadata.rs" || return
+    # Two need a client that reaches no broker. They get one without an address, in place of one that may be someone's.
+    patch_with_sed 's/"localhost:47021"/""/' "$copy/tests/test_high_producers.rs" || return
+    patch_with_sed 's/"noexist"/""/' "$copy/tests/test_admin.rs" || return
     mv "$copy" "$work/crate"
 }
 
