@@ -30,12 +30,13 @@ const TOP_LEVEL: [&str; 11] = [
 ];
 
 /// Crates that a crate must not use, although the compiler would allow it.
-const FORBIDDEN_CRATES: [(&str, &[&str]); 5] = [
+const FORBIDDEN_CRATES: [(&str, &[&str]); 6] = [
     ("broker", &["ottla-coordinator"]),
     ("broker/groups", &["ottla-coordinator", "ottla-storage"]),
     ("broker/metadata", &["ottla-coordinator", "ottla-storage"]),
     ("broker/storage", &["ottla-coordinator", "ottla-metadata", "tokio"]),
     ("coordinator", &["ottla-broker", "ottla-groups", "ottla-metadata", "ottla-storage"]),
+    ("deploy/cli/base", &["ottla-broker", "ottla-coordinator", "ottla-metadata"]),
 ];
 
 /// The modules of a crate, each with the ones directly below it. A module may use all that are
@@ -47,6 +48,7 @@ const COMMON: Order = &[
     ("log_throttle", &[]),
     ("logging", &["text"]),
     ("metrics", &[]),
+    ("name_pattern", &[]),
     ("principal", &[]),
     ("problems", &["text"]),
     ("process", &[]),
@@ -55,12 +57,14 @@ const COMMON: Order = &[
     ("shutdown", &[]),
     ("tasks", &[]),
     ("text", &[]),
+    ("topic_name", &[]),
     ("types", &[]),
     ("verification", &[]),
     ("acl", &["principal"]),
     ("config", &["text"]),
     ("jaas", &["config"]),
     ("net", &["log_throttle"]),
+    ("placement", &["types"]),
     ("protected_mode", &["log_throttle"]),
     ("tls", &["config", "log_throttle", "problems", "shutdown"]),
     ("http", &["metrics", "net", "protected_mode", "scram", "tls"]),
@@ -77,6 +81,7 @@ const CLIENT: Order = &[
     ("consumer", &["membership"]),
     ("producer", &["consumer"]),
     ("admin", &["producer"]),
+    ("operations", &["admin"]),
 ];
 
 const COORDINATOR: Order = &[
@@ -134,13 +139,20 @@ const BROKER: Order = &[
     ("serve", &["broker"]),
 ];
 
-const CLI: Order = &[
+const CLI_BASE: Order = &[
     ("output", &[]),
-    ("files", &["output"]),
-    ("secrets", &["files"]),
-    ("properties", &["secrets"]),
+    ("key_values", &["output"]),
+    ("properties", &["output"]),
     ("context", &["properties"]),
-    ("commands", &["context"]),
+    ("commands", &["context", "key_values"]),
+    ("kafka_tools", &["commands"]),
+];
+
+const CLI: Order = &[
+    ("files", &[]),
+    ("partitions", &[]),
+    ("secrets", &[]),
+    ("commands", &["files", "partitions", "secrets"]),
     ("kafka_tools", &["commands"]),
 ];
 
@@ -150,6 +162,7 @@ const MODULES: &[(&str, Order)] = &[
     ("coordinator/src/", COORDINATOR),
     ("broker/storage/src/", STORAGE),
     ("broker/src/", BROKER),
+    ("deploy/cli/base/src/", CLI_BASE),
     ("deploy/cli/src/", CLI),
 ];
 
@@ -164,6 +177,7 @@ const TYPE_FOLDERS: &[&str] = &[
     "broker/metadata/src/",
     "broker/storage/src/",
     "broker/src/",
+    "deploy/cli/base/src/",
     "deploy/cli/src/",
     "tests/harness/",
     "tests/simulation/",

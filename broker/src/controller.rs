@@ -25,7 +25,6 @@ pub mod internal_topics;
 pub mod known_brokers;
 pub mod leaders;
 pub mod partition_admin;
-pub mod placement;
 pub mod producer_ids;
 mod quotas;
 pub mod reassignment;

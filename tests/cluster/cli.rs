@@ -3,4 +3,5 @@
 mod dev;
 mod import;
 mod operators;
+mod readme;
 mod records;

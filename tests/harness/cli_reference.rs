@@ -32,13 +32,19 @@ fn describe(ottla: &Path, words: &[String], page: &mut String) -> anyhow::Result
     let help = String::from_utf8(help.stdout)?;
     let name = std::iter::once("ottla").chain(words.iter().map(String::as_str));
     let name = name.collect::<Vec<_>>().join(" ");
-    let own = help.split(GLOBAL_OPTIONS).next().unwrap_or_default();
-    let shown = if words.is_empty() { &help } else { own };
+    let shown = if words.is_empty() { help.clone() } else { without_global_options(&help) };
     *page += &format!("\n## {name}\n\n```text\n{}\n```\n", shown.trim());
     for command in subcommands(&help) {
         describe(ottla, &[words, &[command]].concat(), page)?;
     }
     Ok(())
+}
+
+fn without_global_options(help: &str) -> String {
+    let Some((own, rest)) = help.split_once(GLOBAL_OPTIONS) else { return help.to_owned() };
+    // The options are indented; the notes and examples after them are not.
+    let after = rest.lines().skip_while(|line| line.is_empty() || line.starts_with(' '));
+    format!("{own}\n{}", after.collect::<Vec<_>>().join("\n"))
 }
 
 /// The names of the subcommands in a help text.
@@ -53,6 +59,12 @@ fn subcommands(help: &str) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn examples_outlast_the_global_options() {
+        let help = "Options:\n  -a\n\nGlobal options:\n  -b\n\n  -c\n\nExamples:\n  ottla top\n";
+        assert_eq!(without_global_options(help), "Options:\n  -a\n\nExamples:\n  ottla top");
+    }
 
     #[test]
     fn the_commands_of_a_help_text_are_found() {

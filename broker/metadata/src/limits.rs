@@ -104,8 +104,7 @@ pub const FETCH_SESSIONS_PARTITIONS_MAX: usize = 1_000_000;
 /// `min.incremental.fetch.session.eviction.ms`).
 pub const FETCH_SESSION_EVICTION_AGE_MS: u64 = 120_000;
 
-/// Bytes of a topic name.
-pub const TOPIC_NAME_SIZE_MAX: usize = 249;
+pub use ottla_common::topic_name::TOPIC_NAME_SIZE_MAX;
 
 /// Connections from this machine that are accepted beyond the other limits.
 pub const CONNECTIONS_LOOPBACK_RESERVE: usize = 16;
@@ -221,12 +220,6 @@ pub const PROTOCOLS_PER_MEMBER_MAX: usize = 100;
 
 /// Bytes of metadata that one member of a classic group may send for all its protocols.
 pub const MEMBER_METADATA_SIZE_MAX: usize = 1024 * 1024;
-
-/// The length in bytes of a group member's topic pattern, and of ListTransactions' pattern.
-pub const SUBSCRIPTION_REGEX_LENGTH_MAX: usize = 4096;
-
-/// Bytes of such a pattern after compilation.
-pub const SUBSCRIPTION_REGEX_SIZE_MAX: usize = 1024 * 1024;
 
 const _: () = assert!(READ_SIZE_MIN <= READ_SIZE && FRAME_COPY_SIZE_MAX < READ_SIZE);
 const _: () = assert!(UNREAD_REPLY_SIZE_MAX < REPLY_SIZE_QUEUED_MAX);

@@ -1,6 +1,7 @@
 //! Creates `__consumer_offsets` and `__transaction_state` when they are first needed, and adds
 //! replicas to them as the cluster grows.
 
+use ottla_common::placement::{ReplicaCandidate, extend};
 use ottla_common::types::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::image::MetadataImage;
@@ -8,7 +9,6 @@ use ottla_metadata::limits::REPLICATION_FACTOR_MAX;
 use ottla_protocol::error_code::ErrorCode;
 
 use super::admin::{AdminError, ClusterAdmin, TopicSpec};
-use super::placement::{ReplicaCandidate, extend};
 use super::reassignment::{assignment_op, is_reassigning, reassigned_to};
 use super::writes::{TreeChange, topic_check};
 

@@ -3,12 +3,12 @@
 
 use std::collections::BTreeSet;
 
+use ottla_common::placement::{PlacementRequest, ReplicaCandidate, place};
 use ottla_common::types::BrokerId;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::error_code::ErrorCode;
 
 use super::admin_error::AdminError;
-use super::placement::{PlacementRequest, ReplicaCandidate, place};
 
 pub struct KnownBrokers<'a> {
     pub image: &'a MetadataImage,

@@ -12,6 +12,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ottla_common::topic_name::is_valid_name;
 use ottla_metadata::image::{PartitionImage, TopicImage};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::describe_topic_partitions::request::Cursor as AskedCursor;
@@ -24,7 +25,7 @@ use ottla_protocol::messages::describe_topic_partitions::{
 
 use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
-use super::shared::topics::{PartitionView, is_valid_name, numbers};
+use super::shared::topics::{PartitionView, numbers};
 
 pub fn handle(
     context: &Context,

@@ -13,7 +13,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_groups::consumer::subscription::compile;
+use ottla_common::name_pattern::compile;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::list_transactions::{
     ListTransactionsRequest, ListTransactionsResponse, response,

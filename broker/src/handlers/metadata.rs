@@ -22,6 +22,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_common::topic_name::is_valid_name;
 use ottla_common::types::{TopicId, is_internal_name};
 use ottla_metadata::image::{PartitionImage, TopicImage};
 use ottla_metadata::limits;
@@ -38,7 +39,7 @@ use super::Served;
 use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
 use super::shared::dedup::keep_first;
-use super::shared::topics::{PartitionView, is_valid_name};
+use super::shared::topics::PartitionView;
 
 /// The first version that can request topics by ID.
 const TOPIC_IDS_FROM: i16 = 12;

@@ -2,7 +2,7 @@
 //!
 //! [`cluster`] knows the brokers and the leaders of partitions, and keeps a connection to each
 //! broker. [`producer`], [`consumer`], [`membership`] and [`admin`] build on it; [`partitioner`]
-//! maps keys to partitions.
+//! maps keys to partitions. [`operations`] has the tasks of operators that take several requests.
 
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
@@ -12,5 +12,6 @@ pub mod consumer;
 #[cfg(test)]
 mod fake_cluster;
 pub mod membership;
+pub mod operations;
 pub mod partitioner;
 pub mod producer;

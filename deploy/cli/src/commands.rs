@@ -1,20 +1,16 @@
-//! The commands of `ottla`, one file for each.
+//! The commands of `ottla`, one file for each. Those that handle records are in `ottla_cli_base`.
 
 pub mod acls;
-pub mod bench;
 pub mod broker;
 pub mod cluster;
 pub mod completions;
 pub mod configs;
-pub mod consume;
 pub mod coordinator;
 pub mod dev;
+mod examples;
 pub mod groups;
 pub mod kafka_links;
-pub mod key_values;
-pub mod log;
 pub mod man;
-pub mod produce;
 pub mod quotas;
 pub mod secure;
 pub mod tokens;
@@ -23,7 +19,10 @@ pub mod topics;
 pub mod transactions;
 pub mod users;
 
-use clap::{CommandFactory, Parser, Subcommand};
+use std::ffi::OsString;
+
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use ottla_cli_base::commands as records;
 
 use crate::context::{Context, GlobalArguments, block_on};
 
@@ -47,9 +46,9 @@ pub enum Command {
     #[command(subcommand)]
     Coordinator(coordinator::CoordinatorCommand),
     /// Write records to a topic.
-    Produce(produce::ProduceArguments),
+    Produce(records::ProduceArguments),
     /// Read records from a topic.
-    Consume(consume::ConsumeArguments),
+    Consume(records::ConsumeArguments),
     /// Create, list, describe, change and delete topics.
     #[command(subcommand)]
     Topics(topics::TopicsCommand),
@@ -86,16 +85,28 @@ pub enum Command {
     Top(top::ClusterTopArguments),
     /// Measure throughput and latency.
     #[command(subcommand)]
-    Bench(bench::BenchCommand),
+    Bench(records::BenchCommand),
     /// Print log segments, indexes and snapshots.
     #[command(subcommand)]
-    Log(log::LogCommand),
+    Log(records::LogCommand),
     /// Print shell completions.
     Completions(completions::CompletionsArguments),
     /// Write the manual pages.
     Man(man::ManArguments),
     /// Create links with the names of Kafka's tools, which take Kafka's flags.
     KafkaLinks(kafka_links::KafkaLinksArguments),
+}
+
+/// All commands and flags, with their examples.
+fn definition() -> clap::Command {
+    examples::add(Arguments::command())
+}
+
+/// Parses the command line. Exits after printing the help, or a mistake.
+pub fn parse(line: Vec<OsString>) -> Arguments {
+    let mut matches = definition().get_matches_from(line);
+    let parsed = Arguments::from_arg_matches_mut(&mut matches);
+    parsed.unwrap_or_else(|error| error.format(&mut definition()).exit())
 }
 
 /// Runs a command.
@@ -105,15 +116,15 @@ pub fn run(arguments: Arguments) -> anyhow::Result<()> {
     let context = || Context::new(&global);
     let local_output = || global.check_without_client().map(|()| global.output());
     match command {
-        Command::Dev(arguments) => block_on(dev::run(local_output()?, arguments)),
+        Command::Dev(arguments) => dev::run(local_output()?, arguments),
         Command::Broker(arguments) => broker::run(&global, &arguments),
         Command::Coordinator(coordinator::CoordinatorCommand::Serve(arguments)) => {
             global.check_for_coordinator()?;
             ottla_coordinator::serve::run(&arguments)
         }
         Command::Coordinator(command) => block_on(coordinator::run(&context()?, command)),
-        Command::Produce(arguments) => block_on(produce::run(&context()?, &arguments)),
-        Command::Consume(arguments) => block_on(consume::run(&context()?, &arguments)),
+        Command::Produce(arguments) => records::run_produce(&context()?, &arguments),
+        Command::Consume(arguments) => records::run_consume(&context()?, &arguments),
         Command::Topics(command) => block_on(topics::run(&context()?, command)),
         Command::Configs(command) => block_on(configs::run(&context()?, command)),
         Command::Quotas(command) => block_on(quotas::run(&context()?, command)),
@@ -126,10 +137,10 @@ pub fn run(arguments: Arguments) -> anyhow::Result<()> {
         Command::Transactions(command) => block_on(transactions::run(&context()?, command)),
         Command::Cluster(command) => block_on(cluster::run(&context()?, command)),
         Command::Top(arguments) => block_on(top::run(&context()?, &arguments)),
-        Command::Bench(command) => block_on(bench::run(&context()?, command)),
-        Command::Log(command) => log::run(global.output(), &command),
+        Command::Bench(command) => records::run_bench(&context()?, command),
+        Command::Log(command) => records::run_log(global.output(), &command),
         Command::Completions(arguments) => completions::run(&arguments),
-        Command::Man(arguments) => man::run(global.output(), Arguments::command(), &arguments),
+        Command::Man(arguments) => man::run(global.output(), definition(), &arguments),
         Command::KafkaLinks(arguments) => kafka_links::run(global.output(), &arguments),
     }
 }

@@ -3,8 +3,11 @@
 use std::path::Path;
 
 use anyhow::Context;
+use ottla_client::operations::reassignment::{Plan, PlanError};
 use ottla_common::text::read_text;
 use serde::de::DeserializeOwned;
+
+use crate::output::misuse;
 
 /// Reads a text file of any encoding that [`read_text`] detects.
 pub fn text(path: &Path) -> anyhow::Result<String> {
@@ -14,4 +17,61 @@ pub fn text(path: &Path) -> anyhow::Result<String> {
 /// Parses a JSON file. Errors name the line and column, too.
 pub fn json<T: DeserializeOwned>(path: &Path) -> anyhow::Result<T> {
     serde_json::from_str(&text(path)?).with_context(|| path.display().to_string())
+}
+
+/// Reads and checks the file of a reassignment.
+pub fn plan(path: &Path) -> anyhow::Result<Plan> {
+    let name = path.display();
+    Plan::parse(&text(path)?).map_err(|error| match error {
+        PlanError::Syntax(error) => anyhow::Error::new(error).context(name.to_string()),
+        PlanError::Invalid(reason) => misuse(format!("{name}: {reason}")),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_client::operations::reassignment::Placed;
+    use ottla_common::types::{BrokerId, TopicPartition};
+
+    use super::Plan;
+
+    #[test]
+    fn a_plan_is_written_as_kafka_writes_it_and_read_with_less() {
+        let name = TopicPartition::new("orders", 0);
+        let plan = Plan::new(vec![Placed::new(&name, &[BrokerId(1), BrokerId(2)])]);
+        let text = "{\"version\":1,\"partitions\":[{\"topic\":\"orders\",\"partition\":0,\
+                    \"replicas\":[1,2],\"log_dirs\":[\"any\",\"any\"]}]}";
+        assert_eq!(plan.json().unwrap(), text);
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), text.replace(",\"log_dirs\":[\"any\",\"any\"]", "")).unwrap();
+        let read = super::plan(file.path()).unwrap();
+        assert_eq!(read.partitions[0].name(), name);
+        std::fs::write(file.path(), text.replace("\"version\":1,", "")).unwrap();
+        assert_eq!(super::plan(file.path()).unwrap(), plan);
+    }
+
+    #[test]
+    fn a_file_with_a_mistake_is_refused_with_its_name_and_the_cause() {
+        let one = r#"{"topic":"t","partition":0,"replicas":[1,2]}"#;
+        let file = |version: i32, partitions: &str| {
+            format!(r#"{{"version":{version},"partitions":[{partitions}]}}"#)
+        };
+        for (text, cause) in [
+            (file(2, one), "version 2 is not supported"),
+            (file(1, ""), "the list of partitions is empty"),
+            (file(1, &one.replace("\"t\"", "\" t\"")), "\" t\" is not a valid topic name"),
+            (file(1, &one.replace("[1,2]", "[]")), "partition t-0 has no replicas"),
+            (file(1, &one.replace("[1,2]", "[1,1]")), "partition t-0 lists a broker twice"),
+            (file(1, &format!("{one},\n{one}")), "partition t-0 is listed twice at line 2"),
+            (file(1, &one.replace("}", r#","log_dirs":["any"]}"#)), "log dirs list differ"),
+            (file(1, &one.replace("}", r#","log_dir":["any"]}"#)), "unknown field `log_dir`"),
+            (file(1, &one.replace("0,", "\n\"0\",")), "line 2"),
+        ] {
+            let path = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write(path.path(), &text).unwrap();
+            let error = format!("{:#}", super::plan(path.path()).unwrap_err());
+            let name = path.path().display().to_string();
+            assert!(error.starts_with(&name) && error.contains(cause), "{text}: {error}");
+        }
+    }
 }

@@ -2,25 +2,21 @@
 //! tool's flags and prints the tool's output, so that commands from books and scripts work
 //! unchanged.
 //!
-//! There is one file for each tool, with its flags and texts; `commands` does the work.
+//! There is one file for each tool, with its flags and texts. Those that handle records are in
+//! `ottla_cli_base`.
 
 mod acls;
-mod client_options;
 mod configs;
-mod console_consumer;
-mod console_producer;
 mod consumer_groups;
 mod credentials;
 mod delegation_tokens;
 mod delete_records;
-mod dump_log;
 mod features;
 mod get_offsets;
 mod groups;
 mod inspection;
 mod leader_election;
 mod metadata_quorum;
-mod perf;
 mod quotas;
 mod reassign_partitions;
 mod server_start;
@@ -34,11 +30,11 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use clap::Parser;
-use clap::error::{ContextKind, ContextValue};
+use ottla_cli_base::kafka_tools::{
+    AlreadyPrinted, TopicPattern, client_options, parse, run_record_tool, with,
+};
 use ottla_common::kafka_client::ClientError;
 use ottla_protocol::error_code::ErrorCode;
-use regex::Regex;
 
 use crate::context;
 use crate::output::{Output, misuse};
@@ -64,7 +60,8 @@ pub fn run(tool: &'static str, arguments: Vec<OsString>) -> ExitCode {
         "kafka-storage" => {
             parse(arguments).and_then(|flags| flags.map_or(Ok(()), |flags| storage::run(&flags)))
         }
-        tool => context::block_on(run_client(tool, arguments)),
+        tool => run_record_tool(tool, &arguments)
+            .unwrap_or_else(|| context::block_on(run_client(tool, arguments))),
     };
     match done {
         Err(error) if error.downcast_ref::<AlreadyPrinted>().is_some() => ExitCode::FAILURE,
@@ -88,17 +85,8 @@ async fn run_client(tool: &'static str, arguments: Vec<OsString>) -> anyhow::Res
             let arguments = configs::with_defaults_named(arguments);
             with(arguments, async |flags| configs::run(&flags).await).await
         }
-        "kafka-console-consumer" => {
-            with(arguments, async |flags| console_consumer::run(&flags).await).await
-        }
-        "kafka-console-producer" => {
-            with(arguments, async |flags| console_producer::run(&flags).await).await
-        }
         "kafka-consumer-groups" => {
             with(arguments, async |flags| consumer_groups::run(&flags).await).await
-        }
-        "kafka-consumer-perf-test" => {
-            with(arguments, async |flags| perf::consumer(&flags).await).await
         }
         "kafka-delegation-tokens" => {
             with(arguments, async |flags| delegation_tokens::run(&flags).await).await
@@ -106,7 +94,6 @@ async fn run_client(tool: &'static str, arguments: Vec<OsString>) -> anyhow::Res
         "kafka-delete-records" => {
             with(arguments, async |flags| delete_records::run(&flags).await).await
         }
-        "kafka-dump-log" => with(arguments, async |flags| dump_log::run(&flags)).await,
         "kafka-features" => with(arguments, async |flags| features::run(&flags).await).await,
         "kafka-get-offsets" => with(arguments, async |flags| get_offsets::run(&flags).await).await,
         "kafka-groups" => with(arguments, async |flags| groups::run(&flags).await).await,
@@ -117,9 +104,6 @@ async fn run_client(tool: &'static str, arguments: Vec<OsString>) -> anyhow::Res
         "kafka-metadata-quorum" => {
             with(arguments, async |flags| metadata_quorum::run(&flags).await).await
         }
-        "kafka-producer-perf-test" => {
-            with(arguments, async |flags| perf::producer(&flags).await).await
-        }
         "kafka-reassign-partitions" => {
             with(arguments, async |flags| reassign_partitions::run(&flags).await).await
         }
@@ -128,49 +112,6 @@ async fn run_client(tool: &'static str, arguments: Vec<OsString>) -> anyhow::Res
             with(arguments, async |flags| transactions::run(&flags).await).await
         }
         other => Err(anyhow::anyhow!("{other} is not offered")),
-    }
-}
-
-/// An error that was printed already, in the tool's own format.
-#[derive(Debug, thiserror::Error)]
-#[error("already shown")]
-pub struct AlreadyPrinted;
-
-/// The flags with which tools before Kafka 3 connected.
-const FORMER_FLAGS: [&str; 2] = ["--broker-list", "--zookeeper"];
-
-/// Parses a tool's flags. Returns `None` after printing the help.
-fn parse<T: Parser>(arguments: Vec<OsString>) -> anyhow::Result<Option<T>> {
-    match T::try_parse_from(arguments) {
-        Ok(parsed) => Ok(Some(parsed)),
-        // Clap reports `--help` and `--version` as errors too, but for standard output.
-        Err(error) if error.use_stderr() => {
-            if let Some(ContextValue::String(flag)) = error.get(ContextKind::InvalidArg)
-                && FORMER_FLAGS.contains(&flag.as_str())
-            {
-                return Err(misuse(format!(
-                    "{flag} is not an option of this tool: name the brokers with \
-                     --bootstrap-server HOST:9092"
-                )));
-            }
-            error.print()?;
-            Err(AlreadyPrinted.into())
-        }
-        Err(help) => {
-            help.print()?;
-            Ok(None)
-        }
-    }
-}
-
-/// Runs `tool` with the parsed flags, unless they ask for the help or the version.
-async fn with<T: Parser>(
-    arguments: Vec<OsString>,
-    tool: impl AsyncFnOnce(T) -> anyhow::Result<()>,
-) -> anyhow::Result<()> {
-    match parse(arguments)? {
-        Some(flags) => tool(flags).await,
-        None => Ok(()),
     }
 }
 
@@ -206,23 +147,6 @@ pub fn print_table<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> any
         output.line(cells.collect::<String>())?;
     }
     Ok(())
-}
-
-/// Regular expressions for topics, separated by commas.
-pub struct TopicPattern(Regex);
-
-impl TopicPattern {
-    pub fn new(text: &str) -> anyhow::Result<Self> {
-        let text = text.trim().replace(',', "|").replace(['"', '\'', ' '], "");
-        let pattern = Regex::new(&format!("^(?:{text})$"));
-        pattern
-            .map(Self)
-            .map_err(|error| misuse(format!("{text:?} is not a regular expression: {error}")))
-    }
-
-    pub fn matches(&self, topic: &str) -> bool {
-        self.0.is_match(topic)
-    }
 }
 
 /// The text that most tools print for an error: the broker's message, if it sent one.
@@ -292,11 +216,8 @@ mod tests {
         for command in [
             acls::Acls::command(),
             configs::Configs::command(),
-            console_consumer::ConsoleConsumer::command(),
-            console_producer::ConsoleProducer::command(),
             consumer_groups::ConsumerGroups::command(),
             delegation_tokens::DelegationTokens::command(),
-            dump_log::DumpLog::command(),
             features::Features::command(),
             groups::Groups::command(),
             inspection::BrokerApiVersions::command(),
@@ -306,8 +227,6 @@ mod tests {
             inspection::LogDirs::command(),
             leader_election::LeaderElection::command(),
             metadata_quorum::MetadataQuorum::command(),
-            perf::ConsumerPerf::command(),
-            perf::ProducerPerf::command(),
             reassign_partitions::ReassignPartitions::command(),
             server_stop::BrokerStop::command(),
             server_stop::CoordinatorStop::command(),
@@ -316,15 +235,6 @@ mod tests {
             transactions::Transactions::command(),
         ] {
             command.debug_assert();
-        }
-    }
-
-    #[test]
-    fn former_flags_name_the_present_one() {
-        for flag in FORMER_FLAGS {
-            let line = ["kafka-topics", flag, "localhost:2181", "--list"].map(OsString::from);
-            let error = parse::<topics::Topics>(line.into()).unwrap_err().to_string();
-            assert!(error.starts_with(flag) && error.contains("--bootstrap-server"), "{error}");
         }
     }
 }

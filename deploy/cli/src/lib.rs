@@ -3,23 +3,21 @@
 //! Called under the name of one of Kafka's tools, it takes that tool's flags and prints what that
 //! tool prints.
 //!
-//! Modules from the bottom up: `output`, `files`, `secrets`, `properties`, `context`, `commands`,
-//! `kafka_tools`. A command builds its own runtime ([`context::block_on`]), because the servers
-//! have theirs.
+//! Nothing here runs for each record or request, so this crate needs no optimization: such code is
+//! in `ottla_cli_base`, and the servers of `ottla dev` start in `ottla_cli_dev`. A command builds
+//! its own runtime ([`context::block_on`]), because the servers have theirs.
 
 mod commands;
-mod context;
 mod files;
 mod kafka_tools;
-mod output;
-mod properties;
+mod partitions;
 mod secrets;
 
 use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
-use clap::Parser;
+use ottla_cli_base::{context, key_values, output};
 
 /// Runs the command that the process was started with.
 pub fn run() -> ExitCode {
@@ -30,5 +28,5 @@ pub fn run() -> ExitCode {
     if let Some(tool) = kafka_tools::tool_name(program) {
         return kafka_tools::run(tool, arguments);
     }
-    output::exit_code("ottla", commands::run(commands::Arguments::parse_from(arguments)))
+    output::exit_code("ottla", commands::run(commands::parse(arguments)))
 }

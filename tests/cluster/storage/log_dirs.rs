@@ -8,12 +8,13 @@ use std::time::{Duration, Instant};
 use ottla_client::admin::{Admin, ConfigChange, ConfigResource, NewTopic};
 use ottla_client::cluster::{Cluster, ClusterOptions};
 use ottla_client::consumer::{Consumer, ConsumerOptions, Position};
+use ottla_client::operations::configs;
 use ottla_client::producer::{Delivery, Producer, ProducerOptions, ProducerRecord};
 use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::records::RecordLimits;
 use ottla_tests::brokers::Brokers;
-use ottla_tests::process::DevProcess;
+use ottla_tests::process::{DevProcess, ottla_binary, printed};
 
 /// The timeout for everything that a test waits for.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -206,4 +207,51 @@ async fn a_move_continues_after_its_broker_was_killed() {
     let admin = Admin::new(cluster.clone());
     assert_eq!(place(&admin, 1).await, (other.clone(), None));
     assert_eq!(values(&cluster, RECORDS).await, (0..RECORDS).collect::<Vec<_>>());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kafkas_tool_throttles_a_move_until_it_is_complete() {
+    let brokers = Brokers::start_with_log_dirs(1, 2, &[]).await.unwrap();
+    let cluster = connect(&brokers.bootstrap()).await;
+    let admin = Admin::new(cluster.clone());
+    admin.create_topic(&NewTopic::new(TOPIC, 1, 1)).await.unwrap();
+    let producer = Producer::new(cluster, ProducerOptions::default()).unwrap();
+    // More than the broker copies in one step.
+    for number in 0..60 {
+        send(&producer, number, 60_000).await.await.unwrap();
+    }
+    let (at, _) = place(&admin, 1).await;
+    let dirs = ["0", "1"].map(|name| brokers.folder(1).join(name));
+    let other = dirs.iter().find(|dir| **dir != at).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let (link, file) = (dir.path().join("kafka-reassign-partitions"), dir.path().join("plan.json"));
+    std::os::unix::fs::symlink(ottla_binary().unwrap(), &link).unwrap();
+    let placed =
+        serde_json::json!({ "topic": TOPIC, "partition": 0, "replicas": [1], "log_dirs": [other] });
+    std::fs::write(&file, format!("{{\"partitions\":[{placed}]}}")).unwrap();
+    let tool = async |flags: &[&str]| {
+        let mut command = tokio::process::Command::new(&link);
+        command.args(flags).args(["--bootstrap-server", &brokers.bootstrap()]);
+        printed(&command.arg("--reassignment-json-file").arg(&file).output().await.unwrap())
+            .unwrap()
+    };
+    let rate = async || {
+        let entries = configs::describe(&admin, ConfigResource::broker(BrokerId(1))).await.unwrap();
+        let key = "replica.alter.log.dirs.io.max.bytes.per.second";
+        entries.into_iter().find(|entry| entry.name == key).and_then(|entry| entry.value)
+    };
+    let unlimited = rate().await;
+
+    let started = tool(&["--execute", "--replica-alter-log-dirs-throttle", "1"]).await;
+    assert!(started.contains("The replica-alter-dir throttle limit was set to 1 B/s"), "{started}");
+    let moving = tool(&["--verify"]).await;
+    assert!(moving.contains("orders-0-1 is still in progress"), "{moving}");
+    assert_eq!(rate().await.as_deref(), Some("1"), "the move keeps its throttle");
+
+    set_rate(&admin, "1000000000").await;
+    until_in(&admin, 1, other).await;
+    let done = tool(&["--verify"]).await;
+    assert!(done.contains("Clearing broker-level throttles on broker 1"), "{done}");
+    assert_eq!(rate().await, unlimited);
+    brokers.stop().await;
 }

@@ -9,6 +9,7 @@
 
 use std::collections::BTreeSet;
 
+use ottla_common::name_pattern::compile;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use ottla_protocol::wire::KafkaString;
@@ -17,7 +18,7 @@ use super::member::{ConsumerMember, LEAVE_GROUP_STATIC_MEMBER_EPOCH, MemberState
 use super::overlay::Overlay;
 use super::reconcile::{Goal, reconcile};
 use super::records::{ConsumerGroupRecord, RecordBuilder};
-use super::subscription::{ResolvedRegex, compile, metadata_hash, resolve};
+use super::subscription::{ResolvedRegex, metadata_hash, resolve};
 use super::target::{Regexes, all_names, assign, names_of, preferred_assignor, subscribed_part};
 use super::{
     ConsumerContext, ConsumerDecision, ConsumerGroup, ConsumerTimer, GroupError, member_timers,

@@ -17,8 +17,12 @@ override environment variables, which override the file, even if they use differ
 setting, such as `log.retention.hours` and `log.retention.ms`. Configs that are set at run time
 (`ottla configs`) override all of them.
 
-All configs of Apache Kafka 4.4 are accepted. At startup, the broker logs a warning for those that
-have no effect. If there are errors, it lists all of them with their files and lines, and exits.
+`node.id` and `log.dirs` (or `log.dir`) must be set. The coordinators' keys are in
+[operations](operations.md#the-coordinators-keys).
+
+The tables list the keys that work. The other keys of Apache Kafka 4.4 are
+[at the end](#keys-without-effect). If a configuration has errors, the broker lists all of them with
+their files and lines, and exits.
 
 To limit a single listener, put `listener.name.<listener>.` before `max.connections` or
 `max.connection.creation.rate`.
@@ -27,24 +31,47 @@ The column *at run time* says whether a config can be changed without a restart:
 for one broker at a time.
 ";
 
+const WITHOUT_EFFECT: &str = "
+## Keys without effect
+
+A broker accepts these keys of Kafka, and logs a warning at startup for those in its configuration.
+Those marked as refused may only have their default.
+";
+
 const COLUMNS: &str = "\n| key | type | default | at run time | |\n|---|---|---|---|---|\n";
 
 pub fn page() -> String {
     let mut page = HEAD.to_owned();
     for (title, table) in keys::SECTIONS {
-        let works = table.iter().filter(|key| key.effect == Effect::Works);
-        section(&mut page, title, works, broker_update);
+        section(&mut page, title, table.iter().filter(works), broker_update);
     }
-    let ignored = |key: &&ConfigKey| key.effect != Effect::Works;
-    let mut without: Vec<&ConfigKey> = keys::broker_keys().filter(ignored).collect();
-    without.sort_by_key(|key| (key.effect.reason(), key.name));
-    section(&mut page, "Broker configs without effect", without, broker_update);
-    let mut topic: Vec<&ConfigKey> = keys::topic_keys().collect();
-    topic.sort_by_key(|key| (key.effect.reason(), key.name));
+    let mut topic: Vec<&ConfigKey> = keys::topic_keys().filter(works).collect();
+    topic.sort_by_key(|key| key.name);
     section(&mut page, "Configs of topics", topic, |_| "yes");
-    section(&mut page, "Configs of consumer groups", keys::group_keys(), |_| "yes");
+    section(&mut page, "Configs of consumer groups", keys::group_keys().filter(works), |_| "yes");
+    page.push_str(WITHOUT_EFFECT);
+    by_reason(&mut page, "Of brokers", keys::broker_keys());
+    by_reason(&mut page, "Of topics and groups", keys::topic_keys().chain(keys::group_keys()));
     older_keys(&mut page);
     page
+}
+
+fn works(key: &&ConfigKey) -> bool {
+    key.effect == Effect::Works
+}
+
+/// Lists the keys that do not work, with one item for each reason.
+fn by_reason<'a>(page: &mut String, title: &str, keys: impl Iterator<Item = &'a ConfigKey>) {
+    let mut keys: Vec<&ConfigKey> = keys.filter(|key| !works(key)).collect();
+    let is_refused = |key: &ConfigKey| matches!(key.effect, Effect::Refused(_));
+    keys.sort_by_key(|key| (!is_refused(key), key.effect.reason(), key.name));
+    let _ = write!(page, "\n### {title}\n\n");
+    for same in keys.chunk_by(|one, other| one.effect == other.effect) {
+        let Some(first) = same.first() else { continue };
+        let what = if is_refused(first) { "**Refused**" } else { "No effect" };
+        let names: Vec<String> = same.iter().map(|key| format!("`{}`", key.name)).collect();
+        let _ = writeln!(page, "- {what} ({}): {}", first.effect.reason(), names.join(", "));
+    }
 }
 
 fn section<'a>(
@@ -60,23 +87,22 @@ fn section<'a>(
     let _ = write!(page, "\n## {title}\n{COLUMNS}");
     for key in keys {
         let default = match key.default {
+            // DescribeConfigs reports Kafka's default, but the broker never stores data there.
+            _ if key.name == "log.dir" => String::new(),
             None => String::new(),
             Some("") => "empty".to_owned(),
             Some(text) => format!("`{text}`"),
         };
-        let about = match key.effect {
-            Effect::Works => key.doc.to_owned(),
-            Effect::Ignored(reason) => format!("No effect: {reason}."),
-            Effect::Refused(reason) => format!("Refused: {reason}."),
-        };
-        let (name, kind) = (key.name, key.kind.name().to_lowercase());
+        let (name, kind, about) = (key.name, key.kind.name().to_lowercase(), key.doc);
         let _ = writeln!(page, "| `{name}` | {kind} | {default} | {} | {about} |", update(key));
     }
 }
 
 fn broker_update(key: &ConfigKey) -> &'static str {
     match key.update {
-        _ if !changes_at_run_time(key) || key.name.starts_with("ssl.") => "no",
+        _ if !changes_at_run_time(key) => "no",
+        // A listener reads these when it starts, so a change that would affect it is refused.
+        _ if key.name.starts_with("ssl.") || key.name.starts_with("sasl.") => "no",
         Update::PerBroker => "one broker",
         Update::ClusterWide | Update::ReadOnly => "yes",
     }
@@ -120,9 +146,11 @@ mod tests {
     fn every_key_is_on_the_page_once() {
         let page = page();
         for key in keys::broker_keys() {
-            let row = format!("\n| `{}` | ", key.name);
+            let rows = page.matches(&format!("\n| `{}` | ", key.name)).count();
+            let items = page.lines().filter(|line| line.starts_with("- "));
+            let items = items.filter(|line| line.contains(&format!(" `{}`", key.name))).count();
             let topic = usize::from(keys::topic_key(key.name).is_some());
-            assert_eq!(page.matches(&row).count(), 1 + topic, "{}", key.name);
+            assert_eq!(rows + items, 1 + topic, "{}", key.name);
         }
         assert!(page.lines().all(|line| !line.starts_with('|') || !line.contains("..")));
     }

@@ -2,6 +2,7 @@
 //! metrics subscriptions, this broker, its loggers, and the defaults of all brokers.
 
 use ottla_common::logging::LogLevels;
+use ottla_common::topic_name::is_valid_name;
 use ottla_common::types::BrokerId;
 use ottla_metadata::config::loggers;
 use ottla_protocol::ErrorCode;
@@ -9,7 +10,6 @@ use serde_json::{Value, json};
 
 use super::authorization::{Operation, Resource};
 use super::context::Context;
-use super::topics::is_valid_name;
 use crate::controller::admin::AdminError;
 use crate::controller::configs::{ConfigChange, refusal};
 

@@ -5,8 +5,6 @@ use std::collections::BTreeMap;
 use ottla_common::kafka_client::ClientError;
 use ottla_common::types::BrokerId;
 use ottla_protocol::ApiRequest;
-use ottla_protocol::messages::alter_configs::AlterConfigsRequest;
-use ottla_protocol::messages::alter_configs::request as alter;
 use ottla_protocol::messages::describe_configs::DescribeConfigsRequest;
 use ottla_protocol::messages::describe_configs::request::DescribeConfigsResource;
 use ottla_protocol::messages::describe_configs::response::DescribeConfigsResourceResult;
@@ -258,45 +256,9 @@ impl Admin {
             for answer in response.responses {
                 let name = &answer.resource_name;
                 let resource = ConfigResource::from_wire(answer.resource_type, name);
-                let message = answer.error_message.as_ref();
-                results.push(altered(resource, answer.error_code, message));
-            }
-        }
-        Ok(results)
-    }
-
-    /// Replaces whole configs (the older request): keys that are not listed return to their
-    /// defaults.
-    pub async fn alter_configs(
-        &self,
-        configs: &[(ConfigResource, BTreeMap<String, String>)],
-        validate_only: bool,
-    ) -> Result<Results<ConfigResource, ()>, ClientError> {
-        let mut results = Vec::new();
-        for (broker, configs) in by_broker(configs, |(resource, _)| resource) {
-            let config = |(name, value): (&String, &String)| alter::AlterableConfig {
-                name: name.as_str().into(),
-                value: Some(value.as_str().into()),
-                ..Default::default()
-            };
-            let resources =
-                configs.into_iter().map(|(resource, configs)| alter::AlterConfigsResource {
-                    resource_type: resource.kind.wire(),
-                    resource_name: resource.name.as_str().into(),
-                    configs: configs.iter().map(config).collect(),
-                    ..Default::default()
-                });
-            let request = AlterConfigsRequest {
-                resources: resources.collect(),
-                validate_only,
-                ..Default::default()
-            };
-            let response = self.send_for(broker, &request).await?;
-            for answer in response.responses {
-                let name = &answer.resource_name;
-                let resource = ConfigResource::from_wire(answer.resource_type, name);
-                let message = answer.error_message.as_ref();
-                results.push(altered(resource, answer.error_code, message));
+                let subject = format!("changing the config of {resource}");
+                let result = check(&subject, answer.error_code, answer.error_message.as_ref());
+                results.push((resource, result));
             }
         }
         Ok(results)
@@ -359,13 +321,4 @@ fn incremental_wire(change: &ConfigChange) -> incremental::AlterableConfig {
         value: change.value.as_deref().map(Into::into),
         ..Default::default()
     }
-}
-
-fn altered(
-    resource: ConfigResource,
-    code: i16,
-    message: Option<&ottla_protocol::wire::KafkaString>,
-) -> (ConfigResource, Result<(), ClientError>) {
-    let error = check(&format!("changing the config of {resource}"), code, message);
-    (resource, error)
 }

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use ottla_common::cluster_tree::Endpoint;
+use ottla_common::topic_name::is_valid_name;
 use ottla_common::types::{BrokerId, CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use ottla_protocol::messages::api_versions::response::ApiVersion;
 use ottla_protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
@@ -18,7 +19,6 @@ use ottla_protocol::messages::metadata::response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use ottla_protocol::messages::metadata::{MetadataRequest, MetadataResponse};
-use ottla_protocol::wire::KafkaString;
 use ottla_protocol::{ApiKey, ErrorCode};
 
 use super::APIS;
@@ -320,13 +320,6 @@ fn range(key: ApiKey, min_version: i16, max_version: i16) -> ApiVersion {
 
 fn topic_operations(request: &MetadataRequest) -> i32 {
     if request.include_topic_authorized_operations { TOPIC_OPERATIONS } else { i32::MIN }
-}
-
-/// Whether this is a valid name for a topic.
-fn is_valid_name(name: &KafkaString) -> bool {
-    let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
-    let name = name.as_str();
-    !matches!(name, "" | "." | "..") && name.len() <= 249 && name.bytes().all(is_legal)
 }
 
 /// Java's `String.hashCode` as a non-negative number. Kafka derives the partition from it.

@@ -1,7 +1,7 @@
 //! `ottla cluster`: the brokers and their state, disks and APIs.
 
 mod drain;
-pub(super) mod status;
+mod status;
 
 use clap::Subcommand;
 use ottla_client::admin::Admin;
@@ -11,9 +11,6 @@ use serde_json::{Value, json};
 
 use crate::context::Context;
 use crate::output::{Output, size_text};
-
-/// The broker config that keeps new replicas away (KIP-1066).
-const CORDON: &str = "cordoned.log.dirs";
 
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {

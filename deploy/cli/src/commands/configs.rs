@@ -2,13 +2,12 @@
 
 use clap::{Subcommand, ValueEnum};
 use ottla_client::admin::{
-    Admin, ConfigChange, ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource,
+    ConfigChange, ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource,
 };
-use ottla_common::kafka_client::ClientError;
-use ottla_protocol::error_code::ErrorCode;
+use ottla_client::operations::configs::{alter, describe, source_name};
 
-use super::key_values::pairs;
 use crate::context::Context;
+use crate::key_values::pairs;
 use crate::output::{Output, count_of, misuse};
 
 /// The resources that have configs.
@@ -58,25 +57,6 @@ pub enum ConfigsCommand {
         #[arg(required = true, value_name = "KEY")]
         keys: Vec<String>,
     },
-}
-
-/// Kafka's name for the source of a config.
-pub fn source_name(source: ConfigSource) -> &'static str {
-    match source {
-        ConfigSource::DynamicTopic => "DYNAMIC_TOPIC_CONFIG",
-        ConfigSource::DynamicBroker => "DYNAMIC_BROKER_CONFIG",
-        ConfigSource::DynamicDefaultBroker => "DYNAMIC_DEFAULT_BROKER_CONFIG",
-        ConfigSource::StaticBroker => "STATIC_BROKER_CONFIG",
-        ConfigSource::Default => "DEFAULT_CONFIG",
-        ConfigSource::BrokerLogger => "DYNAMIC_BROKER_LOGGER_CONFIG",
-        ConfigSource::ClientMetrics => "DYNAMIC_CLIENT_METRICS_CONFIG",
-        ConfigSource::Group => "DYNAMIC_GROUP_CONFIG",
-        ConfigSource::Other(_) => "UNKNOWN",
-    }
-}
-
-pub fn value_text(entry: &ConfigEntry) -> &str {
-    entry.value.as_deref().unwrap_or(if entry.is_sensitive { "(secret)" } else { "(none)" })
 }
 
 /// Runs `ottla configs`.
@@ -131,32 +111,4 @@ fn print(output: Output, entries: &[ConfigEntry], all: bool) -> anyhow::Result<(
             [entry.name.as_str().into(), entry.value.clone().into(), source.into()]
         }),
     )
-}
-
-/// The configs of one resource.
-pub async fn describe(
-    admin: &Admin,
-    resource: ConfigResource,
-) -> Result<Vec<ConfigEntry>, ClientError> {
-    let name = resource.name.clone();
-    let mut described = Vec::new();
-    for (_, entries) in admin.describe_configs(&[resource], None).await? {
-        described.extend(entries.map_err(|error| match error.code() {
-            Some(ErrorCode::UnknownTopicOrPartition) => {
-                ClientError::UnknownTopic { topic: name.clone() }
-            }
-            _ => error,
-        })?);
-    }
-    Ok(described)
-}
-
-/// Changes configs of one resource, all or none.
-pub async fn alter(
-    admin: &Admin,
-    resource: ConfigResource,
-    changes: Vec<ConfigChange>,
-) -> Result<(), ClientError> {
-    let results = admin.incremental_alter_configs(&[(resource, changes)], false).await?;
-    results.into_iter().try_for_each(|(_, result)| result)
 }

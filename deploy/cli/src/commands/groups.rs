@@ -1,6 +1,6 @@
 //! `ottla groups` and `ottla lag`.
 
-pub mod reset;
+mod reset;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,7 +8,8 @@ use std::time::Duration;
 use anyhow::bail;
 use clap::{Args, Subcommand};
 use ottla_client::admin::{Admin, GroupDescription};
-use ottla_client::cluster::{Isolation, LATEST_TIMESTAMP};
+use ottla_client::operations::lag::{Lags, consumer_groups};
+use ottla_client::operations::offset_reset::group_state;
 use ottla_common::types::TopicPartition;
 use serde_json::{Value, json};
 
@@ -97,23 +98,15 @@ async fn list(output: Output, admin: &Admin) -> anyhow::Result<()> {
 }
 
 /// These groups, or all consumer groups if none are named.
-pub async fn chosen(admin: &Admin, groups: Vec<String>) -> anyhow::Result<Vec<String>> {
-    if !groups.is_empty() {
-        return Ok(groups);
-    }
-    let listed = admin.list_groups().await?;
-    let readers = listed.into_iter().filter(|group| {
-        // A group that only commits offsets, without members, has no protocol type.
-        matches!(group.protocol_type.as_str(), "consumer" | "") || group.kind == "consumer"
-    });
-    Ok(readers.map(|group| group.id).collect())
+async fn chosen(admin: &Admin, groups: Vec<String>) -> anyhow::Result<Vec<String>> {
+    if groups.is_empty() { Ok(consumer_groups(admin).await?) } else { Ok(groups) }
 }
 
 async fn describe(output: Output, admin: &Admin, groups: Vec<String>) -> anyhow::Result<()> {
     let mut rows: Vec<[Value; 7]> = Vec::new();
     for group in chosen(admin, groups).await? {
         let described = admin.describe_group(&group).await?;
-        let lag = Lags::with_warning(admin, &group).await?.total();
+        let lag = lags_with_warning(admin, &group).await?.total();
         rows.push([
             described.id.into(),
             described.kind.into(),
@@ -156,7 +149,7 @@ fn readers(described: &GroupDescription) -> BTreeMap<TopicPartition, String> {
 async fn offsets(output: Output, admin: &Admin, group: &str) -> anyhow::Result<()> {
     let described = admin.describe_group(group).await?;
     let readers = readers(&described);
-    let lags = Lags::with_warning(admin, group).await?;
+    let lags = lags_with_warning(admin, group).await?;
     let names: BTreeSet<&TopicPartition> = lags.committed.keys().chain(readers.keys()).collect();
     output.rows(
         ["topic", "partition", "offset", "end", "lag", "client"],
@@ -191,53 +184,19 @@ async fn delete_offsets(
     Ok(())
 }
 
-/// The committed offsets of a group, and the end offsets of its partitions.
-pub struct Lags {
-    committed: BTreeMap<TopicPartition, i64>,
-    ends: BTreeMap<TopicPartition, i64>,
-    /// Why some partitions have no end offset. They do not count in the total.
-    failures: Vec<String>,
-}
-
-impl Lags {
-    pub async fn of(admin: &Admin, group: &str) -> anyhow::Result<Self> {
-        let committed = admin.group_offsets(group).await?;
-        let committed: BTreeMap<_, _> =
-            committed.into_iter().map(|(name, committed)| (name, committed.offset)).collect();
-        let wanted: Vec<_> =
-            committed.keys().map(|name| (name.clone(), LATEST_TIMESTAMP)).collect();
-        let (mut ends, mut failures) = (BTreeMap::new(), Vec::new());
-        for (name, end) in admin.list_offsets(&wanted, Isolation::ReadUncommitted).await {
-            match end {
-                Ok(end) => ends.extend(end.offset.map(|offset| (name, offset))),
-                Err(error) => failures.push(format!("{name}: {error}")),
-            }
-        }
-        Ok(Self { committed, ends, failures })
+/// Reads the lags of a group, and tells the user if they are incomplete.
+async fn lags_with_warning(admin: &Admin, group: &str) -> anyhow::Result<Lags> {
+    let lags = Lags::of(admin, group).await?;
+    if let Some((name, error)) = lags.failures.first() {
+        let partitions = count_of(lags.failures.len(), "partition");
+        let text = format!("the lag of group {group} leaves out {partitions} ({name}: {error})");
+        eprintln!("Warning: {}", printable(&text));
     }
-
-    /// `Lags::of` that tells the user if the lags are incomplete.
-    async fn with_warning(admin: &Admin, group: &str) -> anyhow::Result<Self> {
-        let lags = Self::of(admin, group).await?;
-        if let Some(first) = lags.failures.first() {
-            let partitions = count_of(lags.failures.len(), "partition");
-            let text = format!("the lag of group {group} leaves out {partitions} ({first})");
-            eprintln!("Warning: {}", printable(&text));
-        }
-        Ok(lags)
-    }
-
-    fn lag(&self, name: &TopicPartition) -> Option<i64> {
-        Some((self.ends.get(name)? - self.committed.get(name)?).max(0))
-    }
-
-    pub fn total(&self) -> i64 {
-        self.committed.keys().filter_map(|name| self.lag(name)).sum()
-    }
+    Ok(lags)
 }
 
 async fn exists(admin: &Admin, group: &str) -> anyhow::Result<bool> {
-    Ok(reset::state(admin, group).await? != "Dead")
+    Ok(group_state(admin, group).await? != "Dead")
 }
 
 /// Runs `ottla lag`.
@@ -246,7 +205,7 @@ pub async fn lag(context: &Context, arguments: &LagArguments) -> anyhow::Result<
     loop {
         let mut rows: Vec<[Value; 5]> = Vec::new();
         for group in chosen(&admin, arguments.groups.clone()).await? {
-            let lags = Lags::with_warning(&admin, &group).await?;
+            let lags = lags_with_warning(&admin, &group).await?;
             if lags.committed.is_empty() && !exists(&admin, &group).await? {
                 bail!("group {group} does not exist (\"ottla groups list\" shows those that do)");
             }

@@ -1,12 +1,11 @@
 //! `ottla quotas`: shows and changes client quotas.
 
-use std::collections::BTreeMap;
-
 use clap::{Args, Subcommand};
-use ottla_client::admin::{Admin, ClientQuotaEntity, ClientQuotas, QuotaMatch, QuotaPart};
+use ottla_client::admin::{ClientQuotaEntity, ClientQuotas, QuotaPart};
+use ottla_client::operations::quotas::{describe, values};
 
-use super::key_values::pairs;
 use crate::context::Context;
+use crate::key_values::pairs;
 use crate::output::{Output, count_of, misuse};
 
 const DEFAULT: &str = "<default>";
@@ -129,27 +128,6 @@ pub async fn run(context: &Context, command: QuotasCommand) -> anyhow::Result<()
 
 fn rate(quota: &str, value: &str) -> anyhow::Result<f64> {
     value.parse().map_err(|_| misuse(format!("{quota}={value}: expected a number")))
-}
-
-/// The quotas of the entities that have all components of `named`. `strict` excludes entities with
-/// additional components: a user then does not match that user combined with a client ID.
-async fn describe(
-    admin: &Admin,
-    named: &ClientQuotaEntity,
-    strict: bool,
-) -> anyhow::Result<Vec<ClientQuotas>> {
-    let exact =
-        |(part, name): (&QuotaPart, &Option<String>)| (*part, QuotaMatch::Exact(name.clone()));
-    Ok(admin.describe_client_quotas(&named.iter().map(exact).collect(), strict).await?)
-}
-
-/// The quotas of one entity.
-pub async fn values(
-    admin: &Admin,
-    entity: &ClientQuotaEntity,
-) -> anyhow::Result<BTreeMap<String, f64>> {
-    let described = describe(admin, entity, true).await?;
-    Ok(described.into_iter().next().map(|found| found.values).unwrap_or_default())
 }
 
 fn print(output: Output, described: &[ClientQuotas]) -> anyhow::Result<()> {

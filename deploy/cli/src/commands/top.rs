@@ -1,19 +1,17 @@
 //! `ottla top`: one live screen with the cluster's throughput, partitions in trouble, the busiest
 //! topics and clients, and the groups that lag most.
 
-mod rates;
-
 use std::io::IsTerminal;
 use std::time::Duration;
 
 use clap::Args;
-use ottla_client::admin::Admin;
+use ottla_client::operations::lag::{self, GroupLag};
+use ottla_client::operations::rates::{Rate, Rates, TrafficReading};
+use ottla_client::operations::status::{Health, survey};
+use ottla_client::operations::topics;
 use serde::Serialize;
 use serde_json::Value;
 
-use self::rates::{Rate, Rates, TrafficReading};
-use super::cluster::status::{Health, survey};
-use super::{groups, topics};
 use crate::context::Context;
 use crate::output::{Output, count_text, size_text};
 
@@ -41,18 +39,16 @@ struct Sample {
     groups: Vec<GroupLag>,
 }
 
-#[derive(Serialize)]
-struct GroupLag {
-    group: String,
-    lag: u64,
-}
-
 pub async fn run(context: &Context, arguments: &ClusterTopArguments) -> anyhow::Result<()> {
     let (admin, output) = (context.admin().await?, context.output);
     let clears = !output.json && std::io::stdout().is_terminal();
     let rounds = arguments.rounds.unwrap_or(if output.json { 1 } else { u64::MAX });
     let mut earlier = TrafficReading::read(&admin).await?;
-    earlier.require_report()?;
+    anyhow::ensure!(
+        earlier.has_report(),
+        "no broker reports its traffic: that needs Ottla's brokers, and the right Describe on the \
+         cluster"
+    );
     for _ in 0..rounds {
         tokio::time::sleep(Duration::from_millis(arguments.interval_ms)).await;
         let counters = TrafficReading::read(&admin).await?;
@@ -60,8 +56,9 @@ pub async fn run(context: &Context, arguments: &ClusterTopArguments) -> anyhow::
         earlier = counters;
         let (_, health) = survey(&topics::describe(&admin, &[]).await?);
         let Health { partitions, offline, under_replicated, .. } = health;
-        let groups = lags(&admin, arguments.limit, Duration::from_millis(arguments.interval_ms));
-        let sample = Sample { rates, partitions, offline, under_replicated, groups: groups.await };
+        let time_limit = Duration::from_millis(arguments.interval_ms.max(1_000));
+        let groups = lag::largest(&admin, arguments.limit, time_limit).await;
+        let sample = Sample { rates, partitions, offline, under_replicated, groups };
         if output.json {
             output.value(&sample)?;
         } else {
@@ -71,23 +68,6 @@ pub async fn run(context: &Context, arguments: &ClusterTopArguments) -> anyhow::
         }
     }
     Ok(())
-}
-
-/// The groups that lag most. Omits those that do not answer in time: the screen matters most while
-/// brokers are failing.
-async fn lags(admin: &Admin, limit: usize, timeout: Duration) -> Vec<GroupLag> {
-    let timeout = timeout.max(Duration::from_secs(1));
-    let listed = tokio::time::timeout(timeout, groups::chosen(admin, Vec::new())).await;
-    let names = listed.ok().and_then(Result::ok).unwrap_or_default();
-    let lag_of = async |group: String| {
-        let lags = tokio::time::timeout(timeout, groups::Lags::of(admin, &group)).await;
-        Some(GroupLag { lag: lags.ok()?.ok()?.total().unsigned_abs(), group })
-    };
-    let found = futures_util::future::join_all(names.into_iter().map(lag_of)).await;
-    let mut lags: Vec<GroupLag> = found.into_iter().flatten().collect();
-    lags.sort_unstable_by_key(|each| std::cmp::Reverse(each.lag));
-    lags.truncate(limit);
-    lags
 }
 
 /// `start` precedes the first line: the escape codes that clear the screen, or nothing.

@@ -3,25 +3,22 @@
 
 pub mod abort;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::anyhow;
 use clap::{Args, Subcommand};
 use ottla_client::admin::{Admin, HangingTransaction, TransactionDescription, TransactionFilter};
-use ottla_client::cluster::TopicMetadata;
+use ottla_client::operations::producers::{partitions_of, producers_of};
 use ottla_common::clock::wall_time_ms;
 use ottla_common::config::parse_duration_ms;
-use ottla_common::kafka_client::ClientError;
 use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::messages::describe_producers::response::ProducerState;
 use serde_json::{Value, json};
 
-use super::groups::reset::selected_partitions;
 use crate::context::Context;
 use crate::output::Output;
+use crate::partitions::selected_partitions;
 
 pub use abort::AbortArguments;
 
@@ -220,18 +217,6 @@ async fn describe_producers(
     output.rows(head, rows)
 }
 
-/// The producers that the leader of a partition knows, or this replica.
-pub async fn producers_of(
-    admin: &Admin,
-    partition: &TopicPartition,
-    broker: Option<BrokerId>,
-) -> Result<Vec<ProducerState>, ClientError> {
-    match broker {
-        Some(broker) => admin.describe_producers_on(broker, partition).await,
-        None => admin.describe_producers(partition).await,
-    }
-}
-
 async fn find_hanging(
     output: Output,
     admin: &Admin,
@@ -242,7 +227,7 @@ async fn find_hanging(
             let topics = admin.list_topics().await?;
             topics.iter().flat_map(|topic| partitions_of(topic, None)).collect()
         }
-        topics => selected_partitions(admin, topics, &BTreeMap::new()).await?,
+        topics => selected_partitions(admin, topics).await?,
     };
     let idle_for = Duration::from_millis(arguments.idle_for);
     let found = admin.find_hanging_transactions(&partitions, None, idle_for).await?;
@@ -268,20 +253,8 @@ async fn find_hanging(
     )
 }
 
-/// The partitions of a topic, or those of them with a replica on this broker.
-pub fn partitions_of(topic: &TopicMetadata, broker: Option<BrokerId>) -> Vec<TopicPartition> {
-    let wanted = topic
-        .partitions
-        .iter()
-        .filter(|partition| broker.is_none_or(|broker| partition.replicas.contains(&broker)));
-    wanted.map(|found| TopicPartition::new(Arc::clone(&topic.name), found.partition)).collect()
-}
-
 #[cfg(test)]
 mod tests {
-    use ottla_client::cluster::PartitionMetadata;
-    use ottla_common::types::TopicId;
-
     use super::*;
 
     #[test]
@@ -289,29 +262,5 @@ mod tests {
         let states = ["Empty", "Ongoing", "PrepareCommit", "PrepareAbort", "CompleteCommit"];
         let open: Vec<&str> = states.into_iter().filter(|state| is_open(state)).collect();
         assert_eq!(open, ["Ongoing", "PrepareCommit", "PrepareAbort"]);
-    }
-
-    #[test]
-    fn a_broker_is_searched_for_the_partitions_it_has() {
-        let partition = |partition, replicas: &[i32]| PartitionMetadata {
-            partition,
-            leader: None,
-            leader_epoch: 0,
-            replicas: replicas.iter().copied().map(BrokerId).collect(),
-            in_sync_replicas: Vec::new(),
-            offline_replicas: Vec::new(),
-        };
-        let topic = TopicMetadata {
-            name: "t".into(),
-            id: TopicId::default(),
-            is_internal: false,
-            partitions: vec![partition(0, &[1, 2]), partition(1, &[2, 3])],
-        };
-        let numbers = |broker: Option<i32>| -> Vec<i32> {
-            let found = partitions_of(&topic, broker.map(BrokerId));
-            found.iter().map(|found| found.partition).collect()
-        };
-        assert_eq!(numbers(None), [0, 1]);
-        assert_eq!(numbers(Some(3)), [1]);
     }
 }

@@ -8,13 +8,13 @@ use clap::Parser;
 use ottla_client::admin::{
     Admin, ConfigChange, ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource,
 };
+use ottla_client::operations::configs::{self, source_name};
 use ottla_common::config::Settings;
 use ottla_common::kafka_client::ClientError;
 
 use super::client_options::CommonArguments;
 use super::quotas::Entities;
 use super::{check_options, message_of, print};
-use crate::commands::configs::{self, source_name};
 use crate::output::misuse;
 
 /// This tool helps to manipulate and describe entity config for a topic, client, user, broker, ip,

@@ -14,8 +14,8 @@ use ottla_common::types::TopicPartition;
 use super::client_options::CommonArguments;
 use super::groups::{is_consumer_group, kind_text};
 use super::{exception_message, exception_of, exception_with_message};
-use crate::commands::groups::reset::selected_partitions;
-use crate::output::{Misuse, Output, misuse};
+use crate::output::{Misuse, Output, client_error, misuse};
+use crate::partitions::selected_partitions;
 
 /// The valid values of `--state`: all states of classic and consumer groups.
 const STATES: [&str; 7] = [
@@ -150,7 +150,7 @@ fn print_error(message: impl Display) -> anyhow::Result<()> {
 pub async fn run(arguments: &ConsumerGroups) -> anyhow::Result<()> {
     check(arguments)?;
     if let Some(regex) = &arguments.validate_regex {
-        return match ottla_groups::consumer::subscription::compile(regex) {
+        return match ottla_common::name_pattern::compile(regex) {
             Ok(_) => print(format_args!("The regular expression `{regex}` is valid.")),
             Err(error) => {
                 print(format_args!("The regular expression `{regex}` is invalid: {error}."))
@@ -167,7 +167,7 @@ pub async fn run(arguments: &ConsumerGroups) -> anyhow::Result<()> {
     if error.downcast_ref::<Misuse>().is_some() {
         return Err(error);
     }
-    let message = match error.downcast_ref::<ClientError>() {
+    let message = match client_error(&error) {
         Some(error) => exception_with_message(error),
         None => error.to_string(),
     };
@@ -314,7 +314,7 @@ async fn delete_offsets(admin: &Admin, group: &str, topics: &[String]) -> anyhow
     let mut rows: Vec<(String, String, String)> = Vec::new();
     let failure = |error: &ClientError| format!("Error: {}", exception_of(error));
     for topic in topics {
-        match selected_partitions(admin, std::slice::from_ref(topic), &Default::default()).await {
+        match selected_partitions(admin, std::slice::from_ref(topic)).await {
             Ok(names) => partitions.extend(names),
             Err(error) => match error.downcast_ref::<ClientError>() {
                 Some(error) => rows.push((topic.clone(), "-".to_owned(), failure(error))),

@@ -3,9 +3,9 @@
 use ottla_client::admin::{
     Admin, ClientQuotaEntity, ClientQuotas, ConfigChange, ConfigOperation, QuotaMatch, QuotaPart,
 };
+use ottla_client::operations::quotas;
 
 use super::{credentials, message_of, print};
-use crate::commands::quotas;
 use crate::output::misuse;
 
 /// The quotas of users and client IDs, and those of IP addresses.

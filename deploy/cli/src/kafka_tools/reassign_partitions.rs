@@ -1,23 +1,19 @@
 //! `kafka-reassign-partitions`: proposes, starts, verifies, cancels and lists moves of replicas. It
 //! accepts the flags and prints the texts of Kafka's tool, so that existing scripts work unchanged.
-//! [`reassign`] does the work.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Parser;
 use ottla_client::admin::Admin;
+use ottla_client::operations::reassignment::{self, Plan, Progress, log_dirs, throttles};
 use ottla_common::types::TopicPartition;
 use serde::Deserialize;
 
 use super::client_options::CommonArguments;
 use super::{AlreadyPrinted, check_options};
-use crate::commands::topics::log_dirs;
-use crate::commands::topics::plan::Plan;
-use crate::commands::topics::reassign::{self, Progress, list};
-use crate::commands::topics::throttles;
 use crate::files;
-use crate::output::{Output, misuse};
+use crate::output::{Output, id_list, misuse};
 
 /// This tool helps to move topic partitions between replicas.
 #[derive(Debug, Parser)]
@@ -61,6 +57,10 @@ pub struct ReassignPartitions {
     /// The movement of partitions between brokers will be throttled to this value (bytes/sec).
     #[arg(long)]
     throttle: Option<u64>,
+    /// The movement of replicas between the log directories of a broker will be throttled to this
+    /// value (bytes/sec).
+    #[arg(long)]
+    replica_alter_log_dirs_throttle: Option<u64>,
     /// How long to wait for new replicas before they are moved to their log directories, in
     /// milliseconds.
     #[arg(long)]
@@ -97,6 +97,7 @@ fn check(arguments: &ReassignPartitions) -> anyhow::Result<()> {
     };
     let file = arguments.reassignment_json_file.is_some();
     let topics_file = arguments.topics_to_move_json_file.is_some();
+    let log_dirs_throttle = arguments.replica_alter_log_dirs_throttle.is_some();
     check_options(
         action,
         &[
@@ -106,6 +107,7 @@ fn check(arguments: &ReassignPartitions) -> anyhow::Result<()> {
             ("disable-rack-aware", arguments.disable_rack_aware, &["generate"]),
             ("additional", arguments.additional, &["execute"]),
             ("throttle", arguments.throttle.is_some(), &["execute"]),
+            ("replica-alter-log-dirs-throttle", log_dirs_throttle, &["execute"]),
             ("timeout", arguments.timeout.is_some(), &["execute"]),
             ("preserve-throttles", arguments.preserve_throttles, &["verify", "cancel"]),
         ],
@@ -126,7 +128,7 @@ pub async fn run(arguments: &ReassignPartitions) -> anyhow::Result<()> {
     if *generate {
         return print_proposal(arguments, &admin).await;
     }
-    let plan = Plan::read(file()?)?;
+    let plan = files::plan(file()?)?;
     if *execute {
         return start(arguments, &admin, &plan).await;
     }
@@ -135,17 +137,16 @@ pub async fn run(arguments: &ReassignPartitions) -> anyhow::Result<()> {
     } else {
         cancel_reassignment(&admin, &plan).await?;
     }
-    // A broker has one throttle for all reassignments, so it stays while any is in progress.
-    if arguments.preserve_throttles || reassign::is_moving(&admin).await? {
+    if arguments.preserve_throttles {
         return Ok(());
     }
     clear_throttles(&admin, &plan).await
 }
 
 async fn clear_throttles(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
-    let brokers = throttles::clear(admin, plan).await?;
+    let Some(brokers) = throttles::clear_if_idle(admin, plan).await? else { return Ok(()) };
     let s = if brokers.len() == 1 { "" } else { "s" };
-    print(format_args!("Clearing broker-level throttles on broker{s} {}", list(&brokers)))?;
+    print(format_args!("Clearing broker-level throttles on broker{s} {}", id_list(&brokers)))?;
     let topics = plan.topics();
     let s = if topics.len() == 1 { "" } else { "s" };
     print(format_args!("Clearing topic-level throttles on topic{s} {}", topics.join(",")))
@@ -164,8 +165,8 @@ async fn print_proposal(arguments: &ReassignPartitions, admin: &Admin) -> anyhow
     }
     let topics = topics_of(file)?;
     let by_rack = !arguments.disable_rack_aware;
-    let present = Plan::new(reassign::all_of(admin, &topics).await?);
-    let proposed = reassign::propose(admin, &topics, &arguments.broker_list, by_rack).await?;
+    let present = Plan::new(reassignment::all_of(admin, &topics).await?);
+    let proposed = reassignment::propose(admin, &topics, &arguments.broker_list, by_rack).await?;
     print(format_args!("Current partition replica assignment\n{}\n", present.json()?))?;
     print(format_args!("Proposed partition reassignment configuration\n{}", proposed.json()?))
 }
@@ -176,7 +177,7 @@ fn topics_of(file: &Path) -> anyhow::Result<Vec<String>> {
 }
 
 async fn start(arguments: &ReassignPartitions, admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
-    if !arguments.additional && !admin.list_partition_reassignments().await?.is_empty() {
+    if !arguments.additional && reassignment::is_moving(admin).await? {
         eprintln!(
             "Cannot execute because there is an existing partition assignment.  Use --additional \
              to override this and create a new partition assignment in addition to the existing \
@@ -185,28 +186,34 @@ async fn start(arguments: &ReassignPartitions, admin: &Admin, plan: &Plan) -> an
         );
         return Err(AlreadyPrinted.into());
     }
-    let present = reassign::present(admin, plan).await?;
+    let present = reassignment::present(admin, plan).await?;
     print(format_args!("Current partition replica assignment\n\n{}\n", present.json()?))?;
     print("Save this to use as the --reassignment-json-file option during rollback")?;
-    if let Some(bytes_per_second) = arguments.throttle {
+    if arguments.throttle.or(arguments.replica_alter_log_dirs_throttle).is_some() {
         print(
             "Warning: You must run --verify periodically, until the reassignment completes, to \
              ensure the throttle is removed.",
         )?;
-        // Before the start, so that no replica is copied at full speed.
+    }
+    // Before the start, so that no replica is copied at full speed.
+    if let Some(bytes_per_second) = arguments.throttle {
         throttles::set(admin, plan, &present, bytes_per_second).await?;
         print(format_args!("The inter-broker throttle limit was set to {bytes_per_second} B/s"))?;
     }
-    reassign::start(admin, plan).await?;
+    if let Some(rate) = arguments.replica_alter_log_dirs_throttle {
+        throttles::set_for_log_dirs(admin, plan, rate).await?;
+        print(format_args!("The replica-alter-dir throttle limit was set to {rate} B/s"))?;
+    }
+    reassignment::start(admin, plan).await?;
     let names: Vec<TopicPartition> = plan.partitions.iter().map(|placed| placed.name()).collect();
     let s = plural(&names);
     print(format_args!("Successfully started partition reassignment{s} for {}", joined(names)))?;
-    let moves = plan.wanted_dirs()?;
+    let moves = plan.wanted_dirs();
     if moves.is_empty() {
         return Ok(());
     }
     let timeout = arguments.timeout.and_then(|ms| u64::try_from(ms).ok());
-    let timeout = timeout.map_or(reassign::LOG_DIRS_TIMEOUT, Duration::from_millis);
+    let timeout = timeout.map_or(log_dirs::TIMEOUT, Duration::from_millis);
     // Retries until the timeout while the new replicas do not exist yet.
     let begun = log_dirs::begin_all(admin, &moves, timeout).await?;
     let s = if begun.len() == 1 { "" } else { "s" };
@@ -228,7 +235,7 @@ fn joined(mut names: Vec<TopicPartition>) -> String {
 async fn print_progress(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
     print("Status of partition reassignment:")?;
     for ((name, progress), placed) in
-        reassign::progress(admin, plan).await?.into_iter().zip(&plan.partitions)
+        reassignment::progress(admin, plan).await?.into_iter().zip(&plan.partitions)
     {
         match progress {
             Progress::Moving => {
@@ -242,13 +249,13 @@ async fn print_progress(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
                 print(format_args!(
                     "There is no active reassignment of partition {name}, but replica set is {} \
                      rather than {}.",
-                    list(&replicas),
+                    id_list(&replicas),
                     wanted.join(",")
                 ))?;
             }
         }
     }
-    let moves = log_dirs::progress(admin, &plan.wanted_dirs()?).await?;
+    let moves = log_dirs::progress(admin, &plan.wanted_dirs()).await?;
     // Kafka's tool prints all lines about log directories together: an empty line if there are
     // none.
     if moves.is_empty() {
@@ -258,7 +265,7 @@ async fn print_progress(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
 }
 
 async fn cancel_reassignment(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
-    let cancelled = reassign::cancel(admin, plan).await?;
+    let cancelled = reassignment::cancel(admin, plan).await?;
     if cancelled.is_empty() {
         return print("None of the specified partition reassignments are active.");
     }
@@ -282,12 +289,12 @@ async fn print_moving(admin: &Admin) -> anyhow::Result<()> {
     });
     print("Current partition reassignments:")?;
     for each in moving {
-        let mut line = format!("{}: replicas: {}.", each.partition, list(&each.replicas));
+        let mut line = format!("{}: replicas: {}.", each.partition, id_list(&each.replicas));
         if !each.adding.is_empty() {
-            line += &format!(" adding: {}.", list(&each.adding));
+            line += &format!(" adding: {}.", id_list(&each.adding));
         }
         if !each.removing.is_empty() {
-            line += &format!(" removing: {}.", list(&each.removing));
+            line += &format!(" removing: {}.", id_list(&each.removing));
         }
         print(line)?;
     }

@@ -9,17 +9,16 @@ use clap::Parser;
 use ottla_client::admin::{
     Admin, ConfigEntry, ConfigResource, ConfigSource, NewTopic, OngoingReassignment,
 };
+use ottla_client::operations::configs::{self, value_text};
+use ottla_client::operations::topics::{self, Partition, Topic, leader};
 use ottla_common::kafka_client::ClientError;
 use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_protocol::error_code::ErrorCode;
 
 use super::client_options::CommonArguments;
 use super::{AlreadyPrinted, TopicPattern, check_options, message_of};
-use crate::commands::configs::{self, value_text};
-use crate::commands::key_values::pairs;
-use crate::commands::topics::reassign::list;
-use crate::commands::topics::{self, Partition, Topic, leader};
-use crate::output::{Output, misuse, refuse};
+use crate::key_values::pairs;
+use crate::output::{Output, id_list, misuse, refuse};
 
 const COLLISION_WARNING: &str = "WARNING: Due to limitations in metric names, topics with a period \
      ('.') or underscore ('_') could collide. To avoid issues it is best to use either, but not \
@@ -361,7 +360,7 @@ fn partition_line(described: &Described<'_>) -> String {
     let optional = |list: &Option<Vec<i32>>| list.as_deref().map_or("N/A".to_owned(), ids);
     let leader = leader(partition).map_or("none".to_owned(), |leader| leader.to_string());
     let moving = moving.map_or_else(String::new, |moving| {
-        let (adding, removing) = (list(&moving.adding), list(&moving.removing));
+        let (adding, removing) = (id_list(&moving.adding), id_list(&moving.removing));
         format!("\tAdding Replicas: {adding}\tRemoving Replicas: {removing}")
     });
     format!(

@@ -8,13 +8,13 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand};
 use ottla_client::admin::{Admin, OpenTransaction, TransactionFilter};
 use ottla_client::cluster::TopicMetadata;
+use ottla_client::operations::producers::{partitions_of, producers_of};
 use ottla_common::clock::wall_time_ms;
 use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_protocol::error_code::ErrorCode;
 
 use super::client_options::CommonArguments;
 use super::{AlreadyPrinted, message_of, print_table};
-use crate::commands::transactions::{partitions_of, producers_of};
 
 /// This tool is used to analyze the transactional state of producers in the cluster. It can be used
 /// to detect and recover from hanging transactions.

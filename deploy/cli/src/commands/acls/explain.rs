@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use anyhow::Context as _;
 use clap::Args;
 use ottla_client::admin::{Admin, ConfigResource};
+use ottla_client::operations::configs;
 use ottla_common::acl::{
     Access, AclBinding, AclFilter, AclOperation, AclPolicy, AclSet, CLUSTER_NAME, PatternFilter,
     Requester, ResourceType, WILDCARD, WILDCARD_PRINCIPAL,
@@ -14,7 +15,6 @@ use ottla_common::principal::Principal;
 use serde_json::json;
 
 use super::selection::check_operation;
-use crate::commands::configs;
 use crate::commands::users::principal;
 use crate::context::Context;
 use crate::output::misuse;

@@ -1,21 +1,21 @@
-//! `ottla groups reset`: computes and commits new offsets for a group without members.
-//! `kafka-consumer-groups` shares the computation.
+//! `ottla groups reset`: sets new offsets for a group without members.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::str::FromStr;
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use clap::Args;
 use ottla_client::admin::Admin;
-use ottla_client::cluster::{EARLIEST_TIMESTAMP, Isolation, LATEST_TIMESTAMP};
-use ottla_common::kafka_client::ClientError;
+use ottla_client::operations::lag::committed_offsets;
+use ottla_client::operations::offset_reset::{
+    Target, commit, group_state, is_inactive, target_offsets,
+};
 use ottla_common::types::TopicPartition;
-use ottla_protocol::error_code::ErrorCode;
 use serde_json::json;
 
 use crate::files;
 use crate::output::{Output, misuse};
+use crate::partitions::selected_partitions;
 
 /// Flags of `ottla groups reset`.
 #[derive(Args, Debug)]
@@ -32,7 +32,8 @@ pub struct ResetArguments {
         long,
         value_name = "WHERE",
         required_unless_present = "from_file",
-        allow_hyphen_values = true
+        allow_hyphen_values = true,
+        value_parser = parse_target
     )]
     to: Option<Target>,
     /// Read the new offsets from a file with lines of topic,partition,offset. They are set as they
@@ -44,53 +45,32 @@ pub struct ResetArguments {
     execute: bool,
 }
 
-/// The new offset of a partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Target {
-    Earliest,
-    Latest,
-    /// The committed offset, or else the latest.
-    Current,
-    /// This offset, or the nearest that exists.
-    Offset(i64),
-    /// Relative to the committed offset.
-    Shift(i64),
-    /// The first record at or after this time, in milliseconds since 1970.
-    Time(i64),
-}
-
-impl FromStr for Target {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let wanted =
-            || "expected earliest, latest, current, an offset, +N, -N, @MILLISECONDS or a time";
-        let number = |text: &str| text.parse::<i64>().map_err(|_| wanted().to_owned());
-        match text {
-            "earliest" => Ok(Self::Earliest),
-            "latest" => Ok(Self::Latest),
-            "current" => Ok(Self::Current),
-            _ if text.starts_with(['+', '-']) => number(text).map(Self::Shift),
-            _ => match text.strip_prefix('@') {
-                Some(time) => number(time).map(Self::Time),
-                None => number(text).map(Self::Offset).or_else(|error| {
-                    let time = text.parse::<jiff::Timestamp>();
-                    time.map(|time| Self::Time(time.as_millisecond())).map_err(|_| error)
-                }),
-            },
-        }
+fn parse_target(text: &str) -> Result<Target, String> {
+    let wanted =
+        || "expected earliest, latest, current, an offset, +N, -N, @MILLISECONDS or a time";
+    let number = |text: &str| text.parse::<i64>().map_err(|_| wanted().to_owned());
+    match text {
+        "earliest" => Ok(Target::Earliest),
+        "latest" => Ok(Target::Latest),
+        "current" => Ok(Target::Current),
+        _ if text.starts_with(['+', '-']) => number(text).map(Target::Shift),
+        _ => match text.strip_prefix('@') {
+            Some(time) => number(time).map(Target::Time),
+            None => number(text).map(Target::Offset).or_else(|error| {
+                let time = text.parse::<jiff::Timestamp>();
+                time.map(|time| Target::Time(time.as_millisecond())).map_err(|_| error)
+            }),
+        },
     }
 }
 
 pub async fn run(output: Output, admin: &Admin, arguments: &ResetArguments) -> anyhow::Result<()> {
-    let committed = admin.group_offsets(&arguments.group).await?;
-    let committed: BTreeMap<TopicPartition, i64> =
-        committed.into_iter().map(|(name, committed)| (name, committed.offset)).collect();
+    let committed = committed_offsets(admin, &arguments.group).await?;
     let new = match (&arguments.from_file, arguments.to) {
         (Some(file), _) => {
             let mut offsets = offsets_of(&files::text(file)?)?;
             if !arguments.topics.is_empty() {
-                let names = selected_partitions(admin, &arguments.topics, &committed).await?;
+                let names = selected_partitions(admin, &arguments.topics).await?;
                 offsets.retain(|name, _| names.contains(name));
             }
             if offsets.is_empty() {
@@ -99,7 +79,10 @@ pub async fn run(output: Output, admin: &Admin, arguments: &ResetArguments) -> a
             offsets
         }
         (None, Some(target)) => {
-            let names = selected_partitions(admin, &arguments.topics, &committed).await?;
+            let names = match arguments.topics.as_slice() {
+                [] => committed.keys().cloned().collect(),
+                topics => selected_partitions(admin, topics).await?,
+            };
             target_offsets(admin, &names, target, &committed).await?
         }
         (None, None) => return Err(misuse("expected --to or --from-file")),
@@ -108,15 +91,13 @@ pub async fn run(output: Output, admin: &Admin, arguments: &ResetArguments) -> a
         return Err(misuse("the group has no committed offsets; name topics with --topic"));
     }
     if arguments.execute {
-        let state = state(admin, &arguments.group).await?;
+        let state = group_state(admin, &arguments.group).await?;
         ensure!(
             is_inactive(&state),
             "group {} has active members ({state}); stop its consumers first",
             arguments.group
         );
-        for (_, set) in admin.set_group_offsets(&arguments.group, &new).await? {
-            set?;
-        }
+        commit(admin, &arguments.group, &new).await?;
     }
     output.rows(
         ["topic", "partition", "from", "to"],
@@ -129,99 +110,6 @@ pub async fn run(output: Output, admin: &Admin, arguments: &ResetArguments) -> a
         true => Ok(()),
         false => output.done("Nothing was changed; run it again with --execute"),
     }
-}
-
-/// The state of a group; `Dead` if it does not exist. Its offsets can be set nevertheless.
-pub async fn state(admin: &Admin, group: &str) -> Result<String, ClientError> {
-    match admin.describe_group(group).await {
-        Ok(described) => Ok(described.state),
-        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Ok("Dead".to_owned()),
-        Err(error) => Err(error),
-    }
-}
-
-/// Whether a group has no members, so that its offsets can be set.
-pub fn is_inactive(state: &str) -> bool {
-    matches!(state, "Empty" | "Dead")
-}
-
-/// The partitions of `topic` and `topic:partition,…`; without any, those with committed offsets.
-pub async fn selected_partitions(
-    admin: &Admin,
-    topics: &[String],
-    committed: &BTreeMap<TopicPartition, i64>,
-) -> anyhow::Result<Vec<TopicPartition>> {
-    if topics.is_empty() {
-        return Ok(committed.keys().cloned().collect());
-    }
-    let mut names = Vec::new();
-    for text in topics {
-        let (topic, partitions) = match text.split_once(':') {
-            Some((topic, list)) => {
-                let numbers = list.split(',').map(|number| number.trim().parse::<i32>());
-                let numbers: Result<Vec<i32>, _> = numbers.collect();
-                let problem =
-                    || misuse(format!("{text:?}: expected TOPIC or TOPIC:PARTITION,PARTITION…"));
-                (topic, numbers.map_err(|_| problem())?)
-            }
-            None => {
-                let count = admin.cluster().topic(text).await?.partitions.len();
-                (text.as_str(), (0..i32::try_from(count)?).collect())
-            }
-        };
-        names.extend(partitions.into_iter().map(|number| TopicPartition::new(topic, number)));
-    }
-    Ok(names)
-}
-
-/// The new offset of each partition, limited to the offsets that exist.
-pub async fn target_offsets(
-    admin: &Admin,
-    names: &[TopicPartition],
-    target: Target,
-    committed: &BTreeMap<TopicPartition, i64>,
-) -> anyhow::Result<BTreeMap<TopicPartition, i64>> {
-    let starts = offsets_at(admin, names, EARLIEST_TIMESTAMP).await?;
-    let ends = offsets_at(admin, names, LATEST_TIMESTAMP).await?;
-    let at_time = match target {
-        Target::Time(time) => offsets_at(admin, names, time).await?,
-        _ => BTreeMap::new(),
-    };
-    let mut offsets = BTreeMap::new();
-    for name in names {
-        let of = |known: &BTreeMap<TopicPartition, i64>| known.get(name).copied();
-        let (start, end) = (of(&starts).unwrap_or(0), of(&ends).unwrap_or(0));
-        let offset = match target {
-            Target::Earliest => start,
-            Target::Latest => end,
-            Target::Current => of(committed).unwrap_or(end),
-            Target::Offset(offset) => offset,
-            Target::Shift(by) => {
-                let from = of(committed);
-                from.with_context(|| format!("the group has no committed offset of {name}"))?
-                    .saturating_add(by)
-            }
-            // Falls back to the end if no record is that recent.
-            Target::Time(_) => of(&at_time).unwrap_or(end),
-        };
-        offsets.insert(name.clone(), offset.clamp(start, end.max(start)));
-    }
-    Ok(offsets)
-}
-
-async fn offsets_at(
-    admin: &Admin,
-    names: &[TopicPartition],
-    timestamp: i64,
-) -> anyhow::Result<BTreeMap<TopicPartition, i64>> {
-    let wanted: Vec<_> = names.iter().map(|name| (name.clone(), timestamp)).collect();
-    let mut offsets = BTreeMap::new();
-    for (name, found) in admin.list_offsets(&wanted, Isolation::ReadUncommitted).await {
-        if let Some(offset) = found?.offset {
-            offsets.insert(name, offset);
-        }
-    }
-    Ok(offsets)
 }
 
 /// Parses the lines of `--from-file`. Unlike `target_offsets`, it does not clamp the offsets.
@@ -248,7 +136,7 @@ mod tests {
 
     #[test]
     fn a_target_is_a_word_an_offset_a_shift_or_a_time() {
-        let parse = |text: &str| text.parse::<Target>();
+        let parse = parse_target;
         assert_eq!(parse("earliest"), Ok(Target::Earliest));
         assert_eq!(parse("17"), Ok(Target::Offset(17)));
         assert_eq!(parse("-5"), Ok(Target::Shift(-5)));

@@ -2,10 +2,10 @@
 
 use clap::Args;
 use ottla_client::admin::{Admin, ElectionType};
+use ottla_client::operations::topics::describe;
 use ottla_common::types::TopicPartition;
 use ottla_protocol::error_code::ErrorCode;
 
-use super::describe;
 use crate::output::{Output, misuse};
 
 /// Flags of `ottla topics elect`.

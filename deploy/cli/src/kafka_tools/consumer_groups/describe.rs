@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 use ottla_client::admin::{Admin, CommittedOffset, GroupDescription, GroupMember};
-use ottla_client::cluster::{Isolation, LATEST_TIMESTAMP};
+use ottla_client::operations::lag::end_offsets;
 use ottla_common::types::TopicPartition;
 
 use super::{ConsumerGroups, print, print_error};
@@ -89,13 +89,8 @@ async fn offsets(admin: &Admin, group: &GroupDescription, verbose: bool) -> anyh
     let read: BTreeSet<&TopicPartition> = rows.iter().map(|row| row.name).collect();
     let unread = committed.keys().filter(|name| !read.contains(name));
     rows.extend(unread.map(|name| Row { name, reader: None }));
-    let wanted: Vec<_> = rows.iter().map(|row| (row.name.clone(), LATEST_TIMESTAMP)).collect();
-    let mut ends = BTreeMap::new();
-    for (name, end) in admin.list_offsets(&wanted, Isolation::ReadUncommitted).await {
-        if let Some(end) = end.ok().and_then(|end| end.offset) {
-            ends.insert(name, end);
-        }
-    }
+    let partitions: Vec<_> = rows.iter().map(|row| row.name.clone()).collect();
+    let (ends, _) = end_offsets(admin, &partitions).await;
     if !announce(group, rows.len())? {
         return Ok(());
     }

@@ -3,21 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_client::admin::Admin;
-use ottla_client::cluster::{EARLIEST_TIMESTAMP, Isolation, LATEST_TIMESTAMP};
+use ottla_client::operations::lag::{Offsets, committed_offsets};
+use ottla_client::operations::offset_reset::{
+    Target, clamped, commit, group_state, is_inactive, target_offsets,
+};
 use ottla_common::clock;
 use ottla_common::types::TopicPartition;
 
 use super::{ConsumerGroups, ResetFlags, print, print_error};
-use crate::commands::groups::reset::{
-    Target, is_inactive, selected_partitions, state, target_offsets,
-};
 use crate::files;
 use crate::output::misuse;
+use crate::partitions::selected_partitions;
 
 /// The longest text without quotes in the CSV output, as in Jackson's CSV writer.
 const UNQUOTED_MAX: usize = 24;
-
-type Offsets = BTreeMap<TopicPartition, i64>;
 
 pub async fn run(
     arguments: &ConsumerGroups,
@@ -26,7 +25,7 @@ pub async fn run(
 ) -> anyhow::Result<()> {
     let mut results = BTreeMap::new();
     for group in groups.iter().collect::<BTreeSet<_>>() {
-        let state = state(admin, group).await?;
+        let state = group_state(admin, group).await?;
         if !is_inactive(&state) {
             print_error(format_args!(
                 "Assignments can only be reset if the group '{group}' is inactive, but the \
@@ -37,9 +36,7 @@ pub async fn run(
         }
         let offsets = planned(arguments, admin, group).await?;
         if arguments.reset.execute {
-            for (_, set) in admin.set_group_offsets(group, &offsets).await? {
-                set?;
-            }
+            commit(admin, group, &offsets).await?;
         }
         results.insert(group, offsets);
     }
@@ -60,19 +57,17 @@ async fn planned(
         let single = arguments.group.len() == 1;
         let only = single.then_some(group);
         let offsets = plan_of(&files::text(file)?, only)?.remove(group);
-        return within(admin, offsets.unwrap_or_default()).await;
+        return Ok(clamped(admin, &offsets.unwrap_or_default()).await?);
     }
     let target = target(flags)?;
-    let committed = admin.group_offsets(group).await?;
-    let committed: Offsets =
-        committed.into_iter().map(|(name, committed)| (name, committed.offset)).collect();
+    let committed = committed_offsets(admin, group).await?;
     let names = if arguments.all_topics {
         committed.keys().cloned().collect()
     } else if arguments.topic.is_empty() {
         let scopes = "--all-topics, --topic";
         return Err(misuse(format!("One of the reset scopes should be defined: {scopes}.")));
     } else {
-        selected_partitions(admin, &arguments.topic, &committed).await?
+        selected_partitions(admin, &arguments.topic).await?
     };
     let missing = |name: &&TopicPartition| !committed.contains_key(name);
     if let (Target::Shift(_), Some(name)) = (target, names.iter().find(missing)) {
@@ -80,7 +75,7 @@ async fn planned(
             "Cannot shift offset for partition {name} since there is no current committed offset"
         )));
     }
-    target_offsets(admin, &names, target, &committed).await
+    Ok(target_offsets(admin, &names, target, &committed).await?)
 }
 
 fn target(flags: &ResetFlags) -> anyhow::Result<Target> {
@@ -147,21 +142,6 @@ fn plan_of(text: &str, only: Option<&str>) -> anyhow::Result<BTreeMap<String, Of
         plan.entry(group.to_owned()).or_default().insert(name, offset.parse().map_err(problem)?);
     }
     Ok(plan)
-}
-
-/// Limits offsets to those that exist in the log.
-async fn within(admin: &Admin, offsets: Offsets) -> anyhow::Result<Offsets> {
-    let mut held = Offsets::new();
-    for special in [EARLIEST_TIMESTAMP, LATEST_TIMESTAMP] {
-        let asked: Vec<_> = offsets.keys().map(|name| (name.clone(), special)).collect();
-        for (name, found) in admin.list_offsets(&asked, Isolation::ReadUncommitted).await {
-            let limit = found?.offset.unwrap_or(0);
-            let offset = held.get(&name).or(offsets.get(&name)).copied().unwrap_or(0);
-            let is_first = special == EARLIEST_TIMESTAMP;
-            held.insert(name, if is_first { offset.max(limit) } else { offset.min(limit) });
-        }
-    }
-    Ok(held)
 }
 
 fn show(results: &BTreeMap<&String, Offsets>) -> anyhow::Result<()> {

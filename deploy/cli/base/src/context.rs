@@ -3,6 +3,7 @@
 
 use std::future::Future;
 use std::path::PathBuf;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 
 use clap::Args;
@@ -80,6 +81,13 @@ pub struct Context {
 /// # Errors
 /// Returns the command's errors. Fails if the system refuses threads.
 pub fn block_on(command: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
+    block_on_pinned(pin!(command))
+}
+
+/// Not generic, so that the runtime's loop is compiled once instead of for each command.
+fn block_on_pinned(
+    command: Pin<&mut dyn Future<Output = anyhow::Result<()>>>,
+) -> anyhow::Result<()> {
     tokio::runtime::Builder::new_multi_thread().enable_all().build()?.block_on(command)
 }
 

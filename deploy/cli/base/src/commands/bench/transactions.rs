@@ -13,6 +13,7 @@ use anyhow::Context as _;
 use clap::Args;
 use futures_util::FutureExt;
 use ottla_client::cluster::Cluster;
+use ottla_client::operations::topics;
 use ottla_client::producer::{Delivered, Delivery, Producer, ProducerOptions, ProducerRecord};
 use ottla_common::config::parse_duration_ms;
 use ottla_common::kafka_client::ClientError;
@@ -23,7 +24,6 @@ use super::histogram::Histogram;
 use super::leader_connections::Budget;
 use super::report::{Counters, ProgressDisplay, Summary};
 use super::{BenchProduceArguments, SendArguments, positive};
-use crate::commands::topics;
 use crate::output::misuse;
 
 /// The least size of the random text that values are cut from, in bytes.

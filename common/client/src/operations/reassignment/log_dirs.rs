@@ -4,19 +4,22 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use ottla_client::admin::Admin;
 use ottla_common::kafka_client::ClientError;
 use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_protocol::error_code::ErrorCode;
 
 use super::plan::Replica;
+use crate::admin::Admin;
 
 /// The time between two attempts to move replicas that do not exist yet.
 const PAUSE: Duration = Duration::from_millis(500);
 
+/// How long to wait for new replicas before they can be moved to their log directories.
+pub const TIMEOUT: Duration = Duration::from_secs(10);
+
 /// Starts the moves. Returns those whose replica does not exist yet: its broker will create it in
 /// that directory.
-pub async fn begin(
+async fn begin(
     admin: &Admin,
     wanted: &BTreeMap<Replica, String>,
 ) -> Result<BTreeMap<Replica, String>, ClientError> {
@@ -69,7 +72,6 @@ pub async fn progress(
 ) -> Result<Vec<DirectoryMove>, ClientError> {
     let mut places: BTreeMap<Replica, Place> = BTreeMap::new();
     let mut brokers: Vec<BrokerId> = wanted.keys().map(|replica| replica.broker).collect();
-    brokers.dedup();
     brokers.sort_unstable();
     brokers.dedup();
     for broker in brokers {

@@ -18,6 +18,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use ottla_client::admin::{Admin, NewTopic};
 use ottla_client::cluster::Cluster;
 use ottla_client::membership::{GroupProtocol, Membership, MembershipOptions};
+use ottla_client::operations::topics;
 use ottla_common::kafka_client::{ClientOptions, Connection};
 use serde::Serialize;
 use tokio::sync::watch;
@@ -26,7 +27,6 @@ use tokio::task::JoinSet;
 use self::member::{Counted, Intervals, Task};
 use self::tracker::GroupTracker;
 use super::histogram::{Histogram, Percentiles};
-use crate::commands::topics;
 use crate::context::Context;
 use crate::output::{Output, count_text, misuse};
 

@@ -1,15 +1,17 @@
-//! Reads the traffic counters of all brokers, and turns two readings into rates for `ottla top`.
+//! Reads the traffic counters of all brokers, and turns two readings into rates.
 //! Each broker sends its counters as a `TrafficReport`, in a tagged field that Ottla adds to
 //! DescribeCluster.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use ottla_client::admin::Admin;
+use ottla_common::kafka_client::ClientError;
 use ottla_common::types::BrokerId;
 use ottla_protocol::traffic;
 use ottla_protocol::traffic::{Traffic, TrafficReport};
 use serde::Serialize;
+
+use crate::admin::Admin;
 
 /// How long a broker may take, so that one that hangs does not freeze the screen.
 const BROKER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -41,7 +43,7 @@ pub struct Rates {
 }
 
 impl TrafficReading {
-    pub async fn read(admin: &Admin) -> anyhow::Result<Self> {
+    pub async fn read(admin: &Admin) -> Result<Self, ClientError> {
         let ids = admin.describe_cluster(false).await?.brokers.into_iter().map(|b| b.broker_id);
         let request = traffic::request();
         let report_of = async |id: i32| {
@@ -55,19 +57,15 @@ impl TrafficReading {
         Ok(Self { read_at, brokers: brokers.into_iter().collect() })
     }
 
-    pub fn require_report(&self) -> anyhow::Result<()> {
-        anyhow::ensure!(
-            self.brokers.values().any(Option::is_some),
-            "no broker reports its traffic: that needs Ottla's brokers, and the right Describe on \
-             the cluster"
-        );
-        Ok(())
+    /// Whether any broker reported. That takes Ottla's brokers, and Describe on the cluster.
+    pub fn has_report(&self) -> bool {
+        self.brokers.values().any(Option::is_some)
     }
 
     /// A broker counts only if it answered both times. Keeps the `limit` busiest topics and
     /// clients. A counter that has decreased, as after a restart, counts from 0.
     pub fn rates_since(&self, earlier: &Self, limit: usize) -> Rates {
-        let seconds = self.read_at.duration_since(earlier.read_at).as_secs_f64();
+        let elapsed = self.read_at.duration_since(earlier.read_at);
         let mut added = TrafficReport::default();
         let (mut brokers, mut silent_brokers) = (Vec::new(), Vec::new());
         for (id, report) in &self.brokers {
@@ -77,25 +75,28 @@ impl TrafficReading {
             };
             let Some(Some(then)) = earlier.brokers.get(id) else { continue };
             let total = now.total.since(then.total);
-            brokers.push(Rate::new(id.to_string(), total, seconds));
+            brokers.push(Rate::new(id.to_string(), total, elapsed));
             added.total += total;
             add_differences(&mut added.topics, &now.topics, &then.topics);
             add_differences(&mut added.clients, &now.clients, &then.clients);
         }
         Rates {
-            total: Rate::new("cluster".to_owned(), added.total, seconds),
+            total: Rate::new("cluster".to_owned(), added.total, elapsed),
             brokers,
             silent_brokers,
-            topics: busiest(added.topics, seconds, limit),
-            clients: busiest(added.clients, seconds, limit),
+            topics: busiest(added.topics, elapsed, limit),
+            clients: busiest(added.clients, elapsed, limit),
         }
     }
 }
 
 impl Rate {
-    fn new(name: String, added: Traffic, seconds: f64) -> Self {
+    fn new(name: String, added: Traffic, elapsed: Duration) -> Self {
         // Rounds up, so that light traffic does not show as 0.
-        let per_second = |count: u64| (count as f64 / seconds).ceil() as u64;
+        let per_second = |count: u64| {
+            let rate = (u128::from(count) * 1_000_000_000).div_ceil(elapsed.as_nanos().max(1));
+            u64::try_from(rate).unwrap_or(u64::MAX)
+        };
         Self {
             name,
             produced_bytes_per_second: per_second(added.produced_bytes),
@@ -116,12 +117,12 @@ fn add_differences(sums: &mut ByName, now: &ByName, then: &ByName) {
     }
 }
 
-fn busiest(added: ByName, seconds: f64, limit: usize) -> Vec<Rate> {
+fn busiest(added: ByName, elapsed: Duration, limit: usize) -> Vec<Rate> {
     let mut all: Vec<_> = added.into_iter().collect();
     all.sort_unstable_by_key(|(_, added)| {
         std::cmp::Reverse(added.produced_bytes.saturating_add(added.consumed_bytes))
     });
-    all.into_iter().take(limit).map(|(name, added)| Rate::new(name, added, seconds)).collect()
+    all.into_iter().take(limit).map(|(name, added)| Rate::new(name, added, elapsed)).collect()
 }
 
 #[cfg(test)]

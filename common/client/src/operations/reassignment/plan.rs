@@ -2,16 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::path::Path;
 
-use anyhow::Context;
-use ottla_broker::handlers::shared::topics::is_valid_name;
+use ottla_common::topic_name::is_valid_name;
 use ottla_common::types::{BrokerId, TopicPartition};
 use serde::{Deserialize, Serialize};
 
-use super::{Partition, Topic};
-use crate::files;
-use crate::output::misuse;
+use crate::operations::topics::{Partition, Topic};
 
 /// The only version of the file, and the default, as for Kafka's tool.
 const FILE_VERSION: i32 = 1;
@@ -27,6 +23,16 @@ pub struct Plan {
     #[serde(default = "file_version")]
     version: i32,
     pub partitions: Vec<Placed>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum PlanError {
+    /// The text is not JSON, or not of the form of a plan.
+    #[error(transparent)]
+    Syntax(serde_json::Error),
+    /// No cluster could carry the plan out.
+    #[error("{0}")]
+    Invalid(String),
 }
 
 /// The replicas of one partition.
@@ -99,16 +105,15 @@ impl Plan {
         Self { version: FILE_VERSION, partitions }
     }
 
-    /// Reads and checks a file.
-    pub fn read(file: &Path) -> anyhow::Result<Self> {
-        let (text, name) = (files::text(file)?, file.display());
-        let plan: Self = serde_json::from_str(&text).with_context(|| name.to_string())?;
-        plan.check().map_err(|reason| misuse(format!("{name}: {reason}")))?;
+    /// Parses and checks the text of a file.
+    pub fn parse(text: &str) -> Result<Self, PlanError> {
+        let plan: Self = serde_json::from_str(text).map_err(PlanError::Syntax)?;
+        plan.check().map_err(PlanError::Invalid)?;
         let mut seen = BTreeSet::new();
         for (index, placed) in plan.partitions.iter().enumerate() {
             placed.check(&mut seen).map_err(|reason| {
-                let line = line_of_partition(&text, index).map(|line| format!(" at line {line}"));
-                misuse(format!("{name}: {reason}{}", line.unwrap_or_default()))
+                let line = line_of_partition(text, index).map(|line| format!(" at line {line}"));
+                PlanError::Invalid(reason + &line.unwrap_or_default())
             })?;
         }
         Ok(plan)
@@ -121,19 +126,21 @@ impl Plan {
         if self.partitions.is_empty() {
             return Err("the list of partitions is empty".to_owned());
         }
-        self.wanted_dirs().map(drop).map_err(|error| error.to_string())
+        for placed in &self.partitions {
+            if !placed.log_dirs.is_empty() && placed.log_dirs.len() != placed.replicas.len() {
+                return Err(format!(
+                    "Size of replicas list and size of log dirs list differ for partition {}",
+                    placed.name()
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// The replicas for which the plan names a log directory.
-    pub fn wanted_dirs(&self) -> anyhow::Result<BTreeMap<Replica, String>> {
+    pub fn wanted_dirs(&self) -> BTreeMap<Replica, String> {
         let mut wanted = BTreeMap::new();
         for placed in &self.partitions {
-            if !placed.log_dirs.is_empty() && placed.log_dirs.len() != placed.replicas.len() {
-                return Err(misuse(format!(
-                    "Size of replicas list and size of log dirs list differ for partition {}",
-                    placed.name()
-                )));
-            }
             for (broker, dir) in placed.replicas.iter().zip(&placed.log_dirs) {
                 if dir != "any" {
                     let partition = (placed.topic.clone(), placed.partition);
@@ -141,11 +148,11 @@ impl Plan {
                 }
             }
         }
-        Ok(wanted)
+        wanted
     }
 
-    pub fn json(&self) -> anyhow::Result<String> {
-        Ok(serde_json::to_string(self)?)
+    pub fn json(&self) -> serde_json::Result<String> {
+        serde_json::to_string(self)
     }
 
     pub fn topics(&self) -> Vec<String> {

@@ -23,8 +23,8 @@ use ottla_client::admin::NewTopic;
 use ottla_common::config::{parse_duration_ms, parse_size_bytes};
 use ottla_protocol::compression::Compression;
 
-use super::key_values::pairs;
 use crate::context::Context;
+use crate::key_values::pairs;
 use crate::output::misuse;
 
 pub use plan::{ConsumePlan, ProducePlan};

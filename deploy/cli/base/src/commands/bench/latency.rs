@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use ottla_client::cluster::TopicMetadata;
+use ottla_client::operations::topics;
 use ottla_common::clock;
 use ottla_common::kafka_client::Connection;
 use ottla_common::tasks;
@@ -24,7 +25,6 @@ use tokio::sync::mpsc;
 use super::LatencyArguments;
 use super::histogram::Histogram;
 use super::report::{Counters, ProgressDisplay, Summary};
-use crate::commands::topics;
 use crate::context::Context;
 use crate::output::misuse;
 

@@ -1,18 +1,22 @@
-//! The replication throttle of a reassignment (KIP-73): set when it starts, removed when it is
-//! complete.
+//! The throttles of a reassignment, between brokers (KIP-73) and between log directories (KIP-113):
+//! set when it starts, removed when it is complete.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_client::admin::{Admin, ConfigChange, ConfigResource, OngoingReassignment};
 use ottla_common::kafka_client::ClientError;
 use ottla_common::types::BrokerId;
 
-use super::described;
 use super::plan::{Placed, Plan};
+use super::{is_moving, log_dirs};
+use crate::admin::{Admin, ConfigChange, ConfigResource, OngoingReassignment};
+use crate::operations::topics::described;
 
 /// Configs of a broker: bytes per second that it sends and fetches of throttled replicas.
 const RATES: [&str; 2] =
     ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
+
+/// Config of a broker: bytes per second that it copies between its log directories.
+const LOG_DIRS_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
 /// Configs of a topic: its throttled replicas, as leaders and as followers.
 const REPLICAS: [&str; 2] =
@@ -90,19 +94,46 @@ pub async fn set(
     alter(admin, topics.chain(brokers).collect()).await
 }
 
-/// Removes the throttles from all live brokers and from the topics of the plan. Returns the
-/// brokers.
-pub async fn clear(admin: &Admin, plan: &Plan) -> Result<Vec<BrokerId>, ClientError> {
+/// Limits the bytes per second that each broker copies to the log directories of a plan. Call it
+/// before the plan starts.
+pub async fn set_for_log_dirs(
+    admin: &Admin,
+    plan: &Plan,
+    bytes_per_second: u64,
+) -> Result<(), ClientError> {
+    let mut brokers = BTreeSet::new();
+    brokers.extend(plan.wanted_dirs().keys().map(|replica| replica.broker));
+    let rate = || vec![ConfigChange::set(LOG_DIRS_RATE, bytes_per_second.to_string())];
+    alter(admin, brokers.into_iter().map(|id| (ConfigResource::broker(id), rate())).collect()).await
+}
+
+/// Removes the throttles from all live brokers and from the topics of the plan, and returns the
+/// brokers. Does nothing while any reassignment is in progress, since a broker has one throttle for
+/// all of them, or while a replica of the plan is on its way to another log directory.
+pub async fn clear_if_idle(
+    admin: &Admin,
+    plan: &Plan,
+) -> Result<Option<Vec<BrokerId>>, ClientError> {
+    if is_moving(admin).await? {
+        return Ok(None);
+    }
+    // A broker that is down must not keep the throttles of a cancelled plan in place.
+    let moves = log_dirs::progress(admin, &plan.wanted_dirs()).await.unwrap_or_default();
+    if moves.iter().any(log_dirs::DirectoryMove::is_moving) {
+        return Ok(None);
+    }
     let known = admin.describe_cluster(false).await?.brokers;
     let mut brokers: Vec<BrokerId> = known.iter().map(|each| BrokerId(each.broker_id)).collect();
     brokers.sort_unstable();
-    let none = |keys: [&'static str; 2]| keys.map(ConfigChange::delete).to_vec();
-    let of_brokers = brokers.iter().map(|id| (ConfigResource::broker(*id), none(RATES)));
+    let none =
+        |keys: &[&str]| -> Vec<_> { keys.iter().copied().map(ConfigChange::delete).collect() };
+    let rates = [RATES.as_slice(), &[LOG_DIRS_RATE]].concat();
+    let of_brokers = brokers.iter().map(|id| (ConfigResource::broker(*id), none(&rates)));
     let (topics, _) = described(admin, &plan.topics()).await?;
     let topics = topics.into_iter().filter_map(|topic| topic.name);
-    let of_topics = topics.map(|topic| (ConfigResource::topic(topic.as_str()), none(REPLICAS)));
+    let of_topics = topics.map(|topic| (ConfigResource::topic(topic.as_str()), none(&REPLICAS)));
     alter(admin, of_brokers.chain(of_topics).collect()).await?;
-    Ok(brokers)
+    Ok(Some(brokers))
 }
 
 #[cfg(test)]

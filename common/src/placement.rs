@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_common::types::BrokerId;
+use crate::types::BrokerId;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaCandidate {

@@ -9,7 +9,9 @@ use std::io::{self, BufRead, IsTerminal, Write};
 use std::process::ExitCode;
 
 use comfy_table::{ContentArrangement, Table, presets};
+use ottla_client::operations::OperationError;
 use ottla_common::kafka_client::ClientError;
+use ottla_common::types::BrokerId;
 use ottla_protocol::error_code::ErrorCode;
 use serde::Serialize;
 
@@ -123,10 +125,21 @@ pub fn printable(text: &str) -> Cow<'_, str> {
     text.chars().map(escaped).collect()
 }
 
+/// The failed request behind an error, if there is one.
+pub fn client_error(error: &anyhow::Error) -> Option<&ClientError> {
+    client_errors(error).next()
+}
+
+fn client_errors(error: &anyhow::Error) -> impl Iterator<Item = &ClientError> {
+    error.chain().filter_map(|cause| match cause.downcast_ref::<OperationError>() {
+        Some(operation) => operation.client_error(),
+        None => cause.downcast_ref(),
+    })
+}
+
 /// The next step after a refusal for reasons of security.
 fn advice(error: &anyhow::Error) -> Option<&'static str> {
-    let mut causes = error.chain().filter_map(|cause| cause.downcast_ref::<ClientError>());
-    Some(match causes.find_map(ClientError::code)? {
+    Some(match client_errors(error).find_map(ClientError::code)? {
         ErrorCode::TopicAuthorizationFailed
         | ErrorCode::GroupAuthorizationFailed
         | ErrorCode::ClusterAuthorizationFailed
@@ -185,6 +198,11 @@ pub fn size_text(bytes: f64) -> String {
     format!("{value:.1} PB")
 }
 
+/// Broker IDs, separated by commas.
+pub fn id_list(brokers: &[BrokerId]) -> String {
+    brokers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
+}
+
 /// A count with its noun: `1 record`, `2,000 records`.
 pub fn count_of(count: impl TryInto<u64>, noun: &str) -> String {
     let count = count.try_into().unwrap_or(u64::MAX);
@@ -215,6 +233,14 @@ mod tests {
         assert_eq!(size_text(2e18), "2000.0 PB");
         let counts = [0, 999, 1000, 1_234_567].map(count_text);
         assert_eq!(counts, ["0", "999", "1,000", "1,234,567"]);
+    }
+
+    #[test]
+    fn a_refusal_within_an_operation_gets_its_advice() {
+        let code = ErrorCode::ClusterAuthorizationFailed;
+        let refused = ClientError::Refused { subject: "config".to_owned(), code, message: None };
+        let error = anyhow::Error::new(OperationError::Client(refused));
+        assert!(advice(&error).is_some_and(|advice| advice.contains("ottla acls add")));
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use ottla_client::cluster::{Cluster, TopicMetadata};
+use ottla_client::operations::topics;
 use ottla_common::kafka_client::{ClientError, Pending};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::init_producer_id::InitProducerIdRequest;
@@ -22,7 +23,6 @@ use super::leader_connections::{self, Budget, LeaderConnection};
 use super::load::{Load, LoadOptions, ProducerIdentity};
 use super::report::{Counters, ProgressDisplay, Summary};
 use super::{BenchProduceArguments, ExtentArguments, SendArguments, positive, transactions};
-use crate::commands::topics;
 
 /// The time that a leader may wait for its followers.
 const REPLICATION_TIMEOUT_MS: i32 = 30_000;

@@ -22,6 +22,7 @@ use ottla_protocol::records::RecordHeader;
 use tokio::io::AsyncReadExt as _;
 
 use crate::context::Context;
+use crate::key_values::pairs;
 use crate::output::{Output, count_of, misuse};
 use json::JsonRecord;
 use transactions::TransactionArguments;
@@ -276,7 +277,7 @@ fn is_fenced(error: &ClientError) -> bool {
 }
 
 fn headers(texts: &[String]) -> anyhow::Result<Vec<RecordHeader>> {
-    let split = super::key_values::pairs("--header", texts)?.into_iter();
+    let split = pairs("--header", texts)?.into_iter();
     Ok(split.map(|(key, value)| RecordHeader::new(key, value)).collect())
 }
 

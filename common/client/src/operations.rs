@@ -1,0 +1,16 @@
+//! The tasks of operators, each made of several admin requests. They return data and print nothing,
+//! so that `ottla`'s commands and Kafka's tools share them.
+
+pub mod configs;
+pub mod drain;
+mod error;
+pub mod lag;
+pub mod offset_reset;
+pub mod producers;
+pub mod quotas;
+pub mod rates;
+pub mod reassignment;
+pub mod status;
+pub mod topics;
+
+pub use error::OperationError;

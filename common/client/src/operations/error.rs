@@ -1,0 +1,61 @@
+//! The errors of operations that can fail for other reasons than a failed request.
+
+use ottla_common::coordination::client::CoordinationClientError;
+use ottla_common::kafka_client::ClientError;
+use ottla_common::types::{BrokerId, TopicPartition};
+
+/// How many partitions a message names.
+const NAMED_MAX: usize = 20;
+
+/// Each message contains its cause.
+#[derive(Debug, thiserror::Error)]
+pub enum OperationError {
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    #[error("the group has no committed offset of {0}")]
+    NoCommittedOffset(TopicPartition),
+    #[error("broker {0} does not exist")]
+    UnknownBroker(BrokerId),
+    #[error("broker {0} is not running")]
+    BrokerNotRunning(BrokerId),
+    #[error("topic {topic} has replication factor {replication_factor}: name as many brokers")]
+    TooFewBrokers { topic: String, replication_factor: usize },
+    #[error("{0} has a replica on every other broker; add a broker, or reduce the replicas")]
+    NoOtherBroker(TopicPartition),
+    #[error(
+        "broker {broker} is down, and {} of its partitions have no leader to copy from: {}; start \
+         it again, or delete these topics",
+        .partitions.len(),
+        first_names(.partitions)
+    )]
+    NoLeaderToCopyFrom { broker: BrokerId, partitions: Vec<TopicPartition> },
+    #[error("cannot tell if broker {broker} is drained: {error}")]
+    CordonUnknown { broker: BrokerId, error: ClientError },
+    /// A drain failed with `cause`, and undoing its cordon with `error`.
+    #[error("{cause}; broker {broker} stays closed to new replicas: {error}")]
+    StaysCordoned { broker: BrokerId, cause: Box<Self>, error: ClientError },
+    #[error(
+        "the reassignment was cancelled: {replicas} replicas stay on broker {broker}; run the \
+         command again"
+    )]
+    DrainCancelled { broker: BrokerId, replicas: usize },
+    #[error("cannot delete {path}: {error}")]
+    ConfigsNotDeleted { path: String, error: CoordinationClientError },
+}
+
+impl OperationError {
+    /// The failed request behind this error, if there is one.
+    pub fn client_error(&self) -> Option<&ClientError> {
+        match self {
+            Self::Client(error)
+            | Self::CordonUnknown { error, .. }
+            | Self::StaysCordoned { error, .. } => Some(error),
+            _ => None,
+        }
+    }
+}
+
+fn first_names(partitions: &[TopicPartition]) -> String {
+    let names: Vec<String> = partitions.iter().take(NAMED_MAX).map(ToString::to_string).collect();
+    names.join(", ") + if partitions.len() > NAMED_MAX { ", …" } else { "" }
+}

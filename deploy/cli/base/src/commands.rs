@@ -1,0 +1,25 @@
+//! The commands of `ottla` that handle records, one file for each.
+
+pub(crate) mod bench;
+pub(crate) mod consume;
+pub(crate) mod log;
+pub(crate) mod produce;
+
+use crate::context::{Context, block_on};
+
+pub use bench::BenchCommand;
+pub use consume::ConsumeArguments;
+pub use log::{LogCommand, run as run_log};
+pub use produce::ProduceArguments;
+
+pub fn run_produce(context: &Context, arguments: &ProduceArguments) -> anyhow::Result<()> {
+    block_on(produce::run(context, arguments))
+}
+
+pub fn run_consume(context: &Context, arguments: &ConsumeArguments) -> anyhow::Result<()> {
+    block_on(consume::run(context, arguments))
+}
+
+pub fn run_bench(context: &Context, command: BenchCommand) -> anyhow::Result<()> {
+    block_on(bench::run(context, command))
+}
