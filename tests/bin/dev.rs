@@ -7,7 +7,7 @@ use std::time::Instant;
 use anyhow::{Context, bail};
 use clap::{Parser, Subcommand};
 use ottla_metadata::config::reference;
-use ottla_tests::{cli_reference, history};
+use ottla_tests::{cli_reference, history, process};
 
 /// Everyday commands for working on Ottla
 #[derive(Parser)]
@@ -129,7 +129,7 @@ fn write_docs() -> anyhow::Result<()> {
 
 /// Runs `ottla dev` in the foreground, so that Ctrl-C reaches it.
 fn up(arguments: &[String]) -> anyhow::Result<()> {
-    let mut command = Command::new(cargo_path());
+    let mut command = process::cargo();
     command.args(["run", "--quiet", "--release", "--package", "ottla", "--", "dev"]);
     command.args(arguments);
     run(command)
@@ -137,7 +137,7 @@ fn up(arguments: &[String]) -> anyhow::Result<()> {
 
 /// Builds release binaries of the servers and the load generator, then runs the fault tests.
 fn faults(arguments: &[String]) -> anyhow::Result<()> {
-    let mut build = Command::new(cargo_path());
+    let mut build = process::cargo();
     build.args(["build", "--quiet", "--release", "--package", "ottla", "--package"]);
     build.args(["ottla-coordinator", "--package", "ottla-broker", "--package", "ottla-tests"]);
     for server in ["ottla", "ottla-coordinator", "ottla-broker", "replication-load"] {
@@ -172,13 +172,13 @@ fn package(arguments: &[String]) -> anyhow::Result<()> {
 /// membership changes, is in the coordinator's own code and needs the feature `seeded-bugs`.
 fn simulate(arguments: &[String]) -> anyhow::Result<()> {
     if let Some(others) = without_replication_flag(arguments) {
-        let mut command = Command::new(cargo_path());
+        let mut command = process::cargo();
         command.args(["run", "--quiet", "--profile", "checked", "--package", "ottla-tests"]);
         command.args(["--bin", "simulate-replication", "--"]).args(others);
         command.current_dir(root());
         return run(command);
     }
-    let mut command = Command::new(cargo_path());
+    let mut command = process::cargo();
     command.args(["run", "--quiet", "--profile", "checked", "--package", "ottla-simulation"]);
     if arguments.iter().any(|argument| argument == "--seeded-bugs") {
         command.args(["--features", "seeded-bugs"]);
@@ -197,7 +197,7 @@ fn without_replication_flag(arguments: &[String]) -> Option<Vec<&String>> {
 fn cargo(arguments: &str) -> anyhow::Result<()> {
     let started = Instant::now();
     eprintln!("cargo {arguments}");
-    let mut command = Command::new(cargo_path());
+    let mut command = process::cargo();
     command.args(arguments.split(' ')).current_dir(root());
     run(command)?;
     eprintln!("  in {:.1} s", started.elapsed().as_secs_f64());
@@ -210,10 +210,6 @@ fn run(mut command: Command) -> anyhow::Result<()> {
         bail!("failed: {command:?} ({status})");
     }
     Ok(())
-}
-
-fn cargo_path() -> PathBuf {
-    std::env::var_os("CARGO").map_or_else(|| PathBuf::from("cargo"), PathBuf::from)
 }
 
 fn root() -> &'static Path {

@@ -40,14 +40,28 @@ pub fn broker_binary() -> anyhow::Result<PathBuf> {
     built("ottla-broker")
 }
 
+/// A cargo command for a process that cargo has started.
+///
+/// Cargo describes the running package in the environment. The build script of `ring` watches these
+/// variables, so a build that inherits them compiles `ring` and all our crates again.
+pub fn cargo() -> Command {
+    let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    for (name, _) in std::env::vars_os() {
+        let text = name.to_string_lossy();
+        if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
+            cargo.env_remove(&name);
+        }
+    }
+    cargo
+}
+
 /// Builds a program and returns its path.
 fn built(program: &str) -> anyhow::Result<PathBuf> {
     // The test is target/<profile>/deps/<test>, so the program is two folders up.
     let test = std::env::current_exe()?;
     let profile =
         test.parent().and_then(Path::parent).context("the test is in no target folder")?;
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let mut build = Command::new(cargo);
+    let mut build = cargo();
     // The whole workspace and a test target select the features of `cargo test --workspace`.
     // With others, cargo would build all our crates a second time.
     build.args(["build", "--quiet", "--workspace", "--test", "tidy", "--bin", program]);
