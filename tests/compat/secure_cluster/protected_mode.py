@@ -210,7 +210,7 @@ def main():
             client_ports(base, near, far, {"broker": "PLAINTEXT", "coordinator": "HTTP"})
             client_ports(base, near, far, {"broker": "HTTP", "coordinator": "CLIENT"})
             peer_ports(base, near, far, insecure="PEER")
-            peer_ports(base, near, far, key="of a test")
+            peer_ports(base, near, far, key="the peer key of a test")
             peer_ports(base, near, far)
     except Failed as failure:
         print(f"FAILED: {failure}")

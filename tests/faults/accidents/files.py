@@ -71,9 +71,13 @@ class FileAccident(Accident):
             return f"to {size} of {len(data)} bytes"
         # Not a zero, which in a journal is most likely padding.
         position, bit = chance.choice([at for at, byte in enumerate(data) if byte]), chance.randrange(8)
+        stat = os.stat(path)
         with open(path, "r+b") as file:
             file.seek(position)
             file.write(bytes([data[position] ^ 1 << bit]))
+        if self.name == "bit-rotted":
+            # The disk did it, so the file system knows of no change.
+            os.utime(path, ns=(stat.st_atime_ns, stat.st_mtime_ns))
         return f"bit {bit} of byte {position} of {len(data)}"
 
     def undo(self, site, template):
@@ -112,7 +116,7 @@ def accidents_of(template, server, folder, path):
     names = ["removed"]
     if os.path.isfile(path):
         size = len(content(path))
-        names += ["emptied", "bit-flipped"] * (size > 0) + ["cut-short"] * (size > 1)
+        names += ["emptied", "bit-flipped", "bit-rotted"] * (size > 0) + ["cut-short"] * (size > 1)
     if os.path.exists(older) and differ(path, older):
         names.append("older-copy")
     return [*(FileAccident(target, name, place, server) for name in names), Unreadable(target, "unreadable", place, server)]

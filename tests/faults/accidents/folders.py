@@ -2,7 +2,6 @@
 
 import itertools
 import os
-import shutil
 import subprocess
 
 from servers import power_cut
@@ -10,7 +9,7 @@ from servers import power_cut
 from .accident import Accident, remove, replace
 from .files import PARTITION
 from .ledger import PLAIN
-from .site import BROKERS, COORDINATOR, FOLDERS, SERVERS, Site
+from .site import BROKERS, COORDINATOR, FOLDERS, SERVERS, Site, copy
 
 
 def stop_with_last(site, last):
@@ -121,7 +120,8 @@ class FullDisk(FolderAccident):
         os.mkdir(disk)
         used = sum(os.path.getsize(os.path.join(parent, name)) for parent, _, names in os.walk(folder) for name in names)
         subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={used + (64 << 20)}", "tmpfs", disk], check=True)
-        shutil.move(folder, os.path.join(disk, "data"))
+        copy(folder, os.path.join(disk, "data"))
+        remove(folder)
         os.symlink(os.path.join(disk, "data"), folder)
         power_cut.fill(os.path.join(disk, "ballast"))
 

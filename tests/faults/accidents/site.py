@@ -29,6 +29,8 @@ BROKER_SETTINGS = {
     "log.retention.check.interval.ms": 400, "log.cleaner.backoff.ms": 400, "log.segment.delete.delay.ms": 100,
     "log.index.interval.bytes": 256, "log.cleaner.dedupe.buffer.size": 2 << 20, "log.journal.bytes": 2 << 20,
 }
+# More than a file system adds to a file by itself.
+RESERVED_BYTES_MIN = 128 << 10
 COMPLAINT = re.compile(r"^\S+ +(WARN|ERROR) |^(ottla[\w-]*|error): ")
 # What servers may say whenever they start or stop one after the other. It explains no accident.
 ROUTINE = re.compile(r"[Cc]onnection (refused|reset)|for its session to end")
@@ -165,8 +167,14 @@ def shape(complaint):
 
 
 def copy(source, destination):
-    """Copies a file or a folder. Reserved space is not filled, which saves most of the time."""
-    subprocess.run(["cp", "--archive", "--sparse=always", source, destination], check=True)
+    """Copies a folder with the times of its files, and with the blocks that they hold beyond their ends."""
+    subprocess.run(["cp", "--archive", "--sparse=never", source, destination], check=True)
+    for parent, _, names in os.walk(source):
+        for path in (os.path.join(parent, name) for name in names):
+            stat = os.stat(path)
+            if stat.st_blocks * 512 > stat.st_size + RESERVED_BYTES_MIN:
+                subprocess.run(["fallocate", "--keep-size", "--length", str(stat.st_blocks * 512),
+                                os.path.join(destination, os.path.relpath(path, source))], check=True)
 
 
 def read_tree(client, path="/"):

@@ -44,7 +44,7 @@ class Cluster:
             return {**self.security.settings("coordinator"), "members": members, "tls.listen": listen}
         # Clients in other network namespaces count as other machines.
         opened = {"insecure.listeners": "CLIENT"} if self.network.can_be_cut else {}
-        return {"members": members, "listen": listen, "peer.key": "of a test", **opened}
+        return {"members": members, "listen": listen, "peer.key": "the peer key of a test", **opened}
 
     def broker_settings(self, node):
         settings = {"coordinator.connect": self.coordinators, "replica.lag.time.max.ms": LAG_TIME_MS,
