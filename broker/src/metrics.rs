@@ -2,14 +2,14 @@
 
 mod traffic;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use dashmap::DashMap;
 use ottla_common::metrics::Histogram;
 use ottla_common::shutdown::Shutdown;
-use ottla_common::tls::Acceptor;
+use ottla_common::tls::ServedCertificates;
 use ottla_metadata::limits::METRICS_IDLE_PERIOD;
 use ottla_protocol::traffic::{Traffic, TrafficReport};
 use ottla_protocol::{ApiKey, ErrorCode};
@@ -51,8 +51,7 @@ pub struct Metrics {
     pub markers_without_leader: Gauge,
     /// Written transaction markers that the transaction's coordinator has not stored yet.
     pub unreported_markers: Gauge,
-    /// Those of the listeners with TLS, for the expiry of their certificates.
-    pub acceptors: OnceLock<Vec<Acceptor>>,
+    pub certificates: ServedCertificates,
     pub topics: TrafficTable,
     /// By client ID.
     pub clients: TrafficTable,
@@ -118,7 +117,7 @@ impl Default for Metrics {
             unclean_leader_elections: Counter::default(),
             markers_without_leader: Gauge::default(),
             unreported_markers: Gauge::default(),
-            acceptors: OnceLock::new(),
+            certificates: ServedCertificates::default(),
             topics: TrafficTable::default(),
             clients: TrafficTable::default(),
             started_at: Instant::now(),

@@ -22,7 +22,6 @@ use ottla_common::metrics::Durations;
 use ottla_common::net::SharedLimits;
 use ottla_common::process::process_metrics::ProcessMetrics;
 use ottla_common::protected_mode::ProtectedMode;
-use ottla_common::tls::Acceptor;
 use ottla_common::types::TopicPartition;
 use ottla_metadata::limits::{METRICS_GROUP_SERIES_MAX, METRICS_PARTITION_SERIES_MAX};
 use ottla_protocol::ApiKey;
@@ -184,8 +183,7 @@ impl Figures {
         lags.truncate(METRICS_GROUP_SERIES_MAX);
         let mut gauges = gauges(pages);
         gauges.extend(transactions::gauges(parts));
-        let acceptors = metrics.acceptors.get().into_iter().flatten();
-        gauges.extend(acceptors.map(Acceptor::expiry_s).min().map(|expiry_s| {
+        gauges.extend(metrics.certificates.expiry_s().map(|expiry_s| {
             let help = "When the first of the listeners' certificates expires, as Unix time";
             ("tls_certificate_expiry_timestamp_seconds", help, expiry_s as f64)
         }));

@@ -4,7 +4,9 @@
 //! Files have Java's format, and keys have Kafka's names where Kafka has the config. Each value
 //! records where it was set, for error messages and for DescribeConfigs. The broker and the
 //! coordinator define their keys and defaults themselves, and call [`Settings::check_keys`], so
-//! that a misspelt key is an error.
+//! that a misspelt key is an error. [`providers`] fills in secrets from elsewhere.
+
+pub mod providers;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -208,7 +210,8 @@ impl Settings {
     /// Reads `key=value` from a flag. `flag` is its name, such as `--config`, for errors.
     pub fn add_flag(&mut self, flag: &str, text: &str) -> Result<(), ConfigError> {
         let Some((key, value)) = text.split_once('=') else {
-            let reason = format!("expected key=value, not {text:?}");
+            // The text is left out: it may be a secret with the wrong separator.
+            let reason = "expected key=value".to_owned();
             return Err(ConfigError::Malformed { place: flag.to_owned(), reason });
         };
         let (key, value) = (key.trim().to_owned(), value.trim().to_owned());
@@ -241,6 +244,12 @@ impl Settings {
             let near = all.iter().map(|known| (edit_distance(key, known), known)).min();
             let near = near.filter(|(distance, _)| *distance <= 3.min(key.len() / 3));
             let hint = near.map(|(_, known)| format!("; did you mean {known:?}?"));
+            if hint.is_none() && may_be_secret(key, &setting.value) {
+                let reason = "an unknown key without a value, not shown since it may be part of a \
+                              secret; a value continues on the next line only after a backslash";
+                let place = setting.place.clone();
+                return ConfigError::Malformed { place, reason: reason.to_owned() };
+            }
             ConfigError::UnknownKey {
                 place: setting.place.clone(),
                 key: key.clone(),
@@ -327,6 +336,12 @@ impl Settings {
     }
 }
 
+/// Whether a line looks like a stray password or a line of base64, and not like a setting.
+fn may_be_secret(key: &str, value: &str) -> bool {
+    let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "._-".contains(c);
+    value.trim_matches('=').is_empty() && !(key.contains('.') && key.chars().all(is_plain))
+}
+
 fn within<T: PartialOrd + Display>(value: T, bounds: &RangeInclusive<T>) -> Result<T, String> {
     if bounds.contains(&value) {
         return Ok(value);
@@ -397,7 +412,13 @@ fn parse_properties(whole: &str) -> Vec<(usize, Entry)> {
                 None => break,
             }
         }
-        entries.push((number, parse_entry(&logical)));
+        let mut entry = parse_entry(&logical);
+        if logical.matches("-----BEGIN ").count() > logical.matches("-----END ").count() {
+            // The rest of the block would be taken for keys, and quoted in errors.
+            let _ = lines.find(|(_, line)| line.contains("-----END "));
+            entry = Err("each line of PEM text but the last must end with a backslash".to_owned());
+        }
+        entries.push((number, entry));
     }
     entries
 }
@@ -448,7 +469,7 @@ fn unescape(text: &str) -> Result<String, String> {
                 if c.is_some_and(|c| c.len_utf16() == 2) {
                     chars.nth("\\u0000".len() - 1);
                 }
-                plain.push(c.ok_or_else(|| format!("no character \\u{digits}"))?);
+                plain.push(c.ok_or("\\u is not followed by the number of a character")?);
             }
             Some(other) => plain.push(other),
             None => {}
@@ -534,7 +555,8 @@ mod tests {
         assert_eq!(
             error.to_string(),
             "3 mistakes in the configuration:\n  f line 1: expected key=value\n  \
-             f line 9: no character \\u12\n  f line 10: expected key=value"
+             f line 9: \\u is not followed by the number of a character\n  \
+             f line 10: expected key=value"
         );
         assert_eq!(read.text("last", ""), "1");
     }
@@ -575,6 +597,24 @@ mod tests {
              did you mean \"log.retention.ms\"?"
         );
         assert_eq!(check("zzz=1").unwrap_err(), "test.properties line 1: unknown key \"zzz\"");
+    }
+
+    #[test]
+    fn no_error_quotes_a_secret_that_has_slipped_from_its_place() {
+        for (text, advice) in [
+            ("a.key=-----BEGIN PRIVATE KEY-----\nhush/1\nhush==\n-----END PRIVATE KEY-----", "PEM"),
+            ("a.key=\nhush", "line 2: an unknown key without a value"),
+            ("a.key=\nMIIhush==", "backslash"),
+            ("a.key=x\\uhush", "line 1"),
+        ] {
+            let mut read = Settings::new();
+            let errors = read.add_properties("f", text).err().into_iter().collect();
+            let checked = read.check_keys(|key| key == "a.key", ["a.key"]);
+            let error = ConfigError::after(errors, checked).unwrap_err().to_string();
+            assert!(error.contains(advice) && !error.contains("hush"), "{error}");
+        }
+        let error = Settings::new().add_flag("--override", "a.key:hush").unwrap_err();
+        assert_eq!(error.to_string(), "--override: expected key=value");
     }
 
     #[test]

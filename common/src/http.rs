@@ -12,13 +12,13 @@
 //! it, as a bearer token or as the password of basic authentication; without it those that
 //! protected mode admits (peers on this machine, or all if `insecure.listeners` names HTTP). Only
 //! the socket's address counts, never a header such as `X-Forwarded-For`. No request changes
-//! anything.
+//! anything. With a key store, the port speaks only TLS.
 
 use std::convert::Infallible;
-use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -31,6 +31,7 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use prometheus_client::encoding::{MetricEncoder, NoLabelSet};
+use tokio::net::TcpStream;
 
 use crate::config::Secret;
 use crate::metrics::{BOUNDS_MICROS, Durations};
@@ -38,6 +39,8 @@ use crate::net::Listener;
 use crate::protected_mode::{self, GuardedListener, PeerGuard, ProtectedMode};
 use crate::scram::secrets_equal;
 use crate::shutdown::Shutdown;
+use crate::text::printable;
+use crate::tls::{Acceptor, AcceptorOptions, Store, Stream, TlsError};
 
 /// The time limit of a request, from the connection on.
 const DEADLINE: Duration = Duration::from_secs(10);
@@ -62,18 +65,29 @@ pub trait Pages: Send + Sync + 'static {
     fn readiness(&self) -> BoxFuture<'_, Result<(), String>>;
 }
 
-/// Who may see more than the status codes.
+/// How clients connect, and who may see more than the status codes.
 #[derive(Clone, Debug)]
 pub struct HttpAccess {
     token: Option<Secret>,
     guard: PeerGuard,
+    tls: Option<Acceptor>,
 }
 
 impl HttpAccess {
     /// For a server that listens on `address`. `token` is `http.auth.token`.
     pub fn new(token: Option<Secret>, address: SocketAddr, mode: &ProtectedMode) -> Self {
         let (name, has_login) = (protected_mode::HTTP, token.is_some());
-        Self { token, guard: mode.guard(GuardedListener { name, address, has_login }) }
+        Self { token, guard: mode.guard(GuardedListener { name, address, has_login }), tls: None }
+    }
+
+    /// Serves HTTPS if there is a key store, which is read now.
+    pub fn with_tls(self, key_store: Option<Store>) -> Result<Self, TlsError> {
+        let tls = key_store.map(|store| Acceptor::new(&AcceptorOptions::new(store))).transpose()?;
+        Ok(Self { tls, ..self })
+    }
+
+    pub fn acceptor(&self) -> Option<&Acceptor> {
+        self.tls.as_ref()
     }
 }
 
@@ -145,13 +159,8 @@ async fn accept(
         let is_allowed = access.guard.allows(&stream, peer);
         let visitor = Visitor { access: access.clone(), peer, is_allowed };
         shutdown.spawn(async move {
-            let answering =
-                service_fn(move |request| answer(Arc::clone(&pages), visitor.clone(), request));
-            let mut server = http1::Builder::new();
-            server.timer(TokioTimer::new()).header_read_timeout(DEADLINE).keep_alive(false);
-            let serving = server.serve_connection(TokioIo::new(stream), answering);
             tokio::select! {
-                served = tokio::time::timeout(DEADLINE, serving) => {
+                served = tokio::time::timeout(DEADLINE, converse(stream, pages, visitor)) => {
                     if let Ok(Err(error)) = served {
                         tracing::debug!(%peer, %error, "HTTP connection broke");
                     }
@@ -162,6 +171,18 @@ async fn accept(
             drop(permit);
         });
     }
+}
+
+/// Answers the one request of a connection.
+async fn converse(socket: TcpStream, pages: Arc<dyn Pages>, visitor: Visitor) -> io::Result<()> {
+    let stream = match &visitor.access.tls {
+        Some(acceptor) => acceptor.accept(socket).await?,
+        None => Stream::Plain(socket),
+    };
+    let answering = service_fn(move |request| answer(Arc::clone(&pages), visitor.clone(), request));
+    let mut server = http1::Builder::new();
+    server.timer(TokioTimer::new()).header_read_timeout(DEADLINE).keep_alive(false);
+    server.serve_connection(TokioIo::new(stream), answering).await.map_err(io::Error::other)
 }
 
 async fn answer<B>(
@@ -188,7 +209,7 @@ async fn answer<B>(
         "/health" => {
             let (status, kind, mut body) = verdict(pages.health());
             for warning in if is_trusted { pages.warnings() } else { Vec::new() } {
-                body.push_str(&format!("warning: {warning}\n"));
+                body.push_str(&format!("warning: {}\n", printable(&warning)));
             }
             (status, kind, body)
         }
@@ -226,8 +247,11 @@ pub fn encode_durations(
 #[cfg(test)]
 mod tests {
     use http_body_util::BodyExt;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
+    use crate::net::{ConnectionLimits, LimitKeys};
+    use crate::tls::{Connector, ConnectorOptions};
 
     struct Ailing;
 
@@ -290,6 +314,32 @@ mod tests {
             assert!(get("/metrics", wrong).await.starts_with("401 "), "{wrong}");
             assert_eq!(get("/health", wrong).await, "200 ok\n");
         }
+    }
+
+    #[tokio::test]
+    async fn with_a_key_store_the_port_speaks_only_tls() {
+        let fixtures = concat!(env!("CARGO_MANIFEST_DIR"), "/src/tls/fixtures");
+        let store = |name| Some(Store::file(format!("{fixtures}/{name}")));
+        let bound = crate::net::bind("127.0.0.1:0").await.unwrap();
+        let address = bound.local_addr().unwrap();
+        let limits =
+            ConnectionLimits { connections_max: 9, connections_per_ip_max: 9, loopback_reserve: 0 };
+        let access = HttpAccess::new(None, address, &ProtectedMode::default());
+        let (access, shutdown) = (access.with_tls(store("server.pem")).unwrap(), Shutdown::new());
+        let listener = Listener::new(bound, limits, LimitKeys::NONE);
+        shutdown.spawn(serve(listener, Arc::new(Ailing), access, shutdown.clone()));
+        let ask = async |mut stream: Stream| {
+            stream.write_all(b"GET /metrics HTTP/1.1\r\nhost: a\r\n\r\n").await.unwrap();
+            stream.flush().await.unwrap();
+            let mut answer = Vec::new();
+            let _ = stream.read_to_end(&mut answer).await;
+            answer.ends_with(b"figures\n")
+        };
+        let options = ConnectorOptions { trust_store: store("ca.pem"), ..Default::default() };
+        let (connector, dial) = (Connector::new(&options).unwrap(), || TcpStream::connect(address));
+        assert!(ask(connector.connect("localhost", dial().await.unwrap()).await.unwrap()).await);
+        assert!(!ask(Stream::Plain(dial().await.unwrap())).await);
+        shutdown.stop();
     }
 
     #[tokio::test]

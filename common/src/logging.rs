@@ -2,17 +2,22 @@
 //! change while the process runs.
 //!
 //! The subscriber is global to the process, so only `main` calls [`start`]; libraries just use
-//! `tracing`.
+//! `tracing`. They need not escape what clients have sent: the formats do that.
 
+mod escaping;
 mod log_levels;
 
 use std::io::IsTerminal;
 use std::str::FromStr;
 
+use tracing::Subscriber;
+use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, fmt};
 
+use escaping::{EscapedFields, EscapedJson};
 pub use log_levels::{LogLevels, ROOT};
 
 /// The environment variable that overrides the configured filter: `info`,
@@ -53,13 +58,26 @@ pub enum TelemetryError {
 pub fn start(format: LogFormat, filter: &str) -> Result<(), TelemetryError> {
     let variable = std::env::var(FILTER_VARIABLE).ok().filter(|text| !text.is_empty());
     let levels = parse_filter(variable.as_deref().unwrap_or(filter))?;
-    let lines = fmt::layer().with_writer(std::io::stderr);
-    let lines = match format {
-        LogFormat::Text => lines.with_ansi(std::io::stderr().is_terminal()).boxed(),
-        LogFormat::Json => lines.json().flatten_event(true).boxed(),
-    };
+    let lines = lines(format, std::io::stderr, std::io::stderr().is_terminal());
     let subscriber = tracing_subscriber::registry().with(levels).with(lines);
     subscriber.try_init().map_err(|_| TelemetryError::AlreadyStarted)
+}
+
+fn lines<S, W>(format: LogFormat, output: W, has_colours: bool) -> Box<dyn Layer<S> + Send + Sync>
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+    W: for<'a> MakeWriter<'a> + Send + Sync + 'static,
+{
+    match format {
+        LogFormat::Text => fmt::layer()
+            .with_ansi(has_colours)
+            .fmt_fields(EscapedFields)
+            .with_writer(output)
+            .boxed(),
+        LogFormat::Json => {
+            fmt::layer().json().flatten_event(true).with_writer(EscapedJson(output)).boxed()
+        }
+    }
 }
 
 fn parse_filter(filter: &str) -> Result<LogLevels, TelemetryError> {
@@ -68,7 +86,31 @@ fn parse_filter(filter: &str) -> Result<LogLevels, TelemetryError> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
+    use crate::text::is_unprintable;
+
+    #[test]
+    fn a_clients_text_cannot_forge_a_line_or_command_the_terminal() {
+        let id = "a\nERROR forged\r\u{1b}[2J\u{9b}\u{7f}\u{2028}\u{202e}\u{e9}";
+        for format in [LogFormat::Text, LogFormat::Json] {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            let lines = lines(format, Arc::new(file.reopen().unwrap()), false);
+            tracing::subscriber::with_default(tracing_subscriber::registry().with(lines), || {
+                let _span = tracing::error_span!("request", client = %id).entered();
+                let error = std::io::Error::other(id);
+                tracing::error!(%id, text = id, error = &error as &dyn std::error::Error, "of {id}");
+            });
+            let log = std::fs::read_to_string(file.path()).unwrap();
+            let line = log.strip_suffix('\n').unwrap();
+            assert!(!line.contains(is_unprintable) && line.contains('\u{e9}'), "{line:?}");
+            assert!(line.contains("of a\\nERROR forged"), "{line:?}");
+            if format == LogFormat::Json {
+                assert_eq!(serde_json::from_str::<serde_json::Value>(line).unwrap()["id"], id);
+            }
+        }
+    }
 
     #[test]
     fn an_invalid_filter_is_refused() {

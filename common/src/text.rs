@@ -1,7 +1,10 @@
 //! Reads text files as people save them: UTF-8 with or without a byte order mark, UTF-16 with one
 //! (as Windows tools write it), and Latin-1 (as Java reads `.properties` files). All code that
 //! reads a user's text file goes through this module.
+//!
+//! [`printable`] makes others' text safe to show.
 
+use std::borrow::Cow;
 use std::io::{self, Read};
 use std::path::Path;
 
@@ -168,6 +171,20 @@ impl<R: Read> Read for TextStream<R> {
         self.waiting.drain(..count);
         Ok(count)
     }
+}
+
+/// Whether a character can end a line, command a terminal, or reorder the text around it.
+pub fn is_unprintable(c: char) -> bool {
+    c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// Escapes what [`is_unprintable`], so that a name cannot forge lines or command the terminal.
+pub fn printable(text: &str) -> Cow<'_, str> {
+    if !text.contains(is_unprintable) {
+        return text.into();
+    }
+    let escaped = |c: char| if is_unprintable(c) { c.escape_debug().to_string() } else { c.into() };
+    text.chars().map(escaped).collect()
 }
 
 #[cfg(test)]

@@ -27,6 +27,8 @@
 //! | `super.digest` | | `user:hash` of the superuser, as in `digest` ACLs |
 //! | `kafka.listener.name` | | the brokers' listener that Kafka clients are sent to; see `kafka` |
 //! | `http.listen` | | address of `/metrics`, `/health` and `/ready`; off if not set |
+//! | `http.tls.key.store`, `.password`, `.type` | | with it, that address speaks only HTTPS |
+//! | `config.providers` | | fill in variables in values; `serve` applies them |
 //!
 //! [`access`] has the options for logins, [`zookeeper`] those for TLS.
 
@@ -38,7 +40,8 @@ pub mod zookeeper;
 
 use std::path::PathBuf;
 
-use ottla_common::config::{ConfigError, Settings};
+use ottla_common::config::{ConfigError, Settings, providers};
+use ottla_common::tls::Store;
 use ottla_common::types::MemberId;
 
 use self::access::AccessOptions;
@@ -46,7 +49,7 @@ use self::members::EnsembleConfig;
 use self::mistakes::Mistakes;
 use self::zookeeper::{TlsOptions, ZooKeeperOptions};
 
-pub const KEYS: [&str; 17] = [
+pub const KEYS: [&str; 21] = [
     "id",
     "data.dir",
     "listen",
@@ -64,6 +67,10 @@ pub const KEYS: [&str; 17] = [
     "super.digest",
     "kafka.listener.name",
     "http.listen",
+    "http.tls.key.store",
+    "http.tls.key.store.password",
+    "http.tls.key.store.type",
+    providers::KEY,
 ];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,6 +95,7 @@ pub struct Config {
     pub tls: Option<TlsOptions>,
     pub kafka_listener_name: Option<String>,
     pub http_listen: Option<String>,
+    pub http_key_store: Option<Store>,
     pub access: AccessOptions,
 }
 
@@ -113,6 +121,7 @@ impl Config {
             tls: None,
             kafka_listener_name: None,
             http_listen: None,
+            http_key_store: None,
             access: AccessOptions::default(),
         }
     }
@@ -144,6 +153,9 @@ impl Config {
         let connections_max = connections("connections.max", defaults.connections_max);
         let connections_per_ip_max =
             connections("connections.per.ip.max", defaults.connections_per_ip_max);
+        if settings.iter().any(|(key, _)| key.starts_with("http.tls.")) {
+            mistakes.or_default(settings.required("http.tls.key.store"));
+        }
         let text = |key: &str| settings.get(key).map(|setting| setting.value.clone());
         let config = Self {
             member_id,
@@ -175,6 +187,7 @@ impl Config {
             tls: mistakes.or_default(TlsOptions::from_settings(settings)),
             kafka_listener_name: text("kafka.listener.name"),
             http_listen: text("http.listen"),
+            http_key_store: zookeeper::store(settings, "http.tls.key.store"),
             access: mistakes.or_default(AccessOptions::from_settings(settings)),
             data_dir: defaults.data_dir,
         };
@@ -231,6 +244,21 @@ mod tests {
         settings.add_properties("c", text).unwrap();
         let config = Config::from_settings(&settings).unwrap();
         assert!(!format!("{config:?}").contains("hush"), "{config:?}");
+    }
+
+    #[test]
+    fn the_peer_port_has_the_revocation_lists_of_the_tls_port_or_its_own() {
+        for (more, of_peers) in [("", "all"), ("peer.tls.crl=own", "own")] {
+            let mut settings = Settings::new();
+            let text = "data.dir=/d\ntls.listen=:1\ntls.key.store=k\ntls.trust.store=t\n\
+                tls.crl=all\npeer.tls=true\n";
+            settings.add_properties("c", &format!("{text}{more}")).unwrap();
+            let config = Config::from_settings(&settings).unwrap();
+            let of_clients = config.tls.unwrap().trust_store.unwrap().revocation_lists;
+            assert_eq!(of_clients, Some("all".into()));
+            let peers = config.ensemble.peer_stores.unwrap().trust_store;
+            assert_eq!(peers.revocation_lists, Some(of_peers.into()));
+        }
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use ottla_common::coordination::protocol::{Op, Request};
 use ottla_common::metrics::Histogram;
 use ottla_common::problems::Problems;
+use ottla_common::tls::ServedCertificates;
 
 #[derive(Debug, Default)]
 pub struct Metrics {
@@ -21,6 +22,7 @@ pub struct Metrics {
     pub sessions_expired: Counter,
     /// What `/health` lists as warnings.
     pub problems: Problems,
+    pub certificates: ServedCertificates,
     requests: [Histogram; RequestKind::ALL.len()],
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use clap::Args;
-use ottla_common::config::{Settings, Source};
+use ottla_common::config::{Settings, Source, providers};
 use ottla_common::logging;
 use ottla_common::logging::LogFormat;
 use ottla_common::process::{freed_memory, open_files};
@@ -82,6 +82,7 @@ impl Serve {
                 settings.set(key.to_owned(), value.clone(), Source::Flag, flag.to_owned());
             }
         }
+        providers::fill_in(&mut settings)?;
         Ok(Configured { settings, warnings, zookeeper })
     }
 }
@@ -140,4 +141,28 @@ async fn run_member(config: Config) -> anyhow::Result<()> {
     }
     // Supervisors restart a process only if it exits, and many only if it exits with an error.
     failure.map_or(Ok(()), |reason| Err(anyhow!("the member failed: {reason}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_provider_fills_in_the_token() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let text = "data.dir=/d\nconfig.providers=env\nhttp.auth.token=${env:CARGO_PKG_NAME}\n\
+            config.providers.env.param.allowlist.pattern=CARGO_.*";
+        std::fs::write(&file, text).unwrap();
+        let serve = Serve {
+            id: None,
+            dir: None,
+            listen: None,
+            members: None,
+            config: Some(file.path().to_owned()),
+            zoo_cfg: None,
+            properties: Vec::new(),
+        };
+        let config = Config::from_settings(&serve.configured().unwrap().settings).unwrap();
+        assert_eq!(config.access.http_token.unwrap().expose(), env!("CARGO_PKG_NAME"));
+    }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use ottla_common::http::HttpAccess;
 use ottla_common::net::{self, ConnectionLimits, LimitKeys, Listener};
-use ottla_common::protected_mode::{GuardedListener, PeerGuard, ProtectedMode};
+use ottla_common::protected_mode::{GuardedListener, HTTP, PeerGuard, ProtectedMode};
 use ottla_common::shutdown::Shutdown;
 use ottla_common::tasks;
 use ottla_common::tls::{Acceptor, ClientAuth, TlsError};
@@ -104,6 +104,8 @@ impl Server {
         let peer_tls = network.as_ref().and_then(|network| network.security.tls.clone());
         let token = &config.access.http_token;
         let http_access = http_address.map(|at| HttpAccess::new(token.clone(), at, &mode));
+        let http_access = http_access.map(|access| access.with_tls(config.http_key_store.clone()));
+        let http_access = http_access.transpose()?;
         let options = EnsembleOptions {
             metrics: Arc::clone(&metrics),
             session_tracker: Arc::new(session_tracker),
@@ -136,13 +138,16 @@ impl Server {
         let front_ends = Arc::new(FrontEnds::new(Arc::clone(&service), reported));
         // Each TLS port reloads its certificates when their files change, so that renewing them
         // needs no restart.
-        if let Some(tls) = peer_tls {
-            shutdown.spawn(tls.acceptor.watch(shutdown.clone()));
-        }
-        for (listener, entrance) in ports.listeners {
-            if let Some(acceptor) = entrance.acceptor.clone() {
-                shutdown.spawn(acceptor.watch(shutdown.clone()));
+        let watch = |name: &str, acceptor: Option<&Acceptor>| {
+            let Metrics { certificates, problems, .. } = &*service.options().metrics;
+            if let Some(acceptor) = acceptor {
+                certificates.watch(name, acceptor, problems, &shutdown);
             }
+        };
+        watch(access::PEER, peer_tls.as_ref().map(|tls| &tls.acceptor));
+        watch(HTTP, http_access.as_ref().and_then(HttpAccess::acceptor));
+        for (listener, entrance) in ports.listeners {
+            watch(access::TLS, entrance.acceptor.as_ref());
             let front_ends = Arc::clone(&front_ends);
             shutdown.spawn(front_ends.serve(listener, entrance, shutdown.clone()));
         }

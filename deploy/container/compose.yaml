@@ -17,7 +17,8 @@ x-ottla: &ottla
       condition: service_completed_successfully
 
 services:
-  # Creates the authority, the certificates and all config files, once.
+  # Creates the authority, the certificates and all config files, once. The servers' files hold no secrets:
+  # they read them from broker.secrets and coordinator.secrets through the config provider "file".
   init:
     image: ottla
     build:
@@ -27,7 +28,7 @@ services:
     command:
       - >-
         test -e /etc/ottla/client.properties ||
-        ottla secure init --dir /etc/ottla --data-dir /var/lib/ottla
+        ottla secure init --separate-secrets --dir /etc/ottla --data-dir /var/lib/ottla
         --hosts broker-1,broker-2,broker-3 --coordinator-hosts coordinator-1,coordinator-2,coordinator-3
     volumes: ["secure:/etc/ottla"]
 

@@ -1,4 +1,4 @@
-# Three brokers. They need the secrets that make-secrets prints.
+# Three brokers. They need the secrets and config maps that make-secrets prints.
 apiVersion: v1
 kind: Service
 metadata:
@@ -92,8 +92,11 @@ spec:
             - {name: data, mountPath: /var/lib/ottla}
       volumes:
         - name: config
-          secret:
-            secretName: ottla-broker
+          projected:
+            sources:
+              # The config files read their secrets through the config provider "file".
+              - configMap: {name: ottla-broker, optional: true}
+              - secret: {name: ottla-broker}
             # Octal 0440.
             defaultMode: 288
   volumeClaimTemplates:

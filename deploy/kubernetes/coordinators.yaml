@@ -1,4 +1,4 @@
-# Three coordinators. They need the secrets that make-secrets prints.
+# Three coordinators. They need the secrets and config maps that make-secrets prints.
 apiVersion: v1
 kind: Service
 metadata:
@@ -92,8 +92,11 @@ spec:
             - {name: data, mountPath: /var/lib/ottla}
       volumes:
         - name: config
-          secret:
-            secretName: ottla-coordinator
+          projected:
+            sources:
+              # The config files read their secrets through the config provider "file".
+              - configMap: {name: ottla-coordinator, optional: true}
+              - secret: {name: ottla-coordinator}
             # Octal 0440.
             defaultMode: 288
   volumeClaimTemplates:

@@ -72,7 +72,9 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its open files"
       - alert: OttlaCertificateExpiring
-        expr: ottla_broker_tls_certificate_expiry_timestamp_seconds - time() < 30 * 86400
+        expr: >-
+          (ottla_broker_tls_certificate_expiry_timestamp_seconds
+          or ottla_coordinator_tls_certificate_expiry_timestamp_seconds) - time() < 30 * 86400
         for: 15m
         labels:
           severity: warning

@@ -25,6 +25,7 @@ pub mod broker;
 pub mod client_metrics;
 pub mod describe;
 pub mod dynamic;
+mod java_pattern;
 pub mod keys;
 pub mod listeners;
 pub mod loggers;

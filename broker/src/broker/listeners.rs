@@ -127,13 +127,10 @@ pub fn serve_all(
         None => MemoryBudget::of_this_machine(),
     };
     let handlers = Arc::new(Handlers::new(parts.clone()));
-    let acceptors = listeners.iter().filter_map(|bound| Some(bound.tls.as_ref()?.acceptor.clone()));
-    // The metrics report when the certificates expire; `watch` reloads them when their files
-    // change.
-    for acceptor in parts.metrics.acceptors.get_or_init(|| acceptors.collect()) {
-        serving.spawn(acceptor.clone().watch(serving.clone()));
-    }
     for bound in listeners {
+        if let Some(tls) = &bound.tls {
+            parts.metrics.certificates.watch(&bound.name, &tls.acceptor, &parts.problems, serving);
+        }
         let own = limits.each.get(&bound.name.to_ascii_lowercase()).cloned().unwrap_or_default();
         let listener = ListenerConfig {
             protocol: bound.protocol,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use ottla_common::http::HttpAccess;
 use ottla_common::net::{ConnectionLimits, LimitKeys, Listener};
+use ottla_common::protected_mode::HTTP;
 use ottla_common::shutdown::Shutdown;
 use ottla_metadata::config::broker::BrokerConfig;
 use ottla_metadata::limits::HTTP_CONNECTIONS_MAX;
@@ -33,6 +34,11 @@ pub async fn start(
     let listener = Listener::new(bound, limits, LimitKeys::NONE);
     let address = listener.local_addr().map_err(Error::Listen)?;
     let access = HttpAccess::new(config.access.http_token.clone(), address, &pages.protected_mode);
+    let access = access.with_tls(config.access.http_key_store.clone());
+    let access = access.map_err(|error| Error::Config(format!("TLS of http.listen: {error}")))?;
+    if let Some(acceptor) = access.acceptor() {
+        pages.parts.metrics.certificates.watch(HTTP, acceptor, &pages.parts.problems, background);
+    }
     background.spawn(ottla_common::http::serve(
         listener,
         Arc::new(pages),

@@ -60,7 +60,7 @@ impl CoordinatorLogin {
     }
 
     /// Connects to `host:port`. The caller limits the duration.
-    pub(super) async fn dial(&self, address: &str) -> io::Result<Stream> {
+    pub async fn dial(&self, address: &str) -> io::Result<Stream> {
         let socket = TcpStream::connect(address).await?;
         socket.set_nodelay(true)?;
         match &self.tls {

@@ -1,7 +1,6 @@
 //! The server's side of handshakes, with certificates that follow their files.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
@@ -12,20 +11,16 @@ use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::server::NoServerSessionStorage;
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 
+use super::chain::Trust;
 use super::connector::{Connector, client_config, client_config_trusting};
 use super::error::{HandshakeError, TlsError};
 use super::options::{AcceptorOptions, ClientAuth, ConnectorOptions};
-use super::reload::{self, CHECKED_EVERY, Stamps};
+use super::reload::{self, Stamps};
+use super::revocation::Revocations;
+use super::store_source::StoreSource;
 use super::stream::Stream;
-use super::verifier::Verifier;
+use super::verifier::ClientVerifier;
 use super::{certificate, stores};
-use crate::log_throttle::LogThrottle;
-use crate::shutdown::Shutdown;
-
-const DAY_S: i64 = 24 * 60 * 60;
-
-/// How long before its expiry the log warns about a certificate.
-const EXPIRY_WARNING_S: i64 = 30 * DAY_S;
 
 /// Accepts TLS connections. Clones share the certificates.
 #[derive(Clone)]
@@ -35,7 +30,7 @@ struct Shared {
     options: AcceptorOptions,
     /// What new connections use.
     current: ArcSwap<Loaded>,
-    /// The files that were last tried. Held during a reload.
+    /// The versions of the files in use. Held during a reload.
     seen: Mutex<Stamps>,
     /// Reloaded whenever replaced files have passed the checks.
     connectors: Mutex<Vec<Connector>>,
@@ -45,6 +40,10 @@ struct Loaded {
     config: Arc<ServerConfig>,
     /// Its chain is never empty.
     key: Arc<CertifiedKey>,
+    /// Whether the trust store accepted the certificate as that of a server when it was loaded.
+    /// Only with `keeps_trust`.
+    is_trusted: bool,
+    next_revocations_s: Option<i64>,
 }
 
 impl std::fmt::Debug for Acceptor {
@@ -85,38 +84,18 @@ impl Acceptor {
         certificate::expiry_s(&self.0.current.load().key.cert)
     }
 
-    /// Reloads the certificates whenever their files change, and warns daily once they are about to
-    /// expire, until shutdown.
-    pub async fn watch(self, shutdown: Shutdown) {
-        let warnings = LogThrottle::new(Duration::from_secs(DAY_S.unsigned_abs()));
-        let store = &self.0.options.key_store.source;
-        loop {
-            let left_s =
-                self.expiry_s().saturating_sub(x509_parser::time::ASN1Time::now().timestamp());
-            if left_s < EXPIRY_WARNING_S && warnings.count().is_some() {
-                let days_left = left_s.div_euclid(DAY_S);
-                let state = if left_s < 0 { "has expired" } else { "expires soon" };
-                tracing::warn!(%store, days_left, "the TLS certificate {state}; replace it");
-            }
-            tokio::select! {
-                () = shutdown.stopped() => return,
-                () = tokio::time::sleep(CHECKED_EVERY) => {}
-            }
-            let acceptor = self.clone();
-            match tokio::task::spawn_blocking(move || acceptor.reload()).await {
-                Ok(Ok(true)) => {
-                    tracing::info!(%store, "new connections use the replaced certificates");
-                }
-                Ok(Err(error)) => {
-                    tracing::error!(%error, "cannot use the new certificates, the old ones stay");
-                }
-                Ok(Ok(false)) | Err(_) => {}
-            }
-        }
+    /// When a newer revocation list is due, in seconds since 1970.
+    pub(super) fn next_revocations_s(&self) -> Option<i64> {
+        self.0.current.load().next_revocations_s
+    }
+
+    pub(super) fn key_source(&self) -> &StoreSource {
+        &self.0.options.key_store.source
     }
 
     /// Reloads the certificates if their files have changed, and returns whether they have. After
-    /// an error the old certificates stay in use until the files change again.
+    /// an error the old certificates stay in use, and the next call tries again: the cause may pass,
+    /// as when a certificate is not valid yet.
     pub fn reload(&self) -> Result<bool, TlsError> {
         let options = &self.0.options;
         let mut seen = self.0.seen.lock();
@@ -124,17 +103,19 @@ impl Acceptor {
         if now == *seen {
             return Ok(false);
         }
-        // Set before the checks, so that bad files are reported once and not at every check.
-        *seen = now;
         let (old, new) = (self.0.current.load_full(), load(options)?);
         let (was, is) = (old.key.end_entity_cert()?, new.key.end_entity_cert()?);
         let refused = |reason| TlsError::store(&options.key_store, reason);
         reload::check_successor(options.reload_checks, was, is).map_err(refused)?;
         try_out(options, &new)?;
+        if old.is_trusted {
+            try_as_trusted(options, &new.key)?;
+        }
         for connector in self.0.connectors.lock().iter() {
             connector.reload()?;
         }
         self.0.current.store(Arc::new(new));
+        *seen = now;
         Ok(true)
     }
 }
@@ -155,7 +136,13 @@ fn dialling(options: &AcceptorOptions, checks_name: bool) -> ConnectorOptions {
 
 fn load(options: &AcceptorOptions) -> Result<Loaded, TlsError> {
     let key = stores::certified_key(&options.key_store)?;
-    Ok(Loaded { config: server_config(options, options.client_auth, &key)?, key })
+    let config = server_config(options, options.client_auth, &key)?;
+    let is_trusted = options.reload_checks.keeps_trust
+        && options.trust_store.is_some()
+        && try_as_trusted(options, &key).is_ok();
+    let revocations = options.trust_store.as_ref().map(Revocations::of).transpose()?;
+    let next_revocations_s = revocations.and_then(|revocations| revocations.next_update_s);
+    Ok(Loaded { config, key, is_trusted, next_revocations_s })
 }
 
 fn server_config(
@@ -174,8 +161,7 @@ fn server_config(
         }
         (_, Some(store)) => {
             let is_mandatory = client_auth == ClientAuth::Need;
-            let verifier = Verifier::new(stores::trusted(store)?, is_mandatory, &provider);
-            let verifier = verifier.map_err(|reason| TlsError::store(store, reason))?;
+            let verifier = ClientVerifier::new(stores::trust(store)?, is_mandatory);
             config.with_client_cert_verifier(Arc::new(verifier))
         }
     };
@@ -198,8 +184,17 @@ fn try_out(options: &AcceptorOptions, new: &Loaded) -> Result<(), TlsError> {
         // and presents none.
         let any = ConnectorOptions { checks_name: false, ..ConnectorOptions::default() };
         let own = vec![new.key.end_entity_cert()?.clone().into_owned()];
+        let own = Trust::new(own, Revocations::default());
+        let own = own.map_err(|why| TlsError::store(&options.key_store, why))?;
         let server = server_config(options, ClientAuth::None, &new.key)?;
         (client_config_trusting(&any, own)?, server)
     };
+    reload::try_handshake(client, server).map_err(|why| TlsError::store(&options.key_store, why))
+}
+
+/// Performs a handshake with a client that has the server's trust store and no certificate.
+fn try_as_trusted(options: &AcceptorOptions, key: &Arc<CertifiedKey>) -> Result<(), TlsError> {
+    let client = client_config(&ConnectorOptions { key_store: None, ..dialling(options, false) })?;
+    let server = server_config(options, ClientAuth::None, key)?;
     reload::try_handshake(client, server).map_err(|why| TlsError::store(&options.key_store, why))
 }

@@ -1,15 +1,85 @@
 //! What a certificate says about its owner. Names are compared as text and addresses as numbers;
 //! DNS is never asked, since whoever owns an address also controls its reverse lookup.
 
-use tokio_rustls::rustls::client::verify_server_name;
+use std::net::IpAddr;
+
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
-use tokio_rustls::rustls::server::ParsedCertificate;
 use tokio_rustls::rustls::{CertificateError, Error};
-use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
+use x509_parser::prelude::{FromDer, GeneralName, X509Certificate, X509Name};
+use x509_parser::public_key::PublicKey;
+
+use super::curves::ALGORITHMS;
+use super::der::{SEQUENCE, element};
+use super::error::refusal;
+
+/// The sizes of RSA keys whose signatures can be verified, in bytes.
+const RSA_SIZES: std::ops::RangeInclusive<usize> = 256..=1024;
 
 pub fn read<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, Error> {
-    let read = X509Certificate::from_der(certificate);
-    read.map(|(_, read)| read).map_err(|_| CertificateError::BadEncoding.into())
+    match X509Certificate::from_der(certificate) {
+        Ok(([], read)) => Ok(read),
+        _ => Err(CertificateError::BadEncoding.into()),
+    }
+}
+
+/// A subject or an issuer in the form in which Java compares them: without regard to case, runs of
+/// blanks and the type of strings. Each part is a set of attributes, by OID and value.
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub struct CanonicalName(Vec<Vec<[Vec<u8>; 2]>>);
+
+impl CanonicalName {
+    pub fn of(name: &X509Name<'_>) -> Self {
+        let parts = name.iter_rdn().map(|part| {
+            let attributes = part.iter().map(|attribute| {
+                let value = match attribute.as_str() {
+                    Ok(text) => {
+                        let words: Vec<&str> = text.split_whitespace().collect();
+                        words.join(" ").to_lowercase().into_bytes()
+                    }
+                    Err(_) => attribute.as_slice().to_ascii_lowercase(),
+                };
+                [attribute.attr_type().as_bytes().to_vec(), value]
+            });
+            let mut attributes: Vec<_> = attributes.collect();
+            attributes.sort();
+            attributes
+        });
+        Self(parts.collect())
+    }
+
+    /// Whether this name is `base` or below it.
+    pub fn starts_with(&self, base: &Self) -> bool {
+        self.0.starts_with(&base.0)
+    }
+}
+
+/// Whether an authority has issued the certificate to itself, as when it changes its key.
+pub fn is_self_issued(certificate: &X509Certificate<'_>) -> bool {
+    CanonicalName::of(certificate.subject()) == CanonicalName::of(certificate.issuer())
+}
+
+/// The most specific common name.
+pub fn common_name<'a>(certificate: &'a X509Certificate<'_>) -> Option<&'a str> {
+    certificate.subject().iter_common_name().last()?.as_str().ok()
+}
+
+/// Checks that signatures of the certificate's key can be verified, so that a refusal says why.
+pub fn check_key(certificate: &X509Certificate<'_>) -> Result<(), Error> {
+    let key = certificate.public_key();
+    let kind = element(key.raw, SEQUENCE).and_then(|(body, _)| element(body, SEQUENCE));
+    let kind = kind.map(|(kind, _)| kind).unwrap_or_default();
+    let has_size = match key.parsed() {
+        Ok(PublicKey::RSA(rsa)) => {
+            RSA_SIZES.contains(&rsa.modulus.iter().skip_while(|byte| **byte == 0).count())
+        }
+        _ => true,
+    };
+    if has_size && ALGORITHMS.all.iter().any(|one| one.public_key_alg_id().as_ref() == kind) {
+        return Ok(());
+    }
+    let reason = "has a key that is not supported; use RSA of 2048 to 8192 bits, P-256, P-384, \
+                  P-521 or Ed25519";
+    Err(refusal(certificate, reason))
 }
 
 pub fn alternative_names<'a>(certificate: &X509Certificate<'a>) -> Vec<GeneralName<'a>> {
@@ -26,21 +96,64 @@ pub fn server_name(host: &str) -> Option<ServerName<'static>> {
 /// host name if the certificate has no alternative DNS name.
 pub fn check_name(certificate: &CertificateDer<'_>, name: &ServerName<'_>) -> Result<(), Error> {
     let read = read(certificate)?;
-    let is_dns = |name: &GeneralName<'_>| matches!(name, GeneralName::DNSName(_));
-    if let ServerName::DnsName(host) = name
-        && read.subject_alternative_name().is_ok()
-        && !alternative_names(&read).iter().any(is_dns)
-        && let Some(Ok(common)) = read.subject().iter_common_name().last().map(|cn| cn.as_str())
-        && common.eq_ignore_ascii_case(host.as_ref())
+    let mut names = alternative_names(&read);
+    if read.subject_alternative_name().is_ok()
+        && !names.iter().any(|own| matches!(own, GeneralName::DNSName(_)))
     {
+        names.extend(common_name(&read).filter(|cn| !cn.contains('*')).map(GeneralName::DNSName));
+    }
+    let is_named = |own: &GeneralName<'_>| match (own, name) {
+        (GeneralName::DNSName(own), ServerName::DnsName(host)) => covers(own, host.as_ref()),
+        (GeneralName::IPAddress(own), ServerName::IpAddress(address)) => {
+            address_of(own) == Some(IpAddr::from(*address))
+        }
+        _ => false,
+    };
+    if names.iter().any(is_named) {
         return Ok(());
     }
-    let parsed = ParsedCertificate::try_from(certificate);
-    verify_server_name(&parsed.map_err(|_| CertificateError::NotValidForName)?, name)
+    let presented = names.iter().filter_map(|own| match own {
+        GeneralName::DNSName(own) => Some(format!("{own:?}")),
+        GeneralName::IPAddress(own) => Some(address_of(own)?.to_string()),
+        _ => None,
+    });
+    let (expected, presented) = (name.to_owned(), presented.collect());
+    Err(CertificateError::NotValidForNameContext { expected, presented }.into())
+}
+
+/// A wildcard stands for one whole label, in front of at least two others.
+fn covers(pattern: &str, host: &str) -> bool {
+    let host = host.strip_suffix('.').unwrap_or(host);
+    match (pattern.strip_prefix("*."), host.split_once('.')) {
+        (Some(parent), Some((_, own))) => parent.contains('.') && parent.eq_ignore_ascii_case(own),
+        _ => pattern.eq_ignore_ascii_case(host),
+    }
+}
+
+fn address_of(bytes: &[u8]) -> Option<IpAddr> {
+    let short = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+    short.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
 }
 
 /// The earliest expiry of any certificate in a chain, in seconds since 1970.
 pub fn expiry_s(chain: &[CertificateDer<'_>]) -> i64 {
     let chain = chain.iter().filter_map(|certificate| read(certificate).ok());
     chain.map(|certificate| certificate.validity().not_after.timestamp()).min().unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wildcard_stands_for_one_label() {
+        assert!(covers("*.example.org", "a.Example.org") && covers("a.b", "A.b."));
+        for (pattern, host) in [
+            ("*.example.org", "a.b.example.org"),
+            ("*.example.org", "example.org"),
+            ("*.org", "a.org"),
+        ] {
+            assert!(!covers(pattern, host), "{pattern} for {host}");
+        }
+    }
 }

@@ -2,7 +2,7 @@
 //! connector needs no task.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
@@ -11,18 +11,22 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::client::Resumption;
-use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::sign::SingleCertAndKey;
 
+use super::chain::Trust;
 use super::error::{HandshakeError, TlsError};
 use super::options::ConnectorOptions;
 use super::reload::{CHECKED_EVERY, Stamps};
 use super::stream::Stream;
-use super::verifier::Verifier;
+use super::verifier::ServerVerifier;
 use super::{certificate, stores};
+use crate::log_throttle::LogThrottle;
 
 /// Without a buffer in front of it, rustls makes a system call for every 4 KiB.
 const READ_BUFFER_SIZE: usize = 64 * 1024;
+
+/// How often the log repeats that replaced files cannot be used.
+const REFUSALS_LOGGED_EVERY: Duration = Duration::from_secs(600);
 
 /// Makes TLS connections. Clones share the certificates.
 #[derive(Clone)]
@@ -31,11 +35,12 @@ pub struct Connector(Arc<Shared>);
 struct Shared {
     options: ConnectorOptions,
     config: ArcSwap<ClientConfig>,
-    /// The versions of the store files at the last attempt to load them. Held during a reload.
+    /// The versions of the files in use. Held during a reload.
     seen: Mutex<Stamps>,
     /// When the files were last checked for changes. `None` if this connector does not check by
     /// itself, as when it belongs to an acceptor (the server's side), which decides when to reload.
     checked_at: Option<Mutex<Instant>>,
+    refusals: LogThrottle,
 }
 
 impl std::fmt::Debug for Connector {
@@ -69,7 +74,8 @@ impl Connector {
     ) -> Result<Self, TlsError> {
         let seen = Mutex::new(stamps(options));
         let config = ArcSwap::from_pointee(client_config(options)?);
-        Ok(Self(Arc::new(Shared { options: options.clone(), config, seen, checked_at })))
+        let (options, refusals) = (options.clone(), LogThrottle::new(REFUSALS_LOGGED_EVERY));
+        Ok(Self(Arc::new(Shared { options, config, seen, checked_at, refusals })))
     }
 
     /// A connector whose every handshake is a full one, like that of a new client, for benchmarks.
@@ -78,8 +84,9 @@ impl Connector {
         let mut config = ClientConfig::clone(&self.0.config.load());
         config.resumption = Resumption::disabled();
         let (options, config) = (self.options().clone(), ArcSwap::from_pointee(config));
-        let seen = Mutex::new(stamps(&options));
-        Self(Arc::new(Shared { options, config, seen, checked_at: None }))
+        let (seen, refusals) =
+            (Mutex::new(stamps(&options)), LogThrottle::new(REFUSALS_LOGGED_EVERY));
+        Self(Arc::new(Shared { options, config, seen, checked_at: None, refusals }))
     }
 
     pub fn options(&self) -> &ConnectorOptions {
@@ -93,7 +100,9 @@ impl Connector {
         let name = certificate::server_name(host).ok_or_else(invalid)?;
         if self.is_check_due() {
             let connector = self.clone();
-            if let Ok(Err(error)) = tokio::task::spawn_blocking(move || connector.reload()).await {
+            if let Ok(Err(error)) = tokio::task::spawn_blocking(move || connector.reload()).await
+                && self.0.refusals.count().is_some()
+            {
                 tracing::error!(%error, "cannot dial with the replaced certificates, the old stay");
             }
         }
@@ -114,15 +123,15 @@ impl Connector {
     }
 
     /// Reloads the certificates if their files have changed, and returns whether they have. After
-    /// an error the old certificates stay in use until the files change again.
+    /// an error the old certificates stay in use, and the next call tries again.
     pub fn reload(&self) -> Result<bool, TlsError> {
         let mut seen = self.0.seen.lock();
         let now = stamps(self.options());
         if now == *seen {
             return Ok(false);
         }
-        *seen = now;
         self.0.config.store(Arc::new(client_config(self.options())?));
+        *seen = now;
         Ok(true)
     }
 }
@@ -132,23 +141,21 @@ fn stamps(options: &ConnectorOptions) -> Stamps {
 }
 
 pub(super) fn client_config(options: &ConnectorOptions) -> Result<ClientConfig, TlsError> {
-    let trusted = match &options.trust_store {
-        Some(store) => stores::trusted(store)?,
-        None => stores::trusted(&stores::system_roots()?)?,
+    let trust = match &options.trust_store {
+        Some(store) => stores::trust(store)?,
+        None => stores::trust(&stores::system_roots()?)?,
     };
-    client_config_trusting(options, trusted)
+    client_config_trusting(options, trust)
 }
 
 pub(super) fn client_config_trusting(
     options: &ConnectorOptions,
-    trusted: Vec<CertificateDer<'static>>,
+    trust: Trust,
 ) -> Result<ClientConfig, TlsError> {
     let provider = options.protocols.provider()?;
-    let verifier = Verifier::new(trusted, true, &provider);
-    let verifier = verifier.map_err(|why| TlsError::setting("ssl.truststore.location", why))?;
     let config = ClientConfig::builder_with_provider(provider);
     let config = config.with_protocol_versions(&options.protocols.versions()?)?;
-    let verifier = Arc::new(verifier.of_servers(options.checks_name));
+    let verifier = Arc::new(ServerVerifier { trust, checks_name: options.checks_name });
     let config = config.dangerous().with_custom_certificate_verifier(verifier);
     Ok(match &options.key_store {
         Some(store) => {

@@ -1,10 +1,13 @@
 //! Why TLS cannot be set up, and why a handshake failed.
 
 use std::io::{self, ErrorKind};
+use std::sync::Arc;
 
-use tokio_rustls::rustls::{self, AlertDescription, CertificateError, InvalidMessage};
+use tokio_rustls::rustls::{self, AlertDescription, CertificateError, InvalidMessage, OtherError};
+use x509_parser::prelude::X509Certificate;
 
 use super::store_source::Store;
+use crate::text::printable;
 
 /// Why TLS cannot be set up. No message contains a password.
 #[derive(Debug, thiserror::Error)]
@@ -70,6 +73,12 @@ impl From<HandshakeError> for io::Error {
     }
 }
 
+/// Refuses a peer for a reason that continues "the certificate of SUBJECT".
+pub(super) fn refusal(certificate: &X509Certificate<'_>, reason: &str) -> rustls::Error {
+    let text = format!("the certificate of {} {reason}", certificate.subject());
+    CertificateError::Other(OtherError(Arc::new(io::Error::other(text)))).into()
+}
+
 /// Puts the common failures into words that suggest a next step.
 pub(super) fn explain(error: &rustls::Error) -> String {
     use AlertDescription::{BadCertificate, CertificateUnknown, UnknownCA};
@@ -77,13 +86,25 @@ pub(super) fn explain(error: &rustls::Error) -> String {
         rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
             "no authority in the trust store has signed the peer's certificate".to_owned()
         }
+        rustls::Error::InvalidCertificate(CertificateError::Expired) => {
+            "a certificate in the chain has expired".to_owned()
+        }
+        rustls::Error::InvalidCertificate(CertificateError::NotValidYet) => {
+            "a certificate in the chain is not valid yet; check the clocks".to_owned()
+        }
+        rustls::Error::InvalidCertificate(CertificateError::Revoked) => {
+            "a certificate in the chain is revoked".to_owned()
+        }
+        // Quotes names from the peer's certificate, and tools print it without the log's escapes.
+        rustls::Error::InvalidCertificate(CertificateError::Other(reason)) => {
+            printable(&reason.to_string()).into_owned()
+        }
         rustls::Error::NoCertificatesPresented => {
             "a client certificate is required, and the peer presented none".to_owned()
         }
         rustls::Error::AlertReceived(alert @ (UnknownCA | BadCertificate | CertificateUnknown)) => {
             format!("the peer does not accept our certificate ({alert:?}); check its trust store")
         }
-        // May quote names from the peer's certificate.
-        other => other.to_string().replace(char::is_control, "?"),
+        other => other.to_string(),
     }
 }

@@ -6,6 +6,8 @@
 
 use sha1::{Digest, Sha1};
 
+use super::der::{OCTET_STRING, SEQUENCE, element};
+
 pub const MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 
 /// Hashed between the password and the file.
@@ -28,11 +30,16 @@ pub struct JksContents {
 }
 
 /// Parses a file. The error says what is wrong with it. As in Java, a file is read without a check
-/// of its digest if no password is given.
-pub fn read(file: &[u8], password: &str, key_password: &str) -> Result<JksContents, &'static str> {
+/// of its digest if no password is given. Without `key_password` the keys stay closed, and each
+/// key's own certificate counts as trusted.
+pub fn read(
+    file: &[u8],
+    password: &str,
+    key_password: Option<&str>,
+) -> Result<JksContents, &'static str> {
     const CUT: &str = "the key store is cut short";
-    let [password, key_password]: [Vec<u8>; 2] = [password, key_password]
-        .map(|password| password.encode_utf16().flat_map(u16::to_be_bytes).collect());
+    let utf16 = |text: &str| text.encode_utf16().flat_map(u16::to_be_bytes).collect::<Vec<u8>>();
+    let (password, key_password) = (utf16(password), key_password.map(utf16));
     let (body, digest) = file.split_last_chunk::<DIGEST_SIZE>().ok_or(CUT)?;
     let expected = Sha1::new().chain_update(&password).chain_update(WHITENER).chain_update(body);
     if !password.is_empty() && expected.finalize()[..] != digest[..] {
@@ -53,10 +60,13 @@ pub fn read(file: &[u8], password: &str, key_password: &str) -> Result<JksConten
             // A private key with its chain. Kind 2 is a trusted certificate.
             1 => {
                 let protected = bytes.long().ok_or(CUT)?;
-                let key = unprotect(protected, &key_password)?;
                 let count = bytes.count().ok_or(CUT)?;
                 let chain = (0..count).map(|_| bytes.certificate(version).map(<[u8]>::to_vec));
-                contents.keys.push((key, chain.collect::<Option<_>>().ok_or(CUT)?));
+                let chain: Vec<Vec<u8>> = chain.collect::<Option<_>>().ok_or(CUT)?;
+                match &key_password {
+                    Some(password) => contents.keys.push((unprotect(protected, password)?, chain)),
+                    None => contents.trusted.extend(chain.into_iter().next()),
+                }
             }
             2 => contents.trusted.push(bytes.certificate(version).ok_or(CUT)?.to_vec()),
             _ => return Err("the key store has an entry of a kind that is not known"),
@@ -69,10 +79,9 @@ pub fn read(file: &[u8], password: &str, key_password: &str) -> Result<JksConten
 /// digest, starting from a salt. A digest of the key follows it.
 fn unprotect(info: &[u8], password: &[u8]) -> Result<Vec<u8>, &'static str> {
     const MALFORMED: &str = "a key's protection is not Java's";
-    // DER: a SEQUENCE (0x30) of the algorithm, itself a SEQUENCE, and an OCTET STRING (0x04).
-    let (body, _) = element(info, 0x30).ok_or(MALFORMED)?;
-    let (algorithm, rest) = element(body, 0x30).ok_or(MALFORMED)?;
-    let (protected, _) = element(rest, 0x04).ok_or(MALFORMED)?;
+    let (body, _) = element(info, SEQUENCE).ok_or(MALFORMED)?;
+    let (algorithm, rest) = element(body, SEQUENCE).ok_or(MALFORMED)?;
+    let (protected, _) = element(rest, OCTET_STRING).ok_or(MALFORMED)?;
     if !algorithm.starts_with(&KEY_PROTECTOR) {
         return Err(MALFORMED);
     }
@@ -90,22 +99,6 @@ fn unprotect(info: &[u8], password: &[u8]) -> Result<Vec<u8>, &'static str> {
         return Err("a key in the key store has another password");
     }
     Ok(key)
-}
-
-/// The content of the DER element at the start, which must have this tag, and the rest after it.
-pub fn element(bytes: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
-    let (&first, rest) = bytes.split_first()?;
-    let (&length, rest) = rest.split_first()?;
-    let (length, rest) = if length < 0x80 {
-        (usize::from(length), rest)
-    } else {
-        let (digits, rest) = rest.split_at_checked(usize::from(length & 0x7f))?;
-        if digits.len() > 3 {
-            return None;
-        }
-        (digits.iter().fold(0, |sum, byte| sum << 8 | usize::from(*byte)), rest)
-    };
-    if first == tag { rest.split_at_checked(length) } else { None }
 }
 
 /// The bytes that have not been read yet.

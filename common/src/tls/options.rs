@@ -47,6 +47,8 @@ pub struct ReloadChecks {
     pub keeps_names: bool,
     /// The trust store accepts the key store, as servers that dial each other need.
     pub trusts_itself: bool,
+    /// The trust store accepts the certificate as that of a server, if it has accepted the old one.
+    pub keeps_trust: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -24,12 +24,14 @@ pub const STORE_KEYS: [&str; 10] = [
 ];
 
 /// The other keys that [`SslProperties`] reads, librdkafka's among them.
-pub const OTHER_KEYS: [&str; 9] = [
+pub const OTHER_KEYS: [&str; 11] = [
     "ssl.ca.location",
     "ssl.ca.pem",
     "ssl.certificate.location",
     "ssl.certificate.pem",
     "ssl.cipher.suites",
+    "ssl.crl",
+    "ssl.crl.location",
     "ssl.enabled.protocols",
     NAME_CHECK,
     "ssl.key.location",
@@ -92,7 +94,12 @@ impl SslProperties<'_> {
         let files = [LOCATION, "ssl.ca.location"].map(file);
         let texts = ["ssl.truststore.certificates", "ssl.ca.pem"].map(text);
         let sources = files.into_iter().chain(texts).flatten().collect();
-        Ok(self.store("ssl.truststore", only(LOCATION, sources)?))
+        let store = self.store("ssl.truststore", only(LOCATION, sources)?);
+        let lists = ["ssl.crl", "ssl.crl.location"].map(file).into_iter().flatten().collect();
+        let Some(StoreSource::File(lists)) = only("ssl.crl", lists)? else { return Ok(store) };
+        let store =
+            store.ok_or_else(|| TlsError::setting("ssl.crl", format!("needs {LOCATION}")))?;
+        Ok(Some(Store { revocation_lists: Some(lists), ..store }))
     }
 
     fn store(self, prefix: &str, source: Option<StoreSource>) -> Option<Store> {

@@ -57,8 +57,8 @@ pub fn check_successor(
     });
     match was.iter().find(|name| checks.keeps_names && !is.contains(name)) {
         Some(lost) => Err(format!(
-            "the certificate lacks {lost}, which the old one has; set ssl.allow.san.changes=true \
-             to allow it"
+            "the certificate lacks {lost}, which the old one has; restart to allow it, or on a \
+             broker's listener set ssl.allow.san.changes=true"
         )),
         None => Ok(()),
     }

@@ -1,29 +1,23 @@
 //! Verifies the signature with which a peer proves that it has the key of its certificate. rustls
-//! cannot read certificates of X.509 version 1, so their keys are taken out here.
+//! cannot read all certificates that `chain` accepts, so the key is taken out here.
 
 use tokio_rustls::rustls::client::danger::HandshakeSignatureValid;
-use tokio_rustls::rustls::crypto::{
-    WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
-    verify_tls13_signature_with_raw_key,
-};
+use tokio_rustls::rustls::crypto::verify_tls13_signature_with_raw_key;
 use tokio_rustls::rustls::pki_types::{CertificateDer, SubjectPublicKeyInfoDer};
 use tokio_rustls::rustls::{CertificateError, DigitallySignedStruct, Error};
 use webpki::RawPublicKeyEntity;
-use x509_parser::prelude::X509Version;
 
-use super::certificate::read;
+use super::certificate::{check_key, read};
+use super::curves::ALGORITHMS;
 
 pub fn verify_tls12(
     message: &[u8],
     certificate: &CertificateDer<'_>,
     signed: &DigitallySignedStruct,
-    algorithms: &WebPkiSupportedAlgorithms,
 ) -> Result<HandshakeSignatureValid, Error> {
-    let Some(key) = key_of_version_1(certificate)? else {
-        return verify_tls12_signature(message, certificate, signed, algorithms);
-    };
+    let key = key_of(certificate)?;
     let key = RawPublicKeyEntity::try_from(&key).map_err(|_| CertificateError::BadEncoding)?;
-    let known = algorithms.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
+    let known = ALGORITHMS.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
     let is_valid = known.is_some_and(|(_, known)| {
         known.iter().any(|one| key.verify_signature(*one, message, signed.signature()).is_ok())
     });
@@ -38,17 +32,12 @@ pub fn verify_tls13(
     message: &[u8],
     certificate: &CertificateDer<'_>,
     signed: &DigitallySignedStruct,
-    algorithms: &WebPkiSupportedAlgorithms,
 ) -> Result<HandshakeSignatureValid, Error> {
-    match key_of_version_1(certificate)? {
-        Some(key) => verify_tls13_signature_with_raw_key(message, &key, signed, algorithms),
-        None => verify_tls13_signature(message, certificate, signed, algorithms),
-    }
+    verify_tls13_signature_with_raw_key(message, &key_of(certificate)?, signed, &ALGORITHMS)
 }
 
-fn key_of_version_1<'a>(
-    certificate: &'a CertificateDer<'_>,
-) -> Result<Option<SubjectPublicKeyInfoDer<'a>>, Error> {
-    let read = read(certificate)?;
-    Ok((read.version() == X509Version::V1).then(|| read.tbs_certificate.subject_pki.raw.into()))
+fn key_of<'a>(certificate: &'a CertificateDer<'_>) -> Result<SubjectPublicKeyInfoDer<'a>, Error> {
+    let certificate = read(certificate)?;
+    check_key(&certificate)?;
+    Ok(certificate.tbs_certificate.subject_pki.raw.into())
 }

@@ -16,6 +16,8 @@ pub struct Store {
     /// The configured type, which must be `PEM`, `PKCS12` or `JKS`. The actual format is detected
     /// from the content.
     pub kind: Option<String>,
+    /// Of a trust store: the file that lists revoked certificates.
+    pub revocation_lists: Option<PathBuf>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,7 +38,8 @@ pub enum StoreSource {
 impl Store {
     /// A store without a password.
     pub fn new(source: StoreSource) -> Self {
-        Self { source, password: Secret::default(), key_password: None, kind: None }
+        let password = Secret::default();
+        Self { source, password, key_password: None, kind: None, revocation_lists: None }
     }
 
     /// A file without a password.
@@ -46,20 +49,28 @@ impl Store {
 
     /// The files to watch for a new certificate.
     pub(super) fn paths(&self) -> Vec<&Path> {
-        match &self.source {
+        let mut paths: Vec<&Path> = match &self.source {
             StoreSource::File(path) => vec![path],
             StoreSource::KeyAndChain { key, chain } => vec![key, chain],
             StoreSource::Inline { .. } => Vec::new(),
-        }
+        };
+        paths.extend(self.revocation_lists.as_deref());
+        paths
     }
+}
+
+/// A key may have been pasted where the name of its file belongs.
+fn shown(path: &Path) -> String {
+    let text = path.display().to_string();
+    if text.contains("-----BEGIN") { "PEM text in place of a file name".to_owned() } else { text }
 }
 
 impl fmt::Display for StoreSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::File(path) => path.display().fmt(f),
+            Self::File(path) => f.write_str(&shown(path)),
             Self::KeyAndChain { key, chain } => {
-                write!(f, "{} and {}", key.display(), chain.display())
+                write!(f, "{} and {}", shown(key), shown(chain))
             }
             Self::Inline { key, .. } => f.write_str(key),
         }

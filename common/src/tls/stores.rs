@@ -7,9 +7,12 @@ use std::sync::Arc;
 use p12_keystore::{KeyStore, KeyStoreEntry, Pkcs12ImportPolicy};
 use tokio_rustls::rustls::crypto::ring::sign::any_supported_type;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use tokio_rustls::rustls::sign::CertifiedKey;
+use tokio_rustls::rustls::sign::{CertifiedKey, SigningKey};
 
+use super::chain::Trust;
+use super::curves::P521Key;
 use super::error::TlsError;
+use super::revocation::Revocations;
 use super::store_source::{Store, StoreSource};
 use super::{certificate, jks, pem};
 
@@ -36,23 +39,37 @@ pub struct Contents {
 /// certificates of version 1.
 pub fn certified_key(store: &Store) -> Result<Arc<CertifiedKey>, TlsError> {
     let refused = |reason: &str| TlsError::store(store, reason);
-    let read = read(store).map_err(|reason| refused(&reason))?;
+    let key_password = store.key_password.as_ref().unwrap_or(&store.password).expose();
+    let read = read(store, Some(key_password)).map_err(|reason| refused(&reason))?;
     let (key, chain) = read.keys.into_iter().next().ok_or_else(|| refused("no key is in it"))?;
-    let key = any_supported_type(&key).map_err(|_| {
-        refused("the key is not supported; use RSA of 2048 to 4096 bits, P-256, P-384 or Ed25519")
+    let p521 = || P521Key::new(&key).map(|key| Arc::new(key) as Arc<dyn SigningKey>);
+    let key = any_supported_type(&key).ok().or_else(p521).ok_or_else(|| {
+        refused(
+            "the key is not supported; use RSA of 2048 to 4096 bits, P-256, P-384, P-521 or Ed25519",
+        )
     })?;
     let own = chain.first().ok_or_else(|| refused("the key has no certificate"))?;
-    let own = certificate::read(own).map_err(|_| refused("the certificate cannot be read"))?;
-    if key.public_key().is_some_and(|public| public.as_ref() != own.public_key().raw) {
-        return Err(refused("the key is not that of its certificate"));
+    certificate::read(own).map_err(|_| refused("the certificate cannot be read"))?;
+    let has_key = |one: &CertificateDer<'_>| {
+        let one = certificate::read(one);
+        one.is_ok_and(|one| key.public_key().is_none_or(|key| key.as_ref() == one.public_key().raw))
+    };
+    match chain.iter().position(has_key) {
+        Some(0) => Ok(Arc::new(CertifiedKey::new(chain, key))),
+        Some(index) => Err(refused(&format!(
+            "the key's own certificate is number {} in the chain, but must come first, followed by \
+             its issuers",
+            index + 1
+        ))),
+        None => Err(refused("the key is not that of its certificate")),
     }
-    Ok(Arc::new(CertifiedKey::new(chain, key)))
 }
 
-/// The certificates in a store that belong to no key and, as in Java, each key's own certificate:
-/// with a self-signed one, the same file is often key store and trust store.
-pub fn trusted(store: &Store) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let read = read(store).map_err(|reason| TlsError::store(store, reason))?;
+/// Reads a trust store and its revocation lists. The same file may be the key store: as in Kafka,
+/// no key is opened, all certificates of a PEM file count, and in the other formats each key's own
+/// certificate counts, but not the rest of its chain.
+pub fn trust(store: &Store) -> Result<Trust, TlsError> {
+    let read = read(store, None).map_err(|reason| TlsError::store(store, reason))?;
     let mut certificates = read.certificates;
     certificates.extend(read.keys.into_iter().filter_map(|(_, chain)| chain.into_iter().next()));
     if certificates.is_empty() {
@@ -60,7 +77,7 @@ pub fn trusted(store: &Store) -> Result<Vec<CertificateDer<'static>>, TlsError> 
                       has marked as trusted; a PEM file needs no mark)";
         return Err(TlsError::store(store, reason));
     }
-    Ok(certificates)
+    Trust::new(certificates, Revocations::of(store)?).map_err(|why| TlsError::store(store, why))
 }
 
 /// The file that `SSL_CERT_FILE` names, or else the operating system's.
@@ -71,8 +88,9 @@ pub fn system_roots() -> Result<Store, TlsError> {
     path.map(Store::file).ok_or_else(|| TlsError::setting("ssl.truststore.location", reason))
 }
 
-/// Reads a store. The error says what is wrong, without the password.
-pub fn read(store: &Store) -> Result<Contents, String> {
+/// Reads a store; without `key_password`, for its certificates. The error says what is wrong,
+/// without the password.
+pub fn read(store: &Store, key_password: Option<&str>) -> Result<Contents, String> {
     if let Some(kind) = &store.kind
         && !["PEM", "PKCS12", "P12", "PFX", "JKS"].contains(&kind.as_str())
     {
@@ -87,7 +105,6 @@ pub fn read(store: &Store) -> Result<Contents, String> {
         StoreSource::Inline { pem, .. } => pem.expose().as_bytes().to_vec(),
     };
     let password = store.password.expose();
-    let key_password = store.key_password.as_ref().unwrap_or(&store.password).expose();
     match bytes.as_slice() {
         [0xfe, 0xed, 0xfe, 0xed, ..] => of_jks(jks::read(&bytes, password, key_password)?),
         // JCEKS
@@ -100,7 +117,7 @@ pub fn read(store: &Store) -> Result<Contents, String> {
     }
 }
 
-fn read_file(path: &Path) -> Result<Vec<u8>, String> {
+pub fn read_file(path: &Path) -> Result<Vec<u8>, String> {
     let size = std::fs::metadata(path).map_err(|error| error.to_string())?.len();
     if size > FILE_SIZE_MAX {
         return Err(format!("it has {size} bytes, more than {FILE_SIZE_MAX}"));
@@ -139,7 +156,7 @@ fn of_pkcs12(bytes: &[u8], password: &str) -> Result<Contents, String> {
     Ok(contents)
 }
 
-fn of_pem(bytes: &[u8], key_password: &str) -> Result<Contents, String> {
+fn of_pem(bytes: &[u8], key_password: Option<&str>) -> Result<Contents, String> {
     let pem::PemContents { key, certificates } =
         pem::read(&String::from_utf8_lossy(bytes), key_password)?;
     match key {

@@ -1,17 +1,18 @@
 //! Handshakes between acceptors and connectors, with stores of every format.
 
+mod company;
+
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio_rustls::rustls::HandshakeKind;
-use tokio_rustls::rustls::crypto::ring;
-use tokio_rustls::rustls::pki_types::UnixTime;
-use tokio_rustls::rustls::server::danger::ClientCertVerifier;
+use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
+use tokio_rustls::rustls::{HandshakeKind, SignatureScheme};
 
+use super::chain::Trust;
+use super::extensions::Role;
 use super::properties::SslProperties;
-use super::verifier::Verifier;
+use super::revocation::Revocations;
 use super::*;
 use crate::config::Secret;
 
@@ -24,6 +25,10 @@ fn fixture(name: &str) -> PathBuf {
 
 fn store(name: &str, password: &str) -> Store {
     Store { password: Secret::new(password.to_owned()), ..Store::file(fixture(name)) }
+}
+
+fn first_certificate(name: &str) -> CertificateDer<'static> {
+    stores::read(&store(name, ""), None).unwrap().certificates.remove(0)
 }
 
 fn options(key: &str, trust: &str, client_auth: ClientAuth) -> AcceptorOptions {
@@ -118,7 +123,7 @@ async fn replaced_certificates_are_picked_up_and_bad_ones_are_not() {
         replace(&path, bad);
         let error = acceptor.reload().unwrap_err().to_string();
         assert!(error.contains(why), "{error}");
-        assert!(!acceptor.reload().unwrap(), "the error is reported once");
+        assert!(acceptor.reload().is_err(), "the same files are tried again");
         connect(&acceptor, &connector, "localhost").await.unwrap();
     }
 
@@ -139,7 +144,12 @@ fn a_replaced_certificate_must_pass_the_configured_checks() {
         replace(&path, name);
         acceptor.unwrap().reload().map_err(|error| error.to_string())
     };
-    let all = ReloadChecks { keeps_subject: true, keeps_names: true, trusts_itself: true };
+    let all = ReloadChecks {
+        keeps_subject: true,
+        keeps_names: true,
+        trusts_itself: true,
+        keeps_trust: true,
+    };
     assert_eq!(replaced_by("broker-renewed.pem", all), Ok(true));
     assert!(replaced_by("server.pem", all).unwrap_err().contains("ssl.allow.dn.changes"));
     let error = replaced_by("broker-without-address.pem", all).unwrap_err();
@@ -148,6 +158,9 @@ fn a_replaced_certificate_must_pass_the_configured_checks() {
     assert_eq!(replaced_by("server.pem", trust), Ok(true));
     assert!(replaced_by("forged.pem", trust).unwrap_err().contains("test handshake"));
     assert_eq!(replaced_by("forged.pem", ReloadChecks::default()), Ok(true));
+    let keeps = ReloadChecks { keeps_trust: true, ..ReloadChecks::default() };
+    assert_eq!(replaced_by("server.pem", keeps), Ok(true));
+    assert!(replaced_by("stranger.pem", keeps).unwrap_err().contains("no authority"));
 }
 
 #[tokio::test]
@@ -317,12 +330,11 @@ async fn certificates_of_version_1_are_believed_as_java_believes_them() {
 async fn a_certificate_that_stands_in_the_trust_store_is_believed() {
     let mut options = options("server.pem", "stranger.pem", ClientAuth::Need);
     assert!(shake(&options, Some("stranger.pem")).await.is_ok());
-    let own = stores::read(&store("stranger.pem", "")).unwrap().keys.remove(0).1.remove(0);
-    let verifier = Verifier::new(vec![own.clone()], true, &Arc::new(ring::default_provider()));
-    let verifier = verifier.unwrap();
-    assert!(verifier.verify_client_cert(&own, &[], UnixTime::now()).is_ok());
+    let own = first_certificate("stranger.pem");
+    let trust = Trust::new(vec![own.clone()], Revocations::default()).unwrap();
+    assert!(trust.verify(&own, &[], Role::Client, UnixTime::now()).is_ok());
     let future = UnixTime::since_unix_epoch(std::time::Duration::from_secs(1 << 40));
-    assert!(verifier.verify_client_cert(&own, &[], future).is_err(), "but not for ever");
+    assert!(trust.verify(&own, &[], Role::Client, future).is_err(), "but not for ever");
     options.trust_store = Some(store("ca.pem", ""));
     let refused = shake(&options, Some("stranger.pem")).await;
     assert!(refused.is_err(), "the name of an authority alone does not do");
@@ -330,11 +342,10 @@ async fn a_certificate_that_stands_in_the_trust_store_is_believed() {
 
 #[test]
 fn what_a_trusted_client_has_signed_is_not_believed() {
-    let own = |name| stores::read(&store(name, "")).unwrap().keys.remove(0).1.remove(0);
-    let authority = stores::read(&store("ca.pem", "")).unwrap().certificates.remove(0);
-    for trusted in [vec![own("client.pem")], vec![own("client.pem"), authority]] {
-        let verifier = Verifier::new(trusted, true, &Arc::new(ring::default_provider())).unwrap();
-        let verify = |name| verifier.verify_client_cert(&own(name), &[], UnixTime::now());
+    let own = first_certificate;
+    for trusted in [vec![own("client.pem")], vec![own("client.pem"), own("ca.pem")]] {
+        let trust = Trust::new(trusted, Revocations::default()).unwrap();
+        let verify = |name| trust.verify(&own(name), &[], Role::Client, UnixTime::now());
         assert!(verify("client.pem").is_ok());
         assert!(verify("forged.pem").is_err());
         assert!(verify("forged-v1.pem").is_err(), "nor what cannot be checked so well");
@@ -369,7 +380,7 @@ fn a_wrong_password_or_file_is_told_with_the_file() {
 
 #[test]
 fn a_damaged_java_store_is_refused_wherever_it_is_damaged() {
-    let read = |file: &[u8]| jks::read(file, "password", "password");
+    let read = |file: &[u8]| jks::read(file, "password", Some("password"));
     let good = std::fs::read(fixture("server.jks")).unwrap();
     assert!(read(&good).is_ok());
     for place in 0..good.len() {

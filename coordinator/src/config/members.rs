@@ -7,6 +7,7 @@
 //! With `peer.tls`, members present the certificate in `peer.tls.key.store` to each other and trust
 //! the authorities in `peer.tls.trust.store`, each with `.password` and `.type`. The defaults are
 //! the stores of the TLS port. A certificate must name its member's host as `members` has it.
+//! `peer.tls.crl` names revocation lists; the default is `tls.crl`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,14 +18,15 @@ use ottla_common::tls::Store;
 use ottla_common::types::MemberId;
 
 use super::mistakes::Mistakes;
-use super::zookeeper::store;
+use super::zookeeper::{path, store};
 
-pub const KEYS: [&str; 14] = [
+pub const KEYS: [&str; 15] = [
     "members",
     "peer.listen",
     "peer.key",
     "peer.auth",
     "peer.tls",
+    "peer.tls.crl",
     "peer.tls.key.store",
     "peer.tls.key.store.password",
     "peer.tls.key.store.type",
@@ -83,7 +85,8 @@ impl PeerStores {
             found.ok_or(ConfigError::Missing { key: own })
         };
         let (key_store, trust_store) = (either("tls.key.store")?, either("tls.trust.store")?);
-        Ok(Some(Self { key_store, trust_store }))
+        let revocation_lists = path(settings, "peer.tls.crl").or_else(|| path(settings, "tls.crl"));
+        Ok(Some(Self { key_store, trust_store: Store { revocation_lists, ..trust_store } }))
     }
 }
 

@@ -17,6 +17,7 @@
 //! | `tls.key.store`, `.password`, `.type` | | key and certificates of this member |
 //! | `tls.trust.store`, `.password`, `.type` | | authorities for client certificates |
 //! | `tls.client.auth` | `need` | client certificates: `need`, `want` or `none` |
+//! | `tls.crl` | | file with revocation lists of the trust store's authorities |
 //!
 //! `zookeeper.require.sasl` also affects Ottla's native protocol, which shares the port and would
 //! otherwise bypass SASL. Its clients must authenticate with `super.digest` or one of
@@ -28,17 +29,18 @@
 //! `x509` if there is a TLS port.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
 use ottla_common::config::{ConfigError, Secret, Settings};
 use ottla_common::coordination::protocol::NODE_DATA_SIZE_MAX;
 use ottla_common::text::read_text;
-use ottla_common::tls::{AcceptorOptions, ClientAuth, Store};
+use ottla_common::tls::{AcceptorOptions, ClientAuth, ReloadChecks, Store};
 
 use super::jaas;
 use super::mistakes::Mistakes;
 use crate::limits::{NODE_DATA_SIZE_CEILING, ZOOKEEPER_MESSAGE_SIZE_MAX, ZOOKEEPER_MESSAGE_SIZES};
 
-pub const KEYS: [&str; 19] = [
+pub const KEYS: [&str; 20] = [
     "zookeeper.four.letter.words",
     "zookeeper.message.size.max",
     "zookeeper.read.only",
@@ -58,6 +60,7 @@ pub const KEYS: [&str; 19] = [
     "tls.trust.store.password",
     "tls.trust.store.type",
     "tls.client.auth",
+    "tls.crl",
 ];
 
 /// The options that affect only ZooKeeper's protocol. See the module's table.
@@ -162,6 +165,13 @@ impl TlsOptions {
         AcceptorOptions {
             trust_store: self.trust_store.clone(),
             client_auth: self.client_auth,
+            // A certificate that brokers refuse would cut them off. The trust store may be only for
+            // clients, so it judges a new certificate only if it has accepted the old one.
+            reload_checks: ReloadChecks {
+                keeps_names: true,
+                keeps_trust: true,
+                ..ReloadChecks::default()
+            },
             ..AcceptorOptions::new(self.key_store.clone())
         }
     }
@@ -175,7 +185,10 @@ impl TlsOptions {
         if key_store.is_none() {
             mistakes.add(missing("tls.key.store"));
         }
+        let revocation_lists = path(settings, "tls.crl");
+        let needs_trust = revocation_lists.is_some();
         let trust_store = store(settings, "tls.trust.store");
+        let trust_store = trust_store.map(|store| Store { revocation_lists, ..store });
         let client_auth = settings.read("tls.client.auth", ClientAuth::Need, |text| {
             match text.to_ascii_lowercase().as_str() {
                 "need" => Ok(ClientAuth::Need),
@@ -186,13 +199,18 @@ impl TlsOptions {
         });
         // `None` for an invalid value, so that it does not also cause a trust store error.
         let client_auth = mistakes.or(client_auth, ClientAuth::None);
-        if client_auth != ClientAuth::None && trust_store.is_none() {
+        if (needs_trust || client_auth != ClientAuth::None) && trust_store.is_none() {
             mistakes.add(missing("tls.trust.store"));
         }
         mistakes.check()?;
         let listen = listen.value.clone();
         Ok(key_store.map(|key_store| Self { listen, key_store, trust_store, client_auth }))
     }
+}
+
+/// An empty value counts as none.
+pub(super) fn path(settings: &Settings, key: &str) -> Option<PathBuf> {
+    settings.get(key).filter(|setting| !setting.value.is_empty()).map(|s| PathBuf::from(&s.value))
 }
 
 /// The store that `key`, `key.password` and `key.type` describe.

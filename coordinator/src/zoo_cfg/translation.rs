@@ -107,6 +107,7 @@ impl Translation {
     /// operator has closed.
     fn check_what_cannot_be(&mut self) {
         let has_peer_key = self.given.get("ottla.peer.key").is_some();
+        let has_lists = self.given.get("ottla.tls.crl").is_some();
         let mut only = |key: &str, allowed: &[&str], reason: &str| {
             let checked = self.given.read(key, (), |text| {
                 let is_allowed = allowed.iter().any(|value| value.eq_ignore_ascii_case(text));
@@ -114,7 +115,10 @@ impl Translation {
             });
             self.mistakes.or_default(checked);
         };
-        only("ssl.crl", &["false"], "expected false: revocation lists are not read");
+        if !has_lists {
+            let lists = "expected false, or ottla.tls.crl, a file with the revocation lists";
+            only("ssl.crl", &["false"], lists);
+        }
         only("ssl.ocsp", &["false"], "expected false: OCSP is not asked");
         only("ssl.authProvider", &["x509"], "expected x509");
         let names = "expected false: clients are known by their certificates, not their names";

@@ -13,8 +13,9 @@ use ottla_common::coordination::protocol::CreateMode::{
 use ottla_common::coordination::protocol::{Acl, CreateMode, Op, Request};
 use ottla_common::shutdown::Shutdown;
 use ottla_coordinator::server::{Config, Server};
+use ottla_coordinator::tree::acl::digest_identity;
 use ottla_tests::ports::free_port;
-use ottla_tests::process::{ottla_binary, run};
+use ottla_tests::process::{ottla_binary, printed, run};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -235,4 +236,39 @@ async fn a_coordinator_without_a_majority_can_be_copied() {
     assert_eq!(copy.data("/kept").await.as_deref(), Some("here"));
     copy.stop().await;
     last.finish(TIMEOUT).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_copy_may_require_tls_and_a_login() {
+    let source = Coordinator::start().await;
+    source.create("/app", "value", Persistent).await;
+    let (dir, shutdown) = (tempfile::tempdir().unwrap(), Shutdown::new());
+    let fixtures = concat!(env!("CARGO_MANIFEST_DIR"), "/../common/src/tls/fixtures");
+    let server = format!(
+        "data.dir={}\nlisten=\ntls.listen=127.0.0.1:0\ntls.key.store={fixtures}/broker.pem\n\
+         tls.client.auth=none\nauth.required=digest\nsuper.digest={}",
+        dir.path().join("data").display(),
+        digest_identity(b"admin:secret").unwrap().id
+    );
+    let mut settings = Settings::new();
+    settings.add_properties("test", &server).unwrap();
+    let config = Config::from_settings(&settings).unwrap();
+    let address = Server::start(config, shutdown.clone()).await.unwrap().client_address;
+    let login = dir.path().join("client.properties");
+    let properties = format!(
+        "coordinator.connect={address}\ncoordinator.ssl.enable=true\n\
+         coordinator.ssl.truststore.location={fixtures}/ca.pem\n\
+         coordinator.user=admin\ncoordinator.password=${{env:PASSWORD}}\nconfig.providers=env"
+    );
+    std::fs::write(&login, properties).unwrap();
+    let ottla = async |words: &[&str]| {
+        let mut command = Command::new(ottla_binary().unwrap());
+        command.arg("coordinator").args(words).arg("--command-config").arg(&login);
+        command.env("PASSWORD", "secret");
+        printed(&tokio::task::spawn_blocking(move || run(command, "")).await.unwrap().unwrap())
+    };
+    ottla(&["import", "--zookeeper", &source.address.to_string()]).await.unwrap();
+    assert_eq!(ottla(&["get", "/app"]).await.unwrap().trim(), "value");
+    shutdown.finish(TIMEOUT).await;
+    source.stop().await;
 }

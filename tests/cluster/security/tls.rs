@@ -10,6 +10,7 @@ use ottla_client::consumer::{Consumer, ConsumerOptions, Position};
 use ottla_client::producer::{Producer, ProducerOptions, ProducerRecord};
 use ottla_common::config::Settings;
 use ottla_common::kafka_client::{ClientError, ClientOptions, ClientSecurity, Connection};
+use ottla_common::tls::{Connector, ConnectorOptions, Store};
 use ottla_common::types::BrokerId;
 use ottla_protocol::records::RecordLimits;
 use ottla_tests::brokers::Brokers;
@@ -172,5 +173,30 @@ async fn the_metrics_say_when_the_certificate_expires() {
         page.lines().find_map(|line| line.strip_prefix(name)?.parse().ok()).unwrap();
     let now_s = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs_f64();
     assert!((1.7e9..now_s).contains(&expiry_s), "{expiry_s}");
+    brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn health_tells_over_https_why_a_new_certificate_is_refused() {
+    let folder = tempfile::tempdir().unwrap();
+    let (path, own) = (folder.path().join("broker.pem"), fixture("server.pem"));
+    replace(&path, "broker.pem");
+    let http = [("http.listen", "127.0.0.1:0"), ("http.ssl.keystore.location", &own)];
+    let brokers = start(1, path.to_str().unwrap(), &http).await;
+    let trust_store = Some(Store::file(fixture("ca.pem")));
+    let tls = Connector::new(&ConnectorOptions { trust_store, ..Default::default() }).unwrap();
+    replace(&path, "broker-expired.pem");
+    let (deadline, mut page) = (Instant::now() + TIMEOUT, String::new());
+    while !page.contains("warning: listener SSL cannot use the new certificates") {
+        assert!(Instant::now() < deadline, "{page}");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        let socket = TcpStream::connect(brokers.broker(1).http_address.unwrap()).await.unwrap();
+        let mut https = tls.connect("localhost", socket).await.unwrap();
+        https.write_all(b"GET /health HTTP/1.0\r\n\r\n").await.unwrap();
+        https.flush().await.unwrap();
+        page.clear();
+        https.read_to_string(&mut page).await.unwrap();
+    }
+    assert!(page.contains(" 200 OK") && page.contains("has expired"), "{page}");
     brokers.stop().await;
 }

@@ -6,7 +6,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use ottla_common::cluster_tree::Endpoint;
-use ottla_common::config::{ConfigError, Settings, Source};
+use ottla_common::config::{ConfigError, Settings, Source, providers};
 use ottla_common::types::BrokerId;
 
 use super::keys::{self, Value};
@@ -211,6 +211,7 @@ impl BrokerConfig {
     /// and their places (file and line, variable or flag), so that they can be fixed together.
     pub fn from_settings(settings: &Settings) -> Result<Self, ConfigError> {
         let mut settings = settings.clone();
+        providers::fill_in(&mut settings)?;
         // A flag overrides a file even if they use different names for one setting.
         nearest::keep_nearest(&mut settings);
         let mut no_effect = NoEffect::default();

@@ -2,7 +2,9 @@
 //! name. The rules are `RULE:pattern/replacement/[L|U]` and `DEFAULT`, separated by commas. The
 //! first rule whose pattern matches the whole subject decides.
 
-use regex::{Captures, Regex};
+use fancy_regex::{Captures, Regex};
+
+use super::java_pattern;
 
 #[derive(Clone, Debug)]
 pub struct PrincipalMapping {
@@ -53,19 +55,21 @@ impl PrincipalMapping {
         Ok(Self { text: text.to_owned(), rules })
     }
 
-    /// The user name; `None` if no rule matches.
+    /// The user name; `None` if no rule matches, or if one needs too many steps to tell.
     pub fn apply(&self, subject: &str) -> Option<String> {
-        self.rules.iter().find_map(|rule| match rule {
-            Rule::Default => Some(subject.to_owned()),
-            Rule::Replace { pattern, replacement, case } => {
-                let name = expand(replacement, &pattern.captures(subject)?);
-                Some(match case {
-                    Case::Kept => name,
-                    Case::Lower => name.to_lowercase(),
-                    Case::Upper => name.to_uppercase(),
-                })
-            }
-        })
+        for rule in &self.rules {
+            let Rule::Replace { pattern, replacement, case } = rule else {
+                return Some(subject.to_owned());
+            };
+            let Some(groups) = pattern.captures(subject).ok()? else { continue };
+            let name = expand(replacement, &groups);
+            return Some(match case {
+                Case::Kept => name,
+                Case::Lower => name.to_lowercase(),
+                Case::Upper => name.to_uppercase(),
+            });
+        }
+        None
     }
 }
 
@@ -86,12 +90,13 @@ fn parse_rule(text: &str) -> Result<(Rule, &str), String> {
         Some(("U", rest)) => (Case::Upper, rest),
         _ => (Case::Kept, rest),
     };
+    let own = java_pattern::translate(pattern);
     // Compiled alone first: unbalanced parentheses could escape the anchors.
-    let whole = Regex::new(pattern).and_then(|_| Regex::new(&format!(r"\A(?:{pattern})\z")));
-    let pattern = whole.map_err(|error| {
-        let error = error.to_string();
-        format!("cannot use the pattern {pattern:?}: {}", error.lines().last().unwrap_or_default())
-    })?;
+    let whole = match Regex::new(&own) {
+        Ok(_) => Regex::new(&format!(r"\A(?:{own})\z")),
+        refused => refused,
+    };
+    let pattern = whole.map_err(|error| format!("cannot use the pattern {pattern:?}: {error}"))?;
     Ok((Rule::Replace { pattern, replacement: replacement.to_owned(), case }, rest))
 }
 
@@ -106,7 +111,7 @@ fn split_at_slash(text: &str) -> Option<(&str, &str)> {
 }
 
 /// Fills in `$1` and `${name}` as Java does. A number without a group stays as it is.
-fn expand(replacement: &str, groups: &Captures<'_>) -> String {
+fn expand(replacement: &str, groups: &Captures<'_, str>) -> String {
     let mut name = String::new();
     let mut chars = replacement.chars();
     while let Some(c) = chars.next() {
@@ -127,7 +132,7 @@ fn expand(replacement: &str, groups: &Captures<'_>) -> String {
 
 /// The value of the group that is named at the start of `text`, and the text after its name. A
 /// number takes the most digits that name a group: with one group, `$12` is `$1` followed by `2`.
-fn group<'a>(text: &'a str, groups: &Captures<'a>) -> Option<(&'a str, &'a str)> {
+fn group<'a>(text: &'a str, groups: &Captures<'a, str>) -> Option<(&'a str, &'a str)> {
     if let Some((name, rest)) = text.strip_prefix('{').and_then(|text| text.split_once('}')) {
         return Some((groups.name(name).map_or("", |found| found.as_str()), rest));
     }
@@ -168,6 +173,28 @@ mod tests {
             (r"RULE:CN=(z)?.*/[$1]$0/", "[]CN=a/b"),
         ] {
             assert_eq!(apply(rule, "CN=a/b").unwrap(), name, "{rule}");
+        }
+    }
+
+    #[test]
+    fn patterns_follow_java() {
+        for (pattern, subject, name) in [
+            (r"^CN=([\w-.]+).*$", "CN=a-b.c,O=x", Some("a-b.c")),
+            (r"CN=([\d-z]+)", "CN=m", None),
+            (r"^CN=(\p{Alnum}+).*$", "CN=ab1\u{e9}", Some("ab1")),
+            (r"CN=([\p{Lower}-_]+)\P{Alpha}", "CN=a-_b1", Some("a-_b")),
+            (r"^CN=(\p{L}+).*$", "CN=Ren\u{e9}1", Some("Ren\u{e9}")),
+            (r"^(?!.*OU=Test)CN=([^,]+).*$", "CN=a,OU=Live", Some("a")),
+            (r"^(?!.*OU=Test)CN=([^,]+).*$", "CN=a,OU=Test", None),
+            (r".*(?<=CN=)([^,]++).*", "O=x,CN=a,C=DE", Some("a")),
+            (r"CN=(\Qa.b\E)", "CN=a-b", None),
+            (r"CN\=\<(\Qa.b\E)\>", "CN=<a.b>", Some("a.b")),
+        ] {
+            assert_eq!(
+                apply(&format!("RULE:{pattern}/$1/"), subject).as_deref(),
+                name,
+                "{pattern}"
+            );
         }
     }
 

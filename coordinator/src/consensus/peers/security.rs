@@ -2,9 +2,7 @@
 //! where there is neither.
 
 use ottla_common::protected_mode::PeerGuard;
-use ottla_common::tls::{
-    Acceptor, AcceptorOptions, ClientAuth, Connector, ConnectorOptions, TlsError,
-};
+use ottla_common::tls::{Acceptor, AcceptorOptions, ClientAuth, Connector, ReloadChecks, TlsError};
 
 use crate::config::members::PeerStores;
 
@@ -27,13 +25,15 @@ impl PeerTls {
         let acceptor = Acceptor::new(&AcceptorOptions {
             trust_store: Some(stores.trust_store.clone()),
             client_auth: ClientAuth::Need,
+            // Members that refuse each other's certificates would lose their majority.
+            reload_checks: ReloadChecks {
+                keeps_names: true,
+                trusts_itself: true,
+                ..ReloadChecks::default()
+            },
             ..AcceptorOptions::new(stores.key_store.clone())
         })?;
-        let connector = Connector::new(&ConnectorOptions {
-            trust_store: Some(stores.trust_store.clone()),
-            key_store: Some(stores.key_store.clone()),
-            ..ConnectorOptions::default()
-        })?;
+        let connector = acceptor.connector(true)?;
         Ok(Self { acceptor, connector })
     }
 }

@@ -28,6 +28,7 @@ pub struct Exposition {
     snapshots: Durations,
     leader_changes: u64,
     disk_free_bytes: Option<u64>,
+    certificate_expiry_s: Option<i64>,
     requests: Vec<(RequestKind, Durations)>,
     zookeeper: ZooKeeperNames,
 }
@@ -45,6 +46,7 @@ impl Exposition {
             snapshots: metrics.snapshots.get(),
             leader_changes: metrics.leader_changes.get(),
             disk_free_bytes: disk.free_bytes(),
+            certificate_expiry_s: metrics.certificates.expiry_s(),
             requests: requests.into(),
             // The metrics that ZooKeeper's four-letter word `mntr` reports.
             zookeeper: ZooKeeperNames(front_ends.words().figures()),
@@ -115,7 +117,12 @@ impl Exposition {
 impl Collector for Exposition {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         let free = |bytes| ("disk_free_bytes", "Free space for the data folder", bytes as f64);
-        for (name, help, value) in self.gauges().into_iter().chain(self.disk_free_bytes.map(free)) {
+        let expiry = self.certificate_expiry_s.map(|expiry_s| {
+            let help = "When the first of the ports' certificates expires, as Unix time";
+            ("tls_certificate_expiry_timestamp_seconds", help, expiry_s as f64)
+        });
+        let optional = self.disk_free_bytes.map(free).into_iter().chain(expiry);
+        for (name, help, value) in self.gauges().into_iter().chain(optional) {
             encoder.encode_descriptor(name, help, None, MetricType::Gauge)?.encode_gauge(&value)?;
         }
         let counter = MetricType::Counter;

@@ -1,10 +1,12 @@
 //! The HTTP pages for monitoring.
 
 use ottla_common::coordination::protocol::CreateMode;
+use ottla_common::tls::{ClientAuth, Store};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::raw::TestMember;
+use crate::config::zookeeper::TlsOptions;
 
 async fn ask(member: &TestMember, request: &str) -> String {
     let address = member.server.http_address.unwrap();
@@ -109,4 +111,42 @@ async fn what_is_asked_wrongly_is_told_so() {
     assert!(posted.starts_with("HTTP/1.1 405"), "{posted}");
     assert!(ask(&member, "\0\0\0\0\r\n\r\n").await.starts_with("HTTP/1.1 400"));
     assert!(TestMember::start().await.server.http_address.is_none(), "off unless it is set");
+}
+
+#[tokio::test]
+async fn a_member_tells_when_its_certificate_expires_and_why_it_refuses_a_new_one() {
+    let fixtures =
+        std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../common/src/tls/fixtures");
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("server.pem");
+    let replace = |name: &str| {
+        std::fs::copy(fixtures.join(name), folder.path().join("aside")).unwrap();
+        std::fs::rename(folder.path().join("aside"), &path).unwrap();
+    };
+    replace("client.pem");
+    let member = TestMember::start_with(|config| {
+        config.http_listen = Some("127.0.0.1:0".to_owned());
+        config.tls = Some(TlsOptions {
+            listen: "127.0.0.1:0".to_owned(),
+            key_store: Store::file(&path),
+            trust_store: Some(Store::file(fixtures.join("ca.pem"))),
+            client_auth: ClientAuth::None,
+        });
+    })
+    .await;
+    let name = "ottla_coordinator_tls_certificate_expiry_timestamp_seconds";
+    assert!(figure(&get(&member, "/metrics").await, name) > 4e9);
+    let health_ends_with = async |end: &str| {
+        let waiting = async {
+            while !get(&member, "/health").await.ends_with(end) {
+                tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+            }
+        };
+        tokio::time::timeout(std::time::Duration::from_secs(60), waiting).await.unwrap();
+    };
+    replace("stranger.pem");
+    health_ends_with("no authority in the trust store has signed the peer's certificate\n").await;
+    assert!(get(&member, "/health").await.starts_with("HTTP/1.1 200 OK\r\n"));
+    replace("server.pem");
+    health_ends_with("\nok\n").await;
 }

@@ -3,7 +3,6 @@
 //! Results go to standard output, everything else to standard error. A closed pipe
 //! (`ottla consume … | head`) ends the command without an error.
 
-use std::borrow::Cow;
 use std::fmt::Display;
 use std::io::{self, BufRead, IsTerminal, Write};
 use std::process::ExitCode;
@@ -11,6 +10,7 @@ use std::process::ExitCode;
 use comfy_table::{ContentArrangement, Table, presets};
 use ottla_client::operations::OperationError;
 use ottla_common::kafka_client::ClientError;
+pub use ottla_common::text::printable;
 use ottla_common::types::BrokerId;
 use ottla_protocol::error_code::ErrorCode;
 use serde::Serialize;
@@ -114,15 +114,6 @@ fn cell_text(value: &serde_json::Value) -> String {
         }
         other => other.to_string(),
     }
-}
-
-/// Escapes control characters, so that a name cannot forge lines or command the terminal.
-pub fn printable(text: &str) -> Cow<'_, str> {
-    if !text.contains(char::is_control) {
-        return text.into();
-    }
-    let escaped = |c: char| if c.is_control() { c.escape_debug().to_string() } else { c.into() };
-    text.chars().map(escaped).collect()
 }
 
 /// The failed request behind an error, if there is one.

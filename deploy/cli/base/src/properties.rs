@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use ottla_client::cluster::ClusterOptions;
-use ottla_common::config::{Settings, Source};
+use ottla_common::config::{Settings, Source, providers};
 use ottla_common::kafka_client::ClientSecurity;
 use ottla_common::tls::properties::{OTHER_KEYS, STORE_KEYS};
 
@@ -44,12 +44,15 @@ impl Properties {
         }
         for text in texts {
             let Some((key, value)) = text.split_once('=') else {
-                return Err(misuse(format!("expected key=value, not {text:?}")));
+                // The text is left out: it may be a secret with the wrong separator.
+                return Err(misuse("a property flag needs the form key=value"));
             };
             // The value is not trimmed: that of `key.separator`, for example, may be white space.
             let (key, value) = (key.trim().to_owned(), value.to_owned());
             settings.set(key, value, Source::Flag, "a property flag".to_owned());
         }
+        providers::fill_in(&mut settings)?;
+        settings.retain(|key, _| key != providers::KEY);
         Ok(Self(settings))
     }
 
@@ -119,6 +122,14 @@ mod tests {
         assert_eq!(Properties::new(None, &texts).unwrap().unused(&[]).len(), 2);
         texts.push("security.protocol=ssl".to_owned());
         assert_eq!(Properties::new(None, &texts).unwrap().unused(&[]), ["sasl.username"]);
+    }
+
+    #[test]
+    fn a_provider_fills_in_a_value() {
+        let texts = ["config.providers=env", "client.id=${env:CARGO_PKG_NAME}"].map(str::to_owned);
+        let properties = Properties::new(None, &texts).unwrap();
+        assert_eq!(properties.text("client.id", ""), env!("CARGO_PKG_NAME"));
+        assert_eq!(properties.unused(&[]), [""; 0]);
     }
 
     #[test]

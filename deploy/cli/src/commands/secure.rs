@@ -6,6 +6,7 @@ mod folder;
 mod host;
 mod init;
 mod local;
+mod separate;
 mod texts;
 
 use std::net::IpAddr;
@@ -170,6 +171,18 @@ fn name_text(name: &GeneralName<'_>) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn nothing_is_issued_with_the_key_of_another_authority() {
+        let dir = tempfile::tempdir().unwrap();
+        let folder = SecureFolder::new(dir.path()).unwrap();
+        folder.create_authority().unwrap();
+        let other = authority::Authority::generate().unwrap();
+        replace(&folder.file(folder::CA_KEY), &other.key_pem()).unwrap();
+        let flags = CommonFlags { dir: dir.path().to_owned(), days: 30 };
+        let error = renew(&flags, &[]).err().unwrap().to_string();
+        assert!(error.contains("ca.key is not the key of"), "{error}");
+    }
 
     #[test]
     fn a_renewed_certificate_keeps_its_names_and_gets_a_new_key() {

@@ -11,11 +11,6 @@ use ottla_common::scram::{self, ScramCredential, ScramMechanism};
 use super::{BrokerLayers, Overrides, Problem, Read, keys};
 use crate::config::listeners::{ListenerKeys, protocol_of};
 
-const PROVIDERS: &str = "config.providers";
-
-/// The keys whose values let somebody log in. The first may have a listener's prefix.
-const SECRET_KEYS: [&str; 3] = ["sasl.jaas.config", "delegation.token.secret.key", INITIAL_USERS];
-
 /// The keys that each SASL listener reads, with or without its prefix.
 pub const SASL_LISTENER_KEYS: [&str; 17] = [
     "connection.failed.authentication.delay.ms",
@@ -144,9 +139,6 @@ impl SaslConfig {
         let none = Overrides::new();
         let layers = BrokerLayers { own: &none, all: &none, file: read.layers.file };
         let with_sasl = endpoints.iter().filter(|end| protocol_of(end).has_sasl());
-        if with_sasl.clone().next().is_some() {
-            read.checked(check_no_variables(&read.text(PROVIDERS), read.layers.file));
-        }
         let listeners = with_sasl.filter_map(|end| {
             let keys = ListenerKeys { layers: &layers, listener: &end.listener };
             let config = read.checked(Lookup { keys, mechanism: None }.listener().map(Some))?;
@@ -164,21 +156,6 @@ impl SaslConfig {
             initial_users: read.checked(users.map_err(|why| Problem::new(INITIAL_USERS, why))),
         }
     }
-}
-
-/// Refuses a secret with a variable of a config provider, such as `${env:PASSWORD}`. Variables are
-/// not replaced, so their text would be the secret, known to all who have seen the template.
-fn check_no_variables(providers: &str, settings: &Overrides) -> Result<(), Problem> {
-    let providers = providers.split(',').map(str::trim).filter(|name| !name.is_empty());
-    let variables: Vec<String> = providers.map(|name| format!("${{{name}:")).collect();
-    let is_secret = |key: &str| SECRET_KEYS.iter().any(|secret| key.ends_with(secret));
-    for (key, value) in settings.iter().filter(|(key, _)| is_secret(key)) {
-        if variables.iter().any(|variable| value.contains(variable)) {
-            let reason = format!("variables are not replaced; write the secret itself into {key}");
-            return Err(Problem::new(PROVIDERS, reason));
-        }
-    }
-    Ok(())
 }
 
 /// Looks up keys for a listener and, if set, one of its mechanisms.
@@ -437,10 +414,12 @@ mod tests {
     #[test]
     fn a_variable_of_a_config_provider_does_not_become_a_password() {
         let jaas = format!("{} required user_a=\"${{env:hush}}\";", jaas::PLAIN_MODULE);
-        let with = |names| config(&[(MECHANISMS, "PLAIN"), (JAAS, &jaas), (PROVIDERS, names)]);
-        let refusal = with("file, env").unwrap_err();
-        assert!(refusal.contains(JAAS) && !refusal.contains("hush"), "{refusal}");
-        assert!(with("file").is_ok(), "Kafka would not replace it either");
+        let with =
+            |names| config(&[(MECHANISMS, "PLAIN"), (JAAS, &jaas), ("config.providers", names)]);
+        for (names, reason) in [("file, env", "is not set"), ("file", "add env")] {
+            let refusal = with(names).unwrap_err();
+            assert!(refusal.contains(JAAS) && refusal.contains(reason), "{refusal}");
+        }
     }
 
     #[test]

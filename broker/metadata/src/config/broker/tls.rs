@@ -83,6 +83,7 @@ fn of_listener(
         keeps_subject: !is_true("ssl.allow.dn.changes"),
         keeps_names: !is_true("ssl.allow.san.changes"),
         trusts_itself: is_inter_broker && options.trust_store.is_some(),
+        keeps_trust: false,
     };
     let principal_mapping = PrincipalMapping::parse(keys.text(RULES).unwrap_or_default());
     Ok(TlsConfig {
@@ -155,6 +156,21 @@ mod tests {
         assert_eq!(outside.key_store.source.to_string(), "own");
         assert_eq!([inside.client_auth, outside.client_auth], [ClientAuth::Need, ClientAuth::None]);
         assert!(inside.reload_checks.trusts_itself && !outside.reload_checks.trusts_itself);
+    }
+
+    #[test]
+    fn a_listener_has_its_own_revocation_lists_and_a_password_from_a_provider() {
+        let config = config(
+            "ssl.keystore.location=k ssl.truststore.location=ca listener.name.out.ssl.crl=list \
+             config.providers=env ssl.keystore.password=${env:CARGO_PKG_NAME} \
+             config.providers.env.param.allowlist.pattern=CARGO_.*",
+        );
+        let config = config.unwrap();
+        assert_eq!(config.warnings, [""; 0]);
+        let [inside, outside] = ["IN", "OUT"].map(|name| &config.tls[name].acceptor);
+        let lists = [inside, outside].map(|one| one.trust_store.clone().unwrap().revocation_lists);
+        assert_eq!(lists, [None, Some("list".into())]);
+        assert_eq!(inside.key_store.password.expose(), env!("CARGO_PKG_NAME"));
     }
 
     #[test]

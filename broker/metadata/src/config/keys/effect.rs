@@ -49,7 +49,7 @@ pub const METRICS: Effect = Ignored("metrics are served over HTTP (http.listen),
 pub const OTHER_BROKERS: Effect =
     Ignored("requests to other brokers wait for replica.socket.timeout.ms");
 pub const PROVIDERS: Effect =
-    Ignored("Ottla loads no Java classes, so variables in values are not replaced");
+    Ignored("only the class and the allow list of an env, file or directory provider count");
 pub const PURGATORY: Effect = Ignored("finished requests leave the waiting lists at once");
 pub const RELEASED_ONLY: Effect = Ignored("only released versions are offered");
 pub const SCOPES: Effect = Ignored("ACLs name the subject of an OAuth token, not its scope");

@@ -34,6 +34,8 @@ config_keys! {
         "Password of coordinator.user.";
     Boolean "coordinator.set.acl" = "true", Any, ReadOnly, Works:
         "Whether a broker with a password or certificate protects the znodes with ACLs.";
+    String "coordinator.ssl.crl" = null, Any, ReadOnly, Works:
+        "File with revocation lists for the coordinators' certificates.";
     Boolean "coordinator.ssl.enable" = "false", Any, ReadOnly, Works:
         "Whether connections to the coordinators use TLS.";
     Password "coordinator.ssl.key.password" = null, Any, ReadOnly, Works:
@@ -54,10 +56,18 @@ config_keys! {
         "Name with which brokers log in to the coordinators, the same for all of them.";
     Password "http.auth.token" = null, Any, ReadOnly, Works:
         "Bearer token or basic password for /metrics and the details of /health and /ready.";
+    Password "http.ssl.key.password" = null, Any, ReadOnly, Works:
+        "Password of the key, if it is not that of its store.";
+    String "http.ssl.keystore.location" = null, Any, ReadOnly, Works:
+        "File with a key and a certificate; with it, http.listen speaks only HTTPS.";
+    Password "http.ssl.keystore.password" = null, Any, ReadOnly, Works:
+        "Password of that file.";
     List "insecure.listeners" = null, Any, ReadOnly, Works:
         "Listeners without a login that serve other machines too, by name; HTTP is http.listen.";
     Password "sasl.scram.initial.users" = null, Any, ReadOnly, Works:
         "Users made at startup while none exist, each as SCRAM-SHA-512=[name=N,password=P].";
+    String "ssl.crl" = null, Any, ReadOnly, Works:
+        "File with revocation lists of the trust store's authorities; reloaded when it changes.";
 }
 
 config_keys! {

@@ -13,8 +13,8 @@ config_keys! {
 
     String "authorizer.class.name" = "", Any, ReadOnly, Works:
         "Kafka's StandardAuthorizer or AclAuthorizer enforces ACLs; empty allows everything.";
-    List "config.providers" = "", Any, ClusterWide, PROVIDERS:
-        "Names of providers that fill in variables in config values.";
+    List "config.providers" = "", Any, ClusterWide, Works:
+        "Providers that fill in variables in the values of the file: env, file, directory.";
     Int "connection.failed.authentication.delay.ms" = "100", AtLeast(0), ReadOnly, Works:
         "Wait before a connection is closed whose authentication failed, against guessing.";
     Long "connections.max.reauth.ms" = "0", Any, ReadOnly, Works:

@@ -22,6 +22,7 @@ use anyhow::{Context as _, bail};
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use ottla_common::coordination::client::{Client, ClientConfig};
+use ottla_common::coordination::login::CoordinatorLogin;
 use ottla_coordinator::frontends::zookeeper::messages::{PathRequest, Request, Response};
 
 use self::compare::{Comparison, Trees};
@@ -99,7 +100,8 @@ pub async fn run(context: &Context, arguments: ImportArguments) -> anyhow::Resul
         }
         top => top,
     };
-    let mut source = ZooKeeperClient::connect(&addresses(&arguments.zookeeper, 2181)).await?;
+    let (servers, anonymous) = (addresses(&arguments.zookeeper, 2181), CoordinatorLogin::default());
+    let mut source = ZooKeeperClient::connect(&servers, &anonymous).await?;
     if let Some(credentials) = &arguments.zookeeper_auth {
         source.authenticate(credentials).await?;
     }
@@ -115,12 +117,13 @@ pub async fn run(context: &Context, arguments: ImportArguments) -> anyhow::Resul
     check_members(context, &members).await?;
     let mut config = ClientConfig::new(members.clone(), "ottla import");
     config.request_timeout = WRITE_TIMEOUT;
-    config.login = super::login(context)?;
+    let login = super::login(context)?;
+    config.login = login.clone();
     let auth = arguments.auth.iter();
     config.auth =
         auth.map(|credentials| ("digest".to_owned(), credentials.clone().into_bytes())).collect();
     let copy = Client::connect(config).await?;
-    let mut read_copy = ZooKeeperClient::connect(&members).await?;
+    let mut read_copy = ZooKeeperClient::connect(&members, &login).await?;
     if let Some(credentials) = &arguments.auth {
         read_copy.authenticate(credentials).await?;
     }

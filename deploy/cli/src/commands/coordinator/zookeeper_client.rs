@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use bytes::{Buf, Bytes, BytesMut};
+use ottla_common::coordination::login::CoordinatorLogin;
+use ottla_common::tls::Stream;
 use ottla_coordinator::frontends::zookeeper::jute::{Jute, Reader, put_message};
 use ottla_coordinator::frontends::zookeeper::messages::{
     AuthPacket, ConnectRequest, ConnectResponse, ReplyHeader, Request, RequestHeader, Response,
     error_code, xid,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 /// The time allowed for a response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -27,7 +28,7 @@ const ANSWER_SIZE_MAX: usize = 64 * 1024 * 1024;
 /// A session with a ZooKeeper.
 #[derive(Debug)]
 pub struct ZooKeeperClient {
-    stream: TcpStream,
+    stream: Stream,
     read: BytesMut,
     next_xid: i32,
     /// The server has lost its majority and allows reads only.
@@ -38,10 +39,10 @@ pub struct ZooKeeperClient {
 
 impl ZooKeeperClient {
     /// Opens a session with the first server that grants one, preferably one with a majority.
-    pub async fn connect(addresses: &[String]) -> anyhow::Result<Self> {
+    pub async fn connect(addresses: &[String], login: &CoordinatorLogin) -> anyhow::Result<Self> {
         let (mut reasons, mut survivor) = (Vec::new(), None);
         for address in addresses {
-            match tokio::time::timeout(RESPONSE_TIMEOUT, Self::open(address)).await {
+            match tokio::time::timeout(RESPONSE_TIMEOUT, Self::open(address, login)).await {
                 Ok(Ok(client)) if client.is_read_only => survivor = survivor.or(Some(client)),
                 Ok(Ok(client)) => return Ok(client),
                 Ok(Err(error)) => reasons.push(format!("{address}: {error:#}")),
@@ -57,9 +58,8 @@ impl ZooKeeperClient {
         })
     }
 
-    async fn open(address: &str) -> anyhow::Result<Self> {
-        let stream = TcpStream::connect(address).await?;
-        stream.set_nodelay(true)?;
+    async fn open(address: &str, login: &CoordinatorLogin) -> anyhow::Result<Self> {
+        let stream = login.dial(address).await?;
         let (read, next_xid, is_read_only, zxid) = (BytesMut::new(), 0, false, 0);
         let mut client = Self { stream, read, next_xid, is_read_only, zxid };
         let request = ConnectRequest {
@@ -70,7 +70,7 @@ impl ZooKeeperClient {
         };
         let mut bytes = BytesMut::new();
         put_message(&mut bytes, |out| request.encode(out));
-        client.stream.write_all(&bytes).await?;
+        client.send(&bytes).await?;
         let answer = client.message().await.context("no session was granted")?;
         // A ZooKeeper in read-only mode treats a new session as a write and refuses it with a reply
         // header, unless local sessions are enabled.
@@ -86,7 +86,15 @@ impl ZooKeeperClient {
             bail!("no session was granted");
         }
         client.is_read_only = answer.read_only == Some(true);
+        if let Some(credential) = &login.digest {
+            client.authenticate(&credential.0).await?;
+        }
         Ok(client)
+    }
+
+    async fn send(&mut self, bytes: &[u8]) -> std::io::Result<()> {
+        self.stream.write_all(bytes).await?;
+        self.stream.flush().await
     }
 
     /// Authenticates with the scheme `digest` as `user:password`.
@@ -99,7 +107,7 @@ impl ZooKeeperClient {
         let request = Request::Auth(packet);
         let mut bytes = BytesMut::new();
         put_request(&mut bytes, xid::AUTH, &request);
-        self.stream.write_all(&bytes).await?;
+        self.send(&bytes).await?;
         let answer = tokio::time::timeout(RESPONSE_TIMEOUT, self.message()).await??;
         let header: ReplyHeader = Reader::new(&answer).read()?;
         if header.err != error_code::OK {
@@ -122,7 +130,7 @@ impl ZooKeeperClient {
             self.next_xid = self.next_xid.checked_add(1).unwrap_or_default();
         }
         let asking = async {
-            self.stream.write_all(&bytes).await?;
+            self.send(&bytes).await?;
             let mut answers = Vec::with_capacity(requests.len());
             let mut expected = first_xid;
             for request in requests {

@@ -1,5 +1,5 @@
 //! The certificate authority that `ottla secure init` creates, and the certificates that it issues.
-//! All keys are ECDSA P-256, which every Kafka client supports.
+//! All keys are ECDSA P-384, which every Kafka client supports.
 
 use anyhow::Context;
 use base64::Engine;
@@ -11,6 +11,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, SerialNumber,
 };
+use x509_parser::pem::Pem;
 
 use crate::secrets::random_bytes;
 
@@ -54,6 +55,27 @@ impl Authority {
 
     pub fn key_pem(&self) -> String {
         pem(KEY_LABEL, self.key.serialized_der())
+    }
+
+    /// Checks that those who trust the certificates in `pem` accept what this authority issues. The
+    /// error stands between the names of the key's file and of theirs.
+    pub fn check_certificate(&self, pem: &str) -> Result<(), &'static str> {
+        let blocks: Vec<Pem> =
+            Pem::iter_from_buffer(pem.as_bytes()).map_while(Result::ok).collect();
+        let mut own: Vec<_> = blocks.iter().filter_map(|block| block.parse_x509().ok()).collect();
+        own.retain(|one| *one.public_key().subject_public_key.data == *self.key.public_key_raw());
+        if own.is_empty() {
+            return Err("is not the key of");
+        }
+        let name = format!("CN={AUTHORITY_NAME}");
+        own.retain(|one| one.subject().to_string() == name);
+        match own.iter().map(|one| one.validity().not_after.timestamp()).max() {
+            None => Err("can issue certificates only if \"ottla secure init\" has created"),
+            Some(expiry_s) if expiry_s < Timestamp::now().as_second() => {
+                Err("belongs to an authority that has expired:")
+            }
+            Some(_) => Ok(()),
+        }
     }
 
     /// A new self-signed certificate of the authority.

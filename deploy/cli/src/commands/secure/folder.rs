@@ -12,7 +12,7 @@ use std::io::Write;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use anyhow::Context;
+use anyhow::{Context, anyhow};
 
 use super::authority::Authority;
 use crate::files;
@@ -66,7 +66,13 @@ impl SecureFolder {
     pub fn authority(&self) -> anyhow::Result<Authority> {
         let path = self.file(CA_KEY);
         let text = files::text(&path).context("--dir must be a folder of \"ottla secure init\"")?;
-        Authority::from_key_pem(&text).with_context(|| path.display().to_string())
+        let authority =
+            Authority::from_key_pem(&text).with_context(|| path.display().to_string())?;
+        let trusted = self.file(CA_CERTIFICATE);
+        authority
+            .check_certificate(&files::text(&trusted)?)
+            .map_err(|reason| anyhow!("{} {reason} {}", path.display(), trusted.display()))?;
+        Ok(authority)
     }
 }
 

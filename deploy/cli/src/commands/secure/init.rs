@@ -14,12 +14,14 @@ use super::folder::{
     create, create_public,
 };
 use super::host::Host;
+use super::separate::{Separated, separate, variable_path};
 use super::texts::{ADMIN, Addresses, ClusterSecrets, path_value, shell_word};
 use crate::files;
 use crate::output::{Output, count_of, misuse};
 
 const BROKER_FILE: &str = "broker.properties";
 const COORDINATOR_FILE: &str = "coordinator.properties";
+const SECRETS_EXTENSION: &str = "secrets";
 
 #[derive(Args, Debug)]
 pub struct InitArguments {
@@ -51,6 +53,10 @@ pub struct InitArguments {
     /// The coordinators' port for each other.
     #[arg(long, default_value_t = 2888, value_parser = clap::value_parser!(u16).range(1..))]
     peer_port: u16,
+    /// Keep the servers' secrets out of their config files, in broker.secrets and
+    /// coordinator.secrets beside them.
+    #[arg(long)]
+    separate_secrets: bool,
 }
 
 struct Plan<'a> {
@@ -106,6 +112,9 @@ impl<'a> Plan<'a> {
             path_value(path)?;
         }
         path_value(folder.root())?;
+        for host in hosts.iter().chain(members).filter(|_| arguments.separate_secrets) {
+            variable_path(&install_dir.clone().unwrap_or_else(|| folder.server(host.as_str())))?;
+        }
         let is_empty = folder.root().read_dir().map_or(true, |mut files| files.next().is_none());
         ensure!(
             is_empty,
@@ -138,15 +147,25 @@ impl<'a> Plan<'a> {
             expires = issued.expires.to_string();
         }
         for (id, host) in (1..).zip(&self.arguments.hosts) {
-            create(&folder.server(host.as_str()).join(BROKER_FILE), &self.broker(id, host)?)?;
+            self.write_config(host, BROKER_FILE, &self.broker(id, host)?)?;
         }
         for (id, host) in (1..).zip(self.members) {
-            let file = folder.server(host.as_str()).join(COORDINATOR_FILE);
-            create(&file, &self.coordinator(id, host)?)?;
+            self.write_config(host, COORDINATOR_FILE, &self.coordinator(id, host)?)?;
         }
         create(&folder.file(CLIENT_PROPERTIES), &secrets.client(folder.root(), addresses)?)?;
         create(&folder.file(KCAT_PROPERTIES), &secrets.kcat(folder.root(), addresses)?)?;
         Ok(expires)
+    }
+
+    fn write_config(&self, host: &Host, name: &str, text: &str) -> anyhow::Result<()> {
+        let file = self.folder.server(host.as_str()).join(name);
+        if !self.arguments.separate_secrets {
+            return create(&file, &format!("# This file holds secrets.\n{text}"));
+        }
+        let installed = self.installed(host).join(name).with_extension(SECRETS_EXTENSION);
+        let Separated { config, secrets } = separate(text, &installed)?;
+        create(&file.with_extension(SECRETS_EXTENSION), &secrets)?;
+        create_public(&file, &config)
     }
 
     /// The hosts of brokers and of members, each once.
@@ -172,7 +191,7 @@ impl<'a> Plan<'a> {
             _ => "default.replication.factor=3\nmin.insync.replicas=2\n",
         };
         Ok(format!(
-            "# The broker on {host}. This file holds secrets.\n\
+            "# The broker on {host}.\n\
              node.id={id}\n\
              log.dirs={}\n\
              listeners=SASL_SSL://{}\n\
@@ -193,7 +212,7 @@ impl<'a> Plan<'a> {
             format!("{id}={};{}", member.address(peer_port), member.address(coordinator_port))
         });
         Ok(format!(
-            "# The coordinator member on {host}. This file holds secrets.\n\
+            "# The coordinator member on {host}.\n\
              id={id}\n\
              data.dir={}\n\
              members={}\n\

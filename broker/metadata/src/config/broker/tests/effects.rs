@@ -83,6 +83,9 @@ fn file_for(key: &ConfigKey) -> Overrides {
     if key.name == "sasl.scram.initial.users" {
         file.insert(key.name.to_owned(), "SCRAM-SHA-256=[name=a,password=b]".to_owned());
     }
+    if key.name.starts_with("http.ssl.") {
+        file.insert("http.ssl.keystore.location".to_owned(), "/key".to_owned());
+    }
     if key.name.starts_with("ssl.") {
         let tls = [
             ("listener.security.protocol.map", "OTHER:SSL"),
@@ -122,6 +125,7 @@ fn a_broker_config_changes_what_is_read_if_and_only_if_it_works() {
         });
         let is_read = changes
             || READ_BY_NAME.iter().any(|(name, _)| *name == key.name)
+            || key.name == providers::KEY
             || sasl::SASL_LISTENER_KEYS.contains(&key.name);
         if is_read != (key.effect == Effect::Works) {
             wrong.push(format!("{}: {:?}, but read: {is_read}", key.name, key.effect));

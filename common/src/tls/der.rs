@@ -1,0 +1,21 @@
+//! Takes DER apart, for the few structures that no parser of certificates covers.
+
+pub const INTEGER: u8 = 0x02;
+pub const OCTET_STRING: u8 = 0x04;
+pub const SEQUENCE: u8 = 0x30;
+
+/// The content of the DER element at the start, which must have this tag, and the rest after it.
+pub fn element(bytes: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
+    let (&first, rest) = bytes.split_first()?;
+    let (&length, rest) = rest.split_first()?;
+    let (length, rest) = if length < 0x80 {
+        (usize::from(length), rest)
+    } else {
+        let (digits, rest) = rest.split_at_checked(usize::from(length & 0x7f))?;
+        if digits.len() > 3 {
+            return None;
+        }
+        (digits.iter().fold(0, |sum, byte| sum << 8 | usize::from(*byte)), rest)
+    };
+    if first == tag { rest.split_at_checked(length) } else { None }
+}
