@@ -4,3 +4,4 @@ mod acknowledged;
 mod good_copies;
 mod lost_coordinators;
 mod resignation;
+mod tombstones;

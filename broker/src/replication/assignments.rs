@@ -13,7 +13,7 @@ use std::time::Duration;
 use ottla_protocol::messages::fetch::request::{FetchPartition, FetchTopic, ForgottenTopic};
 use tokio::time::Instant;
 
-use super::fetch_fields::{forget, set_flushed_offset};
+use super::fetch_fields::{add_cleaned_offset, forget, set_flushed_offset};
 use super::follower_session::Key;
 use super::leadership::succession::Successor;
 use super::partition::Partition;
@@ -332,6 +332,7 @@ impl FetchState {
             ..FetchPartition::default()
         };
         set_flushed_offset(&mut wanted, position.ends.flushed_offset);
+        add_cleaned_offset(&mut wanted.unknown_tagged_fields, position.cleaned_offset);
         wanted
     }
 }

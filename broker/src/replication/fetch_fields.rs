@@ -10,8 +10,9 @@
 //! - 10002, in each forgotten topic of the request, two `i32` for each partition: the newer leader
 //!   epoch that made the follower leave, and its leader; -1 if there is none. The old leader then
 //!   steps aside, even if it cannot reach the coordinators.
-//!
-//! Each place has one tag only, so the setters replace all unknown tagged fields there.
+//! - 10003, in each partition, 8 bytes. In the request: how far the follower's log is compacted. In
+//!   the response: how far all replicas are. Tombstones and transaction markers from there on stay.
+//!   Left out if it is 0, which is also what a broker without this field counts as.
 
 use bytes::Bytes;
 use ottla_common::types::BrokerId;
@@ -24,6 +25,7 @@ use super::leadership::succession::Successor;
 const FLUSHED_OFFSET_TAG: u32 = 10_000;
 const ANSWERED_AT_TAG: u32 = 10_001;
 const SUCCESSORS_TAG: u32 = 10_002;
+const CLEANED_OFFSET_TAG: u32 = 10_003;
 
 fn data_of(fields: &[UnknownTaggedField], tag: u32) -> Option<&[u8]> {
     fields.iter().find(|field| field.tag == tag).map(|field| field.data.as_ref())
@@ -38,6 +40,19 @@ pub fn set_flushed_offset(partition: &mut FetchPartition, flushed_offset: i64) {
 pub fn flushed_offset(partition: &FetchPartition) -> i64 {
     let data = data_of(&partition.unknown_tagged_fields, FLUSHED_OFFSET_TAG);
     data.and_then(|data| data.try_into().ok()).map_or(-1, i64::from_be_bytes)
+}
+
+/// Adds the field after those that a partition has.
+pub fn add_cleaned_offset(fields: &mut Vec<UnknownTaggedField>, cleaned_offset: i64) {
+    if cleaned_offset > 0 {
+        let data = Bytes::copy_from_slice(&cleaned_offset.to_be_bytes());
+        fields.push(UnknownTaggedField { tag: CLEANED_OFFSET_TAG, data });
+    }
+}
+
+pub fn cleaned_offset(fields: &[UnknownTaggedField]) -> i64 {
+    let data = data_of(fields, CLEANED_OFFSET_TAG);
+    data.and_then(|data| data.try_into().ok()).map_or(0, i64::from_be_bytes)
 }
 
 fn time_field(time_ms: u64) -> Vec<UnknownTaggedField> {
@@ -98,6 +113,9 @@ mod tests {
         let mut partition = FetchPartition::default();
         assert_eq!(flushed_offset(&partition), -1);
         set_flushed_offset(&mut partition, 1234);
+        assert_eq!(cleaned_offset(&partition.unknown_tagged_fields), 0);
+        add_cleaned_offset(&mut partition.unknown_tagged_fields, 56);
+        assert_eq!(cleaned_offset(&partition.unknown_tagged_fields), 56);
         assert_eq!(flushed_offset(&partition), 1234);
         partition.unknown_tagged_fields[0].data = Bytes::from_static(b"short");
         assert_eq!(flushed_offset(&partition), -1);

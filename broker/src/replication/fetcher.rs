@@ -31,7 +31,7 @@ use tracing::{debug, error, info, warn};
 
 use super::assignments::Assignments;
 use super::divergence::DivergingEpoch;
-use super::fetch_fields::{answered_at, set_last_answer};
+use super::fetch_fields::{answered_at, cleaned_offset, set_last_answer};
 use super::fetch_sessions::{INITIAL_EPOCH, NO_SESSION};
 use super::follower_session::Key;
 use super::leadership::succession::Successor;
@@ -400,6 +400,8 @@ fn take_data(partition: &Partition, leader_epoch: i32, data: PartitionData) -> R
         tasks::block_in_place(|| partition.truncate_diverging(leader_epoch, diverging))?;
         return Ok(());
     }
+    // Before the high watermark moves, which may start a compaction.
+    partition.note_cleaned_everywhere(leader_epoch, cleaned_offset(&data.unknown_tagged_fields))?;
     let records = match data.records {
         Some(Records::Bytes(bytes)) => bytes,
         _ => Bytes::new(),

@@ -21,7 +21,8 @@
 //!   replicas outside the ISR, the high watermark does not advance, however many replicas are in
 //!   sync: the record has to be changed first.
 //! - **A replica leaves** when it has not caught up with the leader's end for
-//!   `replica.lag.time.max.ms`.
+//!   `replica.lag.time.max.ms`. A follower reports only changes, so the time for which a partition
+//!   was idle does not count.
 //!
 //! A follower's end offset is what it has on disk or, with page-cache durability, what it has
 //! written; see [`Ends`].
@@ -89,8 +90,11 @@ struct Follower {
     ends: Ends,
     /// Since when the follower has been behind the leader's end; `None` if it has caught up.
     behind_since_ms: Option<u64>,
-    /// The time of the last fetch, and the leader's end offset then.
-    last_fetch: Option<(u64, i64)>,
+    /// The time of an earlier fetch, and the leader's end offset then. It stays until the follower
+    /// reaches that offset, which may take several fetches if its disk is busy.
+    target: Option<(u64, i64)>,
+    /// How far the follower's log is compacted.
+    cleaned_offset: i64,
     /// The follower was to leave the ISR and has not fetched since. Its earlier position does not
     /// let it join again.
     has_left: bool,
@@ -102,7 +106,8 @@ impl Follower {
         log_start_offset: -1,
         ends: Ends::UNKNOWN,
         behind_since_ms: None,
-        last_fetch: None,
+        target: None,
+        cleaned_offset: 0,
         has_left: false,
     };
 }
@@ -277,7 +282,7 @@ impl Leadership {
             for id in self.record.isr.iter().filter(|id| !stays(id)) {
                 let follower = self.followers.entry(*id).or_insert(Follower::UNHEARD);
                 follower.has_left = true;
-                taken_out.extend(follower.last_fetch.map(|_| *id));
+                taken_out.extend(follower.target.map(|_| *id));
             }
             self.record = Record::of(state);
             // A pending change either is what the image shows, or can no longer succeed.
@@ -306,18 +311,29 @@ impl Leadership {
         follower.ends = ends;
         follower.has_left = false;
         let end = ends.of(durability);
-        if end >= leader_end_offset {
-            follower.behind_since_ms = None;
-        } else if let Some((at_ms, end_then)) = follower.last_fetch
-            && end >= end_then
-        {
-            // It has reached the end that the leader had at its previous fetch.
-            follower.behind_since_ms = Some(at_ms);
-        } else {
-            follower.behind_since_ms.get_or_insert(now_ms);
+        // A follower that had caught up has been behind since an append, at the latest since now.
+        let mut since_ms = follower.behind_since_ms.unwrap_or(now_ms);
+        if follower.target.is_none_or(|(_, end_then)| end >= end_then.min(leader_end_offset)) {
+            // It has everything that the leader had at that time.
+            since_ms = follower.target.map_or(since_ms, |(at_ms, _)| since_ms.max(at_ms));
+            follower.target = Some((now_ms, leader_end_offset));
         }
-        follower.last_fetch = Some((now_ms, leader_end_offset));
+        follower.behind_since_ms = (end < leader_end_offset).then_some(since_ms);
         Ok(log_start_offset != start_before)
+    }
+
+    /// Records how far a follower's log is compacted. Returns whether that has changed.
+    pub fn note_cleaned(&mut self, broker_id: BrokerId, cleaned_offset: i64) -> bool {
+        self.followers.get_mut(&broker_id).is_some_and(|follower| {
+            std::mem::replace(&mut follower.cleaned_offset, cleaned_offset) != cleaned_offset
+        })
+    }
+
+    /// How far all other replicas are compacted, in sync or not; 0 until each has reported it.
+    pub fn cleaned_elsewhere(&self) -> i64 {
+        let others = self.replicas.iter().filter(|id| **id != self.broker_id);
+        let cleaned = |id| self.followers.get(id).map_or(0, |follower| follower.cleaned_offset);
+        others.map(cleaned).min().unwrap_or(i64::MAX)
     }
 
     /// Whether records can currently be committed.

@@ -1,7 +1,8 @@
 //! One partition on this broker: its role, its log and its waiting clients. The submodules hold
 //! what it does as leader ([`leading`], [`leadership_status`]) and as follower ([`following`]), the
-//! reads ([`reading`]), transactions ([`transactions`]), DeleteRecords ([`deleting`]) and moves
-//! between log directories ([`moving`]).
+//! reads ([`reading`]), transactions ([`transactions`]), DeleteRecords ([`deleting`]), the
+//! tombstones that other replicas need ([`compaction`]) and moves between log directories
+//! ([`moving`]).
 //!
 //! The log's own lock orders appends: when [`Partition::append`] returns, the records have their
 //! offsets. Appends, of leaders and followers alike, hold the role's lock for reading, so that a
@@ -10,6 +11,7 @@
 //! The *image* is this broker's copy of the cluster's metadata in the coordinator's tree. The
 //! replica manager passes its changes to `Partition::apply`.
 
+mod compaction;
 mod deleting;
 pub mod following;
 mod leadership_status;
@@ -272,9 +274,13 @@ impl Partition {
         let broker_epoch =
             broker_epoch.filter(|epoch| *epoch <= state.state_mzxid.0).or(kept_epoch);
         let Some(broker_epoch) = broker_epoch.filter(|_| is_named) else {
+            if role.leader_epoch() < 0 {
+                self.drop_outdated_copy(state)?;
+            }
             let was_leader = matches!(*role, Role::Leader { .. });
             let leader = state.leader.filter(|_| !is_named);
             *role = Role::Follower { leader_epoch: state.leader_epoch, leader };
+            self.hold_tombstones(&role);
             drop(role);
             if was_leader {
                 // Waiting produces and fetches, of followers too, end with an error.
@@ -301,6 +307,7 @@ impl Partition {
                 *role = self.begin_to_lead(state, broker_epoch, state.leader_epoch)?;
             }
         }
+        self.hold_tombstones(&role);
         drop(role);
         // Followers that another writer removed from the ISR must report their positions again to
         // rejoin. A new ISR may also advance the high watermark, or end the wait of a request.

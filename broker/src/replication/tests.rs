@@ -1,6 +1,7 @@
 //! Tests of partitions and the replica manager with real logs.
 
 mod retries;
+mod tombstones;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -411,6 +412,7 @@ async fn records_are_deleted_when_every_in_sync_replica_has_deleted_them() {
     partition.log().flush().unwrap();
     let follower_starts_at = |log_start_offset| {
         let position = FollowerPosition {
+            cleaned_offset: 0,
             follower: (BrokerId(2), 1),
             current_leader_epoch: 0,
             last_fetched_epoch: 0,

@@ -6,11 +6,13 @@
 //! into one, without older records and without batches of aborted transactions ([`filter`],
 //! [`transactions`]). Offsets do not change. The active segment and everything above the last
 //! stable offset stay as they are ([`selection`]). `cleaner-offset-checkpoint` says how far a log
-//! is compacted.
+//! is compacted. A **round** has one pass over each log that is due ([`worker`]).
 //!
 //! **Tombstones and markers** stay for `delete.retention.ms` after the first pass that found
 //! nothing before them to delete, so that readers who began earlier see them. Their batch's header
-//! says when they may go, in place of the base timestamp (KIP-534).
+//! says when they may go, in place of the base timestamp (KIP-534). They also stay until every
+//! replica has compacted past them ([`cleaned_elsewhere`](crate::offsets::LogOffsets)): a replica
+//! that never saw a tombstone would keep the deleted record, and pass it on as a leader.
 //!
 //! **Empty batches** stay:
 //! - if they are the last of a producer that the log remembers: recovery reads its sequence number
@@ -41,6 +43,7 @@ pub mod filter;
 pub mod key_map;
 pub mod pace;
 pub mod pass;
+pub(crate) mod progress;
 pub mod selection;
 pub mod transactions;
 pub mod worker;

@@ -101,6 +101,9 @@ impl Log {
         let folder = Arc::new(folder);
         let segments = Arc::new(SegmentList::new(loaded.segments));
         let offsets = Arc::new(OffsetTracker::new(loaded.offsets));
+        if let Some(cleaned) = folder.dir().cleaner_offset(folder.topic_partition()) {
+            offsets.note_cleaned(cleaned, loaded.offsets.truncations);
+        }
         let epochs = Arc::new(LeaderEpochCache::new(loaded.epochs, loaded.epochs_are_dirty));
         let transactions = loaded.producers.transactions();
         let producer_count = loaded.producers.count();
@@ -489,6 +492,26 @@ impl Log {
             (decides && by_age && config.retention_ms >= 0).then_some(config.retention_ms);
         let max_bytes = u64::try_from(config.retention_bytes).ok().filter(|_| decides);
         writer.delete_old_segments(RetentionLimits { max_age_ms, max_bytes }, &config, now_ms)
+    }
+
+    /// Sets [`LogOffsets::cleaned_elsewhere`]; `i64::MAX` if there is no other replica.
+    pub fn set_cleaned_elsewhere(&self, offset: i64) {
+        self.offsets.set_cleaned_elsewhere(offset);
+    }
+
+    /// Called at the end of a compaction that began when the log counted `truncations`.
+    pub(crate) fn note_cleaned(&self, cleaned: i64, truncations: u64) {
+        self.offsets.note_cleaned(cleaned, truncations);
+    }
+
+    /// Whether this compacted log has not been written for longer than `delete.retention.ms`, so
+    /// that replicas which do not wait for it may have removed tombstones that it lacks.
+    pub fn may_lack_tombstones(&self, now_ms: i64) -> bool {
+        let (config, segments) = (self.config(), self.segments.load_full());
+        let last = segments.iter().rfind(|segment| config.cleanup_compact && segment.size() > 0);
+        let written_ms =
+            last.and_then(|last| self.folder.file_system().modified_ms(last.file().path()).ok());
+        written_ms.is_some_and(|ms| now_ms.saturating_sub(ms) > config.delete_retention_ms)
     }
 
     /// Removes the files of deleted segments that no reader should need any more.

@@ -8,6 +8,7 @@ pub mod lifecycle;
 pub mod loading;
 pub mod log_copy;
 pub mod movements;
+mod online_logs;
 mod problems;
 
 use std::collections::BTreeMap;
@@ -16,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use loading::LoadedDir;
+use online_logs::OnlineLogs;
 use ottla_common::problems::Problems;
 use ottla_common::types::{TopicPartition, Uuid};
 use parking_lot::{Mutex, RwLock};
@@ -37,7 +39,7 @@ pub type FailureListener = Arc<dyn Fn(&Arc<LogDir>, Vec<TopicPartition>) + Send 
 #[derive(Default)]
 struct Logs {
     /// The logs in service. They stay here when their directory goes offline.
-    online: BTreeMap<TopicPartition, Arc<Log>>,
+    online: OnlineLogs,
     /// Copies that are to replace logs; see [`movements`].
     future: BTreeMap<TopicPartition, Arc<Log>>,
     /// Directories chosen for logs that do not exist yet.
@@ -231,7 +233,7 @@ impl LogManager {
     pub fn logs_of_topic(&self, topic: &str) -> Vec<Arc<Log>> {
         let first = TopicPartition::new(topic, 0);
         let logs = self.logs.read();
-        let following = logs.online.range(&first..);
+        let following = logs.online.starting_at(&first);
         let own = following.take_while(|(name, _)| name.topic == first.topic);
         own.map(|(_, log)| log.clone()).collect()
     }

@@ -12,7 +12,7 @@
 use parking_lot::Mutex;
 
 /// A log's offsets at one moment.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogOffsets {
     /// The first offset that may be read.
     pub start: i64,
@@ -26,6 +26,11 @@ pub struct LogOffsets {
     pub high_watermark: i64,
     /// The offset of the next record.
     pub end: i64,
+    /// Everything before it is compacted; 0 if nothing is. The checkpoint may be behind.
+    pub cleaned: i64,
+    /// Everything before it is compacted on all other replicas; 0 until that is known. Tombstones
+    /// and transaction markers from here on stay.
+    pub cleaned_elsewhere: i64,
     /// How often the log was truncated. A flush that began before a truncation says nothing about
     /// the records that were appended after it.
     pub truncations: u64,
@@ -36,7 +41,7 @@ impl LogOffsets {
     pub fn opened(start: i64, high_watermark: i64, end: i64) -> Self {
         let high_watermark = high_watermark.clamp(start, end);
         let (recovery_point, synced, flushed) = (end, end, end);
-        Self { start, recovery_point, synced, flushed, high_watermark, end, truncations: 0 }
+        Self { start, recovery_point, synced, flushed, high_watermark, end, ..Self::default() }
     }
 
     fn check(&self) {
@@ -57,6 +62,7 @@ impl LogOffsets {
         self.synced = self.synced.min(end);
         self.recovery_point = self.recovery_point.min(end);
         self.high_watermark = self.high_watermark.min(end);
+        self.cleaned = self.cleaned.min(end);
         self.truncations += 1;
     }
 
@@ -154,13 +160,27 @@ impl OffsetTracker {
         offsets.recovery_point
     }
 
+    /// The log is compacted up to `cleaned`, unless it was truncated again since it counted
+    /// `truncations`.
+    pub fn note_cleaned(&self, cleaned: i64, truncations: u64) {
+        self.update(|offsets| {
+            if offsets.truncations == truncations && cleaned <= offsets.end {
+                offsets.cleaned = cleaned;
+            }
+        });
+    }
+
+    pub fn set_cleaned_elsewhere(&self, offset: i64) {
+        self.update(|offsets| offsets.cleaned_elsewhere = offset);
+    }
+
     pub fn truncate(&self, end: i64) {
         self.update(|offsets| offsets.truncate(end));
     }
 
     /// All records are about to be deleted: none counts as recoverable any more.
     pub fn begin_reset(&self) {
-        self.update(|offsets| offsets.recovery_point = offsets.start);
+        self.update(|offsets| (offsets.recovery_point, offsets.cleaned) = (offsets.start, 0));
     }
 
     /// The log is empty, and the next record gets this offset.

@@ -4,6 +4,7 @@
 mod accidents;
 mod compaction;
 mod compaction_races;
+mod costs;
 mod damage;
 mod faults;
 mod foreign;

@@ -78,11 +78,13 @@ pub enum ReplicationBug {
     KeepTornTail,
     /// An ISR change that lost a race is taken for one that was never written.
     OvertakenIsRefused,
+    /// A follower counts as behind since its last report, however long the partition was idle.
+    IdleTimeIsLag,
 }
 
 impl ReplicationBug {
     /// Each with its label.
-    const ALL: [(&str, Self); 15] = [
+    const ALL: [(&str, Self); 16] = [
         ("S1", Self::IgnoreMinIsr),
         ("S2", Self::TruncateToHighWatermark),
         ("S3", Self::TruncateOnce),
@@ -98,6 +100,7 @@ impl ReplicationBug {
         ("own", Self::OneProofIsEnough),
         ("S22", Self::KeepTornTail),
         ("own", Self::OvertakenIsRefused),
+        ("own", Self::IdleTimeIsLag),
     ];
 }
 

@@ -49,6 +49,11 @@ const SESSION: u64 = 400;
 const LAG: u64 = 300;
 const RETRY: u64 = 150;
 
+/// One seed in this many has no faults at all.
+const CALM_SEEDS: u64 = 10;
+/// Without faults, producers write for this long and then pause for as long.
+const BURST: u64 = 2 * LAG;
+
 /// Records in one fetch response.
 const BATCH: usize = 4;
 
@@ -169,6 +174,8 @@ struct Broker {
     /// As a leader: for each follower the epoch of its last fetch and the last time when it was
     /// certainly following.
     proofs: BTreeMap<BrokerId, (i32, u64)>,
+    /// As a follower: the leader epoch and the position that its leader last got, and when.
+    reported: Option<(i32, Ends, u64)>,
     flushing: bool,
     proposing: bool,
     /// As the controller: its epoch and the zxid of its election.
@@ -311,6 +318,8 @@ pub struct ReplicationWorld {
     tree: Tree,
     settings: PartitionSettings,
     bug: Option<ReplicationBug>,
+    /// Nothing fails in this run.
+    is_calm: bool,
     faults_until: u64,
     rates: FaultRates,
     /// Links, from sender to receiver, that deliver nothing. -1 is the coordinator.
@@ -357,6 +366,7 @@ impl Simulation for ReplicationWorld {
             next_fetch: 0,
             last_answer: None,
             proofs: BTreeMap::new(),
+            reported: None,
             flushing: false,
             proposing: false,
             controls: None,
@@ -384,6 +394,7 @@ impl Simulation for ReplicationWorld {
             tree,
             settings,
             bug,
+            is_calm: seed.is_multiple_of(CALM_SEEDS),
             faults_until: rng.u64(3_000..8_000),
             rates: FaultRates::draw(&mut rng),
             cut: BTreeSet::new(),
@@ -399,7 +410,10 @@ impl Simulation for ReplicationWorld {
         for at in 0..count {
             world.after(0, Event::Start(at));
         }
-        world.after(500, Event::Fault);
+        match world.is_calm {
+            true => world.rates.silence(),
+            false => world.after(500, Event::Fault),
+        }
         world
     }
 

@@ -24,7 +24,9 @@ use super::read::{failure, must_be_sent, sends_to_followers, success, topic_resp
 use super::{Limits, TOPIC_IDS_FROM, top_level_error};
 use crate::handlers::shared::context::Context;
 use crate::network::{Close, Reply};
-use crate::replication::fetch_fields::{flushed_offset, last_answer, set_answered_at, successors};
+use crate::replication::fetch_fields::{
+    add_cleaned_offset, cleaned_offset, flushed_offset, last_answer, set_answered_at, successors,
+};
 use crate::replication::fetch_sessions::{FINAL_EPOCH, INITIAL_EPOCH, NO_SESSION, TopicKey};
 use crate::replication::follower_session::{FollowerSession, Key, Listed, Position};
 use crate::replication::leadership::Ends;
@@ -189,6 +191,7 @@ fn note(
         last_fetched_epoch: wanted.last_fetched_epoch,
         log_start_offset: wanted.log_start_offset,
         ends: Ends { log_end_offset: wanted.fetch_offset, flushed_offset: flushed_offset(wanted) },
+        cleaned_offset: cleaned_offset(&wanted.unknown_tagged_fields),
         now_ms,
     };
     // True if the follower should join the ISR; the partition is then queued for that change.
@@ -203,6 +206,12 @@ fn note(
         partition.flush_tail();
     }
     Ok(())
+}
+
+/// Tells the follower how far all replicas are compacted.
+fn with_cleaned_offset(mut data: PartitionData, partition: &Partition) -> PartitionData {
+    add_cleaned_offset(&mut data.unknown_tagged_fields, partition.cleaned_everywhere());
+    data
 }
 
 /// A follower's fetch in progress.
@@ -267,7 +276,7 @@ impl Fetch {
                         self.session.put_back(key);
                         return;
                     }
-                    success(read)
+                    with_cleaned_offset(success(read), &partition)
                 }
                 Err(refused) => failure(&refused),
             };
@@ -317,7 +326,7 @@ impl Fetch {
                 records: Some(Records::default()),
                 ..PartitionData::default()
             };
-            self.found.push((key, data));
+            self.found.push((key, with_cleaned_offset(data, &partition)));
         }
         self.context.parts.metrics.replicated_bytes.add(self.size as u64);
         let session_id = self.session.id();

@@ -116,6 +116,58 @@ fn a_replica_that_is_quiet_at_the_end_does_not_lag() {
 }
 
 #[test]
+fn the_lag_in_an_idle_partition_begins_with_the_append() {
+    for has_checked_first in [false, true] {
+        let mut leadership = led_by_one(&[1, 2]);
+        fetch(&mut leadership, 2, 12, 12, 0);
+        if has_checked_first {
+            assert_eq!(propose(&mut leadership, 13, 60_000), None);
+        }
+        // The follower has the new record, but not on disk yet.
+        fetch(&mut leadership, 2, 12, 13, 60_000);
+        assert_eq!(propose(&mut leadership, 13, 60_000 + LAG_MS), None);
+        let proposal = propose(&mut leadership, 13, 60_001 + LAG_MS).unwrap();
+        assert_eq!(proposal.leaving, ids(&[2]));
+    }
+}
+
+#[test]
+fn a_replica_whose_disk_is_a_few_fetches_behind_does_not_lag() {
+    let mut leadership = led_by_one(&[1, 2]);
+    for round in 0..100 {
+        let (leader_end, now_ms) = (50 + round * 10, u64::try_from(round).unwrap() * 50);
+        fetch(&mut leadership, 2, leader_end - 30, leader_end, now_ms);
+        assert_eq!(propose(&mut leadership, leader_end, now_ms), None);
+    }
+}
+
+#[test]
+fn a_replica_that_falls_further_and_further_behind_leaves() {
+    let mut leadership = led_by_one(&[1, 2]);
+    let left = (0..100).find_map(|round| {
+        let (leader_end, now_ms) = (50 + round * 10, u64::try_from(round).unwrap() * 50);
+        fetch(&mut leadership, 2, 50 + round * 5, leader_end, now_ms);
+        propose(&mut leadership, leader_end, now_ms)
+    });
+    assert_eq!(left.unwrap().leaving, ids(&[2]));
+}
+
+#[test]
+fn every_assigned_replica_holds_tombstones_back() {
+    let mut leadership = led_by_one(&[1, 2]);
+    fetch(&mut leadership, 2, 12, 12, 0);
+    assert!(leadership.note_cleaned(BrokerId(2), 10));
+    assert_eq!(leadership.cleaned_elsewhere(), 0, "3 is away");
+    fetch(&mut leadership, 3, 9, 12, 0);
+    assert!(leadership.note_cleaned(BrokerId(3), 7) && !leadership.note_cleaned(BrokerId(3), 7));
+    assert_eq!(leadership.cleaned_elsewhere(), 7);
+    for (replicas, cleaned) in [(&[1, 2][..], 10), (&[1, 2, 3][..], 0), (&[1][..], i64::MAX)] {
+        leadership.update(&PartitionImage { replicas: ids(replicas), ..state(&[1], 0) });
+        assert_eq!(leadership.cleaned_elsewhere(), cleaned, "{replicas:?}");
+    }
+}
+
+#[test]
 fn who_left_does_not_come_back_by_what_it_said_before() {
     let mut leadership = led_by_one(&[1, 2]);
     fetch(&mut leadership, 2, 12, 12, 0);

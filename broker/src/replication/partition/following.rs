@@ -59,6 +59,8 @@ pub struct FollowPosition {
     /// The leader epoch of its last record; -1 if its log is empty.
     pub last_fetched_epoch: i32,
     pub high_watermark: i64,
+    /// How far its log is compacted.
+    pub cleaned_offset: i64,
 }
 
 impl Partition {
@@ -119,6 +121,7 @@ impl Partition {
             log_start_offset: offsets.start,
             last_fetched_epoch: self.log().latest_leader_epoch().unwrap_or(-1),
             high_watermark: offsets.high_watermark,
+            cleaned_offset: offsets.cleaned,
         }
     }
 
@@ -128,7 +131,7 @@ impl Partition {
     }
 
     /// Runs `act` if this broker follows in `leader_epoch`. The role cannot change meanwhile.
-    fn following<T>(
+    pub(super) fn following<T>(
         &self,
         leader_epoch: i32,
         act: impl FnOnce() -> Result<T, FollowError>,

@@ -33,6 +33,8 @@ pub struct FollowerPosition {
     pub last_fetched_epoch: i32,
     pub log_start_offset: i64,
     pub ends: Ends,
+    /// How far its log is compacted.
+    pub cleaned_offset: i64,
     /// The time of the fetch, by the monotonic clock.
     pub now_ms: u64,
 }
@@ -250,6 +252,9 @@ impl Partition {
                     FetchRefused::NotAReplica => ErrorCode::NotLeaderOrFollower,
                     FetchRefused::StaleBrokerEpoch => ErrorCode::StaleBrokerEpoch,
                 })?;
+            if leadership.note_cleaned(broker_id, position.cleaned_offset) {
+                self.log().set_cleaned_elsewhere(leadership.cleaned_elsewhere());
+            }
             (leadership.should_join(broker_id, durability), starts_elsewhere)
         };
         self.advance();

@@ -50,6 +50,7 @@ impl Partition {
         if let Some(log) = current {
             self.listen_to(&log);
             self.log.store(log);
+            self.hold_tombstones(&role);
         }
         drop(role);
         if let Err(error) = replaced {

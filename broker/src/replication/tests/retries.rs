@@ -62,6 +62,7 @@ async fn a_retry_after_a_timeout_with_a_paused_follower_is_appended_once() {
     let goes_on = async {
         partition.log().flush().unwrap();
         let position = FollowerPosition {
+            cleaned_offset: 0,
             follower: (OTHER, 1),
             current_leader_epoch: 0,
             last_fetched_epoch: 0,

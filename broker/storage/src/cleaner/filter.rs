@@ -16,6 +16,8 @@ pub struct Judge<'a> {
     /// Wall time.
     pub now_ms: i64,
     pub delete_retention_ms: i64,
+    /// Every replica has compacted past the batch, so none needs its tombstones or its marker.
+    pub may_expire: bool,
     /// The batch belongs to an aborted transaction, or is the marker of a transaction without
     /// batches.
     pub discard: bool,
@@ -41,7 +43,7 @@ impl Judge<'_> {
         // The delete horizon is the time from which the batch's tombstones, or its marker, may be
         // removed (KIP-534). The first pass that finds them removable sets it.
         let horizon_ms = header.delete_horizon_ms();
-        let is_over = horizon_ms.is_some_and(|horizon_ms| horizon_ms <= self.now_ms);
+        let is_over = self.may_expire && horizon_ms.is_some_and(|ms| ms <= self.now_ms);
         // Like tombstones, a marker stays for a while so that readers see it.
         if self.discard && (!header.is_control() || is_over) {
             return self.emptied(header);

@@ -16,6 +16,7 @@ use super::super::log_config::LogConfig;
 use super::super::segment::Segment;
 use super::CleanerConfig;
 use super::key_map::KeyMap;
+use super::progress;
 use super::selection::{
     Cleanable, LogView, MergeCandidate, MergeLimits, SegmentView, merge_counts,
 };
@@ -53,6 +54,8 @@ pub struct Cleaned {
     pub bytes_after: u64,
     pub segments_before: usize,
     pub segments_after: usize,
+    /// Batches with expired tombstones or markers that stay until every replica has compacted them.
+    pub kept_for_replicas: usize,
 }
 
 /// Called with the number of bytes that were read or written. Waits to keep to the rate limit, and
@@ -63,7 +66,7 @@ pub type Spend<'a> = &'a dyn Fn(u64) -> bool;
 pub fn view(log: &Log) -> Result<LogView, StorageError> {
     log.check_usable()?;
     let wants_first = log.config().max_compaction_lag_ms < i64::MAX;
-    let cleaned_offset = log.dir().cleaner_offset(log.topic_partition());
+    let cleaned_offset = Some(log.offsets().cleaned).filter(|cleaned| *cleaned > 0);
     let segments = log.segments().load_full();
     let mut views = Vec::with_capacity(segments.len());
     for segment in segments.iter() {
@@ -96,11 +99,12 @@ pub fn clean(
     now_ms: i64,
     spend: Spend<'_>,
 ) -> Result<Cleaned, CleanError> {
-    let truncations = log.offsets().truncations;
+    let offsets = log.offsets();
     let mut pass = Pass {
         log,
         config: log.config(),
-        truncations,
+        truncations: offsets.truncations,
+        cleaned_everywhere: offsets.cleaned_elsewhere.min(cleanable.first_dirty_offset),
         now_ms,
         spend,
         transactions: CleanedTransactions::default(),
@@ -160,6 +164,9 @@ struct Pass<'a> {
     config: Arc<LogConfig>,
     /// How often the log had been truncated when the pass began.
     truncations: u64,
+    /// No replica has a record that a tombstone or marker before this offset removes. This replica
+    /// counts too: a new one may copy its old segments during the pass.
+    cleaned_everywhere: i64,
     now_ms: i64,
     spend: Spend<'a>,
     transactions: CleanedTransactions,
@@ -207,7 +214,7 @@ impl Pass<'_> {
             self.rewrite(merged)?;
             rest = others;
         }
-        self.note_end(end_offset)?;
+        self.log.note_cleaned(end_offset, self.truncations);
         Ok(self.done)
     }
 
@@ -225,22 +232,13 @@ impl Pass<'_> {
         if (self.spend)(bytes) { Ok(()) } else { Err(CleanError::Stopped) }
     }
 
-    /// Moves the checkpointed recovery point to `offset` or behind it. Recovery then uses the new
-    /// segments as they are, with the gaps that compaction leaves.
+    /// Moves the checkpointed recovery point to `offset` or behind it, unless the round has.
     fn secure(&self, offset: i64) -> Result<(), CleanError> {
-        let log = self.log;
-        if log.offsets().synced < offset {
-            log.flush()?;
+        if progress::secured_offset(self.log) < offset {
+            progress::prepare(self.log, offset)?;
+            progress::write_recovery_points(&[self.log])?;
         }
-        log.prepare_checkpoint()?;
-        let key = log.topic_partition();
-        log.dir().checkpoints().update(|checkpoints| {
-            let recovery_point = log.offsets().recovery_point;
-            if self.is_current() {
-                checkpoints.recovery_points.insert(key.clone(), recovery_point);
-            }
-        })?;
-        match log.offsets().recovery_point >= offset {
+        match progress::secured_offset(self.log) >= offset {
             true => Ok(()),
             false => Err(CleanError::Overtaken),
         }
@@ -329,17 +327,6 @@ impl Pass<'_> {
             }
         };
         Ok(self.transactions.see_control(producer_id, last_offset, control))
-    }
-
-    /// Checkpoints how far the log is compacted.
-    fn note_end(&self, end_offset: i64) -> Result<(), CleanError> {
-        let key = self.log.topic_partition();
-        self.log.dir().checkpoints().update(|checkpoints| {
-            if self.is_current() {
-                checkpoints.cleaner_offsets.insert(key.clone(), end_offset);
-            }
-        })?;
-        Ok(())
     }
 }
 

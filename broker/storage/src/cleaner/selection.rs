@@ -8,6 +8,8 @@
 //! Only whole segments are compacted. A pass reads the keys of the dirty part, and then rewrites
 //! both parts without the records that these keys replace.
 
+use std::cmp::Ordering;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentView {
     pub base_offset: i64,
@@ -116,8 +118,8 @@ pub fn is_due(cleanable: &Cleanable, rules: &CompactionRules) -> bool {
 }
 
 /// Overdue logs come first, then the dirtiest.
-pub fn comes_before(one: &Cleanable, other: &Cleanable) -> bool {
-    (one.is_overdue, one.dirty_ratio()) > (other.is_overdue, other.dirty_ratio())
+pub fn by_urgency(one: &Cleanable, other: &Cleanable) -> Ordering {
+    other.is_overdue.cmp(&one.is_overdue).then(other.dirty_ratio().total_cmp(&one.dirty_ratio()))
 }
 
 /// The limits of a segment that is merged from several.
@@ -235,7 +237,7 @@ mod tests {
         let found = cleanable(&view(&[5, 5, 5, 5], Some(10)), &rules, 2501).unwrap();
         assert!(found.is_overdue && is_due(&found, &rules));
         let dirtier = cleanable(&view(&[5, 5, 5, 5], None), &RULES, 0).unwrap();
-        assert!(comes_before(&found, &dirtier) && !comes_before(&dirtier, &found));
+        assert!(by_urgency(&found, &dirtier).is_lt() && by_urgency(&dirtier, &found).is_gt());
     }
 
     #[test]

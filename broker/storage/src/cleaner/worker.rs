@@ -1,5 +1,7 @@
-//! The cleaner's threads. Each compacts the log that needs it most, and sleeps when none does.
+//! The cleaner's threads. They work in rounds: one looks at all logs and queues those that are due,
+//! the most urgent first, and all of them work off the queue. They sleep when no log is due.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -13,7 +15,8 @@ use super::super::trusted_clock::TrustedClock;
 use super::CleanerConfig;
 use super::pace::Allowance;
 use super::pass::{self, CleanError, Cleaned};
-use super::selection::{Cleanable, CompactionRules, cleanable, comes_before, is_due};
+use super::progress;
+use super::selection::{Cleanable, CompactionRules, by_urgency, cleanable, is_due};
 
 /// The shortest sleep for the rate limit. Shorter waits add up until they reach it.
 const WAIT_MICROS_MIN: u64 = 20_000;
@@ -31,8 +34,9 @@ struct Shared {
     logs: LogSource,
     stopping: Mutex<bool>,
     stopped: Condvar,
-    /// Held while a log is chosen, so that two threads do not choose the same.
-    choosing: Mutex<()>,
+    /// The logs that this round has yet to compact. Held while a log is chosen, so that two threads
+    /// do not choose the same.
+    queue: Mutex<VecDeque<Arc<Log>>>,
     /// The I/O rate limit that all threads share; `None` if there is no limit.
     allowance: Option<Mutex<Allowance>>,
     clock: Clock,
@@ -49,7 +53,7 @@ impl Cleaner {
             logs,
             stopping: Mutex::new(false),
             stopped: Condvar::new(),
-            choosing: Mutex::new(()),
+            queue: Mutex::default(),
             allowance,
             clock: Clock::system(),
             trusted,
@@ -102,8 +106,7 @@ impl std::fmt::Debug for Cleaner {
 impl Shared {
     fn run(&self) {
         loop {
-            // A clock that is ahead would expire tombstones that replicas and readers still need.
-            while self.trusted.is_trusted() && self.clean_one(wall_time_ms()) {}
+            while self.may_clean() && self.clean_round() {}
             if !self.wait(Duration::from_millis(self.config.backoff_ms)) {
                 return;
             }
@@ -130,30 +133,95 @@ impl Shared {
         }
     }
 
-    /// Compacts the log that needs it most. Returns `false` if none does, or the thread has to
-    /// stop.
-    fn clean_one(&self, now_ms: i64) -> bool {
-        let chosen = {
-            let _choosing = self.choosing.lock();
-            let mut logs = (self.logs)();
-            let monotonic_ms = self.clock.monotonic_ms();
-            logs.retain(|log| log.cleaning().is_available(monotonic_ms));
-            let chosen = choose(&logs, now_ms);
-            if let Some((log, _)) = &chosen {
-                log.cleaning().begin();
+    /// A clock that is ahead would expire tombstones that readers still need.
+    fn may_clean(&self) -> bool {
+        self.trusted.is_trusted() && !*self.stopping.lock()
+    }
+
+    /// Begins a round, or joins that of another thread. Returns whether it found work.
+    fn clean_round(&self) -> bool {
+        {
+            let mut queue = self.queue.lock();
+            if queue.is_empty() {
+                *queue = self.plan_round();
             }
-            chosen
+        }
+        let mut cleaned = Vec::new();
+        while self.may_clean() {
+            let now_ms = wall_time_ms();
+            let Some((log, part)) = self.take_next(now_ms) else { break };
+            self.clean_one(&log, &part, now_ms);
+            cleaned.push(log);
+        }
+        let logs: Vec<&Log> = cleaned.iter().map(Arc::as_ref).collect();
+        if let Err(error) = progress::write_cleaner_offsets(&logs) {
+            warn!(%error, "cannot record how far the logs are compacted");
+        }
+        !cleaned.is_empty()
+    }
+
+    /// Finds the logs that are due, and moves their recovery points behind what will be rewritten.
+    fn plan_round(&self) -> VecDeque<Arc<Log>> {
+        let now_ms = wall_time_ms();
+        let with_part = |log: Arc<Log>| self.due_part(&log, i64::MAX, now_ms).map(|it| (log, it));
+        let mut due: Vec<_> = (self.logs)().into_iter().filter_map(with_part).collect();
+        due.sort_by(|(_, one), (_, other)| by_urgency(one, other));
+        let mut prepared: Vec<&Log> = Vec::new();
+        for (log, part) in due.iter().take_while(|_| self.may_clean()) {
+            if progress::secured_offset(log) >= part.first_uncleanable_offset {
+                continue;
+            }
+            match progress::prepare(log, part.first_uncleanable_offset) {
+                Ok(()) => prepared.push(log),
+                Err(_) if log.is_closed() => {}
+                Err(error) => warn!(log = %log.topic_partition(), %error, "compaction failed"),
+            }
+        }
+        if let Err(error) = progress::write_recovery_points(&prepared) {
+            warn!(%error, "cannot write the recovery points that compaction needs");
+        }
+        due.into_iter().map(|(log, _)| log).collect()
+    }
+
+    /// Takes the next log of the round that is still due, and marks it as being compacted. What it
+    /// has gained since the round began waits for the next one.
+    fn take_next(&self, now_ms: i64) -> Option<(Arc<Log>, Cleanable)> {
+        let mut queue = self.queue.lock();
+        loop {
+            let log = queue.pop_front()?;
+            if let Some(part) = self.due_part(&log, progress::secured_offset(&log), now_ms) {
+                log.cleaning().begin();
+                return Some((log, part));
+            }
+        }
+    }
+
+    /// The part of a log before `end_offset` that is due for a pass.
+    fn due_part(&self, log: &Log, end_offset: i64, now_ms: i64) -> Option<Cleanable> {
+        let config = log.config();
+        if !config.cleanup_compact || !log.cleaning().is_available(self.clock.monotonic_ms()) {
+            return None;
+        }
+        let rules = CompactionRules {
+            min_lag_ms: config.min_compaction_lag_ms,
+            max_lag_ms: config.max_compaction_lag_ms,
+            min_dirty_ratio: config.min_cleanable_dirty_ratio,
         };
-        let Some((log, part)) = chosen else { return false };
+        let mut view = pass::view(log).ok()?;
+        view.last_stable_offset = view.last_stable_offset.min(end_offset);
+        cleanable(&view, &rules, now_ms).filter(|part| is_due(part, &rules))
+    }
+
+    fn clean_one(&self, log: &Log, part: &Cleanable, now_ms: i64) {
         let began_ms = self.clock.monotonic_ms();
-        let result = pass::clean(&log, &part, &self.config, now_ms, &|bytes| self.spend(bytes));
+        let result = pass::clean(log, part, &self.config, now_ms, &|bytes| self.spend(bytes));
         let ended_ms = self.clock.monotonic_ms();
         let took_ms = ended_ms.saturating_sub(began_ms);
         let is_failed = !matches!(result, Ok(_) | Err(CleanError::Stopped));
         // A log that failed is skipped for this long, so that other logs get their turn.
         let pause_ms = took_ms.max(self.config.backoff_ms);
         log.cleaning().end(is_failed.then(|| ended_ms.saturating_add(pause_ms)));
-        report(&log, result, took_ms);
+        report(log, result, took_ms);
         // Retention had to wait during the pass. Without a trusted clock, it ignores
         // `retention.ms`.
         let deleted = match self.trusted.is_trusted() {
@@ -163,32 +231,7 @@ impl Shared {
         if let Err(error) = deleted {
             debug!(log = %log.topic_partition(), %error, "retention failed");
         }
-        !*self.stopping.lock()
     }
-}
-
-fn choose(logs: &[Arc<Log>], now_ms: i64) -> Option<(Arc<Log>, Cleanable)> {
-    let mut best: Option<(Arc<Log>, Cleanable)> = None;
-    for log in logs {
-        let config = log.config();
-        if !config.cleanup_compact {
-            continue;
-        }
-        let rules = CompactionRules {
-            min_lag_ms: config.min_compaction_lag_ms,
-            max_lag_ms: config.max_compaction_lag_ms,
-            min_dirty_ratio: config.min_cleanable_dirty_ratio,
-        };
-        let Ok(view) = pass::view(log) else { continue };
-        let Some(part) = cleanable(&view, &rules, now_ms).filter(|part| is_due(part, &rules))
-        else {
-            continue;
-        };
-        if best.as_ref().is_none_or(|(_, best)| comes_before(&part, best)) {
-            best = Some((log.clone(), part));
-        }
-    }
-    best
 }
 
 fn report(log: &Log, result: Result<Cleaned, CleanError>, took_ms: u64) {
@@ -202,7 +245,7 @@ fn report(log: &Log, result: Result<Cleaned, CleanError>, took_ms: u64) {
             log = %name, up_to = done.end_offset, keys = done.keys, took_ms,
             bytes_before = done.bytes_before, bytes_after = done.bytes_after,
             segments_before = done.segments_before, segments_after = done.segments_after,
-            "compacted the log"
+            kept_for_replicas = done.kept_for_replicas, "compacted the log"
         ),
         Err(CleanError::Stopped | CleanError::Overtaken) => {
             debug!(log = %name, "compaction was interrupted");

@@ -27,7 +27,7 @@ impl CleaningState {
         !(state.in_progress || state.is_moving || is_excluded)
     }
 
-    /// Checks nothing. The cleaner holds its `choosing` lock from `is_available` to this call, so
+    /// Checks nothing. The cleaner holds its `queue` lock from `is_available` to this call, so
     /// that two of its threads cannot pick the same log.
     pub fn begin(&self) {
         self.state.lock().in_progress = true;

@@ -12,6 +12,7 @@ use super::super::error::StorageError;
 use super::super::log::Log;
 use super::super::segment::Segment;
 use super::LogManager;
+use crate::cleaner::progress::note_cleaned;
 use crate::dir::dir_checkpoints::DirCheckpoints;
 use crate::dir::inventory::{KnownLog, KnownSegment};
 use crate::dir::log_dirs::LogDir;
@@ -165,6 +166,7 @@ pub(super) fn note(checkpoints: &mut DirCheckpoints, log: &Log, recovery_point: 
     // The log may have been truncated since the checkpoint was prepared.
     let recovery_point = recovery_point.min(log.offsets().recovery_point);
     checkpoints.recovery_points.insert(key.clone(), recovery_point);
+    note_cleaned(checkpoints, log);
     checkpoints.high_watermarks.insert(key.clone(), log.high_watermark());
     match log.start_within_segment() {
         Some(log_start_offset) => checkpoints.log_start_offsets.insert(key, log_start_offset),

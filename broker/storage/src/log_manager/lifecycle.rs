@@ -167,12 +167,11 @@ impl LogManager {
         let preferred = logs.preferred.get(topic_partition);
         let online: Vec<_> = self.dirs.iter().filter(|dir| dir.check_online().is_ok()).collect();
         if let [only] = online.as_slice() {
-            // Saves counting thousands of logs for each new one.
             return Ok(Arc::clone(only));
         }
         let best = online.into_iter().min_by_key(|dir| {
             let is_there = self.config.file_system.exists(&dir.path().join(&name));
-            let count = logs.online.values().filter(|log| Arc::ptr_eq(log.dir(), dir)).count();
+            let count = logs.online.count_in(dir);
             (!is_there, preferred.is_none_or(|preferred| preferred != dir.path()), count)
         });
         best.cloned().ok_or(StorageError::NoDirectory { what: name })

@@ -13,6 +13,7 @@ use super::*;
 use crate::cleaner::CleanerConfig;
 use crate::cleaner::pass;
 use crate::cleaner::pass::{CleanError, Cleaned, view};
+use crate::cleaner::progress;
 use crate::cleaner::selection::{CompactionRules, cleanable};
 use crate::log_manager::{LogManager, LogManagerConfig};
 use crate::recovery;
@@ -36,14 +37,16 @@ pub(super) fn settings(memory_bytes: usize) -> CleanerConfig {
     CleanerConfig { threads: 1, memory_bytes, ..CleanerConfig::default() }
 }
 
-/// Compacts everything that may be compacted; `None` if nothing is dirty.
+/// Compacts everything that may be compacted, as the only replica; `None` if nothing is dirty.
 pub(super) fn clean_at(
     log: &Log,
     now_ms: i64,
     memory_bytes: usize,
 ) -> Option<Result<Cleaned, CleanError>> {
     let part = cleanable(&view(log).unwrap(), &RULES, now_ms)?;
-    Some(pass::clean(log, &part, &settings(memory_bytes), now_ms, &|_| true))
+    log.set_cleaned_elsewhere(i64::MAX);
+    let done = pass::clean(log, &part, &settings(memory_bytes), now_ms, &|_| true);
+    Some(done.and_then(|done| Ok(progress::write_cleaner_offsets(&[log]).map(|()| done)?)))
 }
 
 pub(super) fn clean(log: &Log, now_ms: i64) -> Cleaned {
@@ -193,6 +196,39 @@ fn aborted_records_go_and_markers_go_after_them() {
     clean(&log, NOW_MS + 2000);
     assert_eq!(controls(&log), [(5, None), (7, None)]);
     assert_eq!(contents(&log), "a=0@0 b=1@3 c=1@6 d=2@9");
+}
+
+#[test]
+fn tombstones_and_markers_stay_until_the_other_replicas_have_compacted_past_them() {
+    let fixture = Fixture::new(compacted());
+    let log = fixture.open();
+    let transactional = BatchOptions { transactional: true, ..producer(1, 0) };
+    put(&log, transactional, &[("a", Some("aborted"))]);
+    end_transaction(&log, 1, false);
+    put(&log, BatchOptions::default(), &[("b", None)]);
+    // The last batch of a producer stays, and with it its marker.
+    put(&log, BatchOptions { base_sequence: 1, ..transactional }, &[("d", Some("1"))]);
+    end_transaction(&log, 1, true);
+    let mut now_ms = NOW_MS;
+    // Whether the marker at 1 and the tombstone at 2 are left after one more pass.
+    let mut left = |cleaned_elsewhere: Option<i64>| {
+        cleaned_elsewhere.into_iter().for_each(|offset| log.set_cleaned_elsewhere(offset));
+        put(&log, BatchOptions::default(), &[("c", Some("1"))]);
+        roll(&log);
+        now_ms += 10_000;
+        let part = cleanable(&view(&log).unwrap(), &RULES, now_ms).unwrap();
+        pass::clean(&log, &part, &settings(1 << 16), now_ms, &|_| true).unwrap();
+        let batches = read_all(&log, 0);
+        [1, 2].map(|offset| {
+            batches.iter().any(|it| it.header.base_offset == offset && it.header.records_count > 0)
+        })
+    };
+    for _ in 0..4 {
+        assert_eq!(left(None), [true, true], "nothing is known of the others");
+    }
+    assert_eq!(left(Some(1)), [true, true]);
+    assert_eq!(left(Some(2)), [false, true]);
+    assert_eq!(left(Some(3)), [false, false]);
 }
 
 #[test]

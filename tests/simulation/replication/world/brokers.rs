@@ -198,6 +198,7 @@ impl ReplicationWorld {
         if status == LeadershipStatus::Replaced
             || leadership.in_sync_count() < min_insync
             || self.now > self.faults_until + 1_500
+            || (self.is_calm && self.now / BURST % 2 == 1)
         {
             return;
         }
@@ -219,7 +220,7 @@ impl ReplicationWorld {
         }
         broker.flushing = true;
         let (end, cuts, process) = (broker.log.records.len(), broker.log.cuts, broker.process);
-        let delay = self.rng.u64(1..60);
+        let delay = self.rng.u64(1..if self.is_calm { 40 } else { 60 });
         self.after(delay, Event::Flushed { at, process, end, cuts });
     }
 
@@ -332,6 +333,12 @@ impl ReplicationWorld {
         let (now, follower) = (self.now, self.brokers[from].id);
         let any_epoch = self.has_bug(ReplicationBug::CountOlderEpoch);
         let durability = self.settings.durability;
+        // A fetch session reports only changes. Where messages get lost, every fetch reports: that
+        // stands for the new sessions after errors.
+        let reported = self.brokers[from].reported.filter(|_| self.is_calm);
+        let is_news =
+            reported.is_none_or(|(epoch, ends, _)| (epoch, ends) != (request.epoch, request.ends));
+        let last_report_ms = reported.filter(|_| self.has_bug(ReplicationBug::IdleTimeIsLag));
         let broker = &mut self.brokers[at];
         let Role::Leader { leadership, .. } = &mut broker.role else { return Ok(()) };
         let is_same =
@@ -344,11 +351,12 @@ impl ReplicationWorld {
             broker_epoch: request.broker_epoch,
             log_start_offset: 0,
             ends: request.ends,
-            now_ms: now,
+            now_ms: last_report_ms.map_or(now, |(_, _, at)| at),
         };
         let mut answer = Answer::Error;
         // The follower's offsets count only if its log is a prefix of the leader's.
-        if (is_same && is_prefix) || any_epoch {
+        let counts = is_news && ((is_same && is_prefix) || any_epoch);
+        if counts {
             let _ = leadership.fetched(fetch, broker.log.end(), durability);
         }
         if is_same {
@@ -361,6 +369,9 @@ impl ReplicationWorld {
                 let records = records.collect();
                 Answer::Records(request.ends.log_end_offset, records, broker.log.high_watermark)
             };
+        }
+        if counts {
+            self.brokers[from].reported = Some((request.epoch, request.ends, now));
         }
         self.advance(at)?;
         let epoch = request.epoch;

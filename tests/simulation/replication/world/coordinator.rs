@@ -32,6 +32,7 @@ impl ReplicationWorld {
         };
         broker.proposing = true;
         let (id, process) = (broker.id, broker.process);
+        self.check_proposal(&proposal)?;
         if self.has_bug(ReplicationBug::CommittedIsrOnly)
             && let Role::Leader { leadership, .. } = &mut self.brokers[at].role
         {

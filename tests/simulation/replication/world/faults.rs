@@ -49,6 +49,11 @@ pub(super) struct FaultRates {
 }
 
 impl FaultRates {
+    pub(super) fn silence(&mut self) {
+        (self.lost_messages, self.late_messages, self.lost_replies) = (0, 0, 0);
+        (self.silent_leaves, self.wiped_joiners) = (0, 0);
+    }
+
     pub(super) fn draw(rng: &mut fastrand::Rng) -> Self {
         let mut faults = Vec::new();
         for fault in FAULTS {

@@ -30,6 +30,15 @@ impl ReplicationWorld {
         }
     }
 
+    /// Healthy followers stay in the ISR.
+    pub(super) fn check_proposal(&self, proposal: &Proposal) -> Result<(), BrokenInvariant> {
+        if self.is_calm && !proposal.leaving.is_empty() {
+            let what = format!("{:?} are to leave: {}", proposal.leaving, self.summary());
+            return Err(BrokenInvariant { invariant: "no ISR shrinks without a fault", what });
+        }
+        Ok(())
+    }
+
     /// Advances a leader's high watermark. It never goes back, and at each offset all readers of
     /// all leaders see the same record.
     pub(super) fn commit(&mut self, at: usize, offset: usize) -> Result<(), BrokenInvariant> {

@@ -115,7 +115,11 @@ impl Pass<'_> {
             let batch = self.read(segment, &scanned)?;
             let decision = self.judge(&batch, segment)?;
             let header = &batch.header;
+            let may_expire = header.last_offset() < self.cleaned_everywhere;
+            let is_expired = header.delete_horizon_ms().is_some_and(|ms| ms <= self.now_ms);
+            self.done.kept_for_replicas += usize::from(is_expired && !may_expire);
             let judge = Judge {
+                may_expire,
                 keys: &self.keys,
                 now_ms: self.now_ms,
                 delete_retention_ms: self.config.delete_retention_ms,
