@@ -219,6 +219,21 @@ impl<M: WireMessage, R: Receiver<M>> Shared<M, R> {
         self.peers.lock().entry(id).or_insert_with(|| self.peer(id, address));
     }
 
+    /// Stops dialling a member that is not in the membership; returns `false` for one that is. Also
+    /// closes its connection, so that it dials again and is welcomed again if it is alive.
+    fn forget_unlisted(&self, id: MemberId) -> bool {
+        let mut unlisted = self.unlisted.lock();
+        if unlisted.remove(&id).is_none() {
+            return false;
+        }
+        tracing::info!(member_id = %id, "gave up dialling a member that is not known here");
+        self.peers.lock().remove(&id);
+        if let Some(incoming) = self.incoming.lock().remove(&id) {
+            incoming.end.notify_one();
+        }
+        true
+    }
+
     /// Registers a new connection to a member. Returns false if it is no longer a member.
     fn open(&self, to: MemberId, link: &Arc<Link<M>>) -> bool {
         let mut peers = self.peers.lock();

@@ -3,6 +3,11 @@
 //! Names, types, defaults, valid values and update modes are those of a running Apache Kafka 4.4;
 //! `tests/compat/describe_configs` compares them again. The descriptions are our own, as is the
 //! column that says what effect a key has here ([`effect`]).
+//!
+//! The tables are the only definition of a key: parsing, DescribeConfigs and the manual use them,
+//! and a key that is in none is unknown. A row is `Type "name" = default, valid values, how it can
+//! be updated, effect: "description"`. The effect is `Works`, or a constant of [`effect`]
+//! that says why the key is ignored or refused.
 
 mod authorizer;
 pub mod effect;

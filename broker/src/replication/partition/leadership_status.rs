@@ -115,6 +115,7 @@ mod tests {
 
     use super::*;
     use crate::replication::follower_session::{FollowerSession, Position};
+    use crate::replication::leadership::IsrRound;
     use crate::replication::partition::{AppendRequest, Isolation, Verification};
     use crate::replication::tests::{leased, led_for_two};
 
@@ -176,6 +177,13 @@ mod tests {
         assert_eq!(status_without_session(0), LeadershipStatus::Doubtful);
         assert!(partition.leads_for_sure());
         assert_eq!(status_without_session(60_000), LeadershipStatus::Doubtful);
+        // No client asks between these two outages.
+        partition.propose_isr(&IsrRound {
+            now_ms: 0,
+            lag_time_max_ms: 1,
+            is_welcome: &|_, _| true,
+        });
+        assert_eq!(status_without_session(120_000), LeadershipStatus::Doubtful);
     }
 
     #[test]

@@ -205,7 +205,11 @@ impl Partition {
         let mut leadership = leadership.lock();
         let (ends, settings) = (self.ends(), self.settings());
         let advanced = match has_session {
-            true => leadership.advance(ends, settings),
+            true => {
+                // The ISR keeper gets here in each round, also for partitions that nobody uses.
+                leadership.end_doubt();
+                leadership.advance(ends, settings)
+            }
             // Waits for every replica that could have been elected, not only for the ISR.
             false => leadership.advance_unconfirmed(ends, settings),
         };

@@ -156,8 +156,9 @@ impl ClusterMetadata {
     }
 
     /// Stores a topic of a response. Leader epochs are compared only under the same topic id: a
-    /// topic that was created again starts over. The epochs come from `before`, the previous
-    /// snapshot, because the topics of `self` may have been cleared.
+    /// topic that was created again starts over, and without ids any topic may be a new one. The
+    /// epochs come from `before`, the previous snapshot, because the topics of `self` may have been
+    /// cleared.
     fn put(&mut self, before: &Self, name: &str, answer: &MetadataResponseTopic) {
         let known = before.topics.get(name).filter(|known| known.id == answer.topic_id);
         let mut partitions: Vec<_> = answer
@@ -169,7 +170,11 @@ impl ClusterMetadata {
                 // Brokers learn of a new leader at different times. A broker with an older view
                 // must not redirect us to the old leader.
                 match old {
-                    Some(old) if new.leader_epoch < old.leader_epoch => old.clone(),
+                    Some(old)
+                        if new.leader_epoch < old.leader_epoch && !answer.topic_id.is_zero() =>
+                    {
+                        old.clone()
+                    }
                     _ => new,
                 }
             })
@@ -244,6 +249,13 @@ mod tests {
         assert_eq!(leader(&metadata), 9, "another topic with the same name");
         assert!(metadata.topic_by_id(Uuid([1; 16])).is_none());
         assert!(metadata.topic_by_id(Uuid([2; 16])).is_some());
+    }
+
+    #[test]
+    fn without_topic_ids_a_topic_that_was_created_again_gets_its_new_leader() {
+        let metadata = ClusterMetadata::default().updated(&answer("t", 0, 7, 5), false);
+        let metadata = metadata.updated(&answer("t", 0, 8, 0), false);
+        assert_eq!(metadata.topic("t").unwrap().leader(0).unwrap(), BrokerId(8));
     }
 
     #[test]

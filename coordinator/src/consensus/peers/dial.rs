@@ -21,6 +21,9 @@ use crate::limits::{PEER_HANDSHAKE_DEADLINE_MS, PEER_SILENCE_MAX_MS};
 const PAUSE_MIN_MS: u64 = 20;
 const PAUSE_MAX_MS: u64 = 1_000;
 
+/// Failed attempts in a row after which a member that is not in the membership is given up.
+const UNLISTED_FAILURES_MAX: u32 = 7;
+
 /// Keeps a connection to the member `to` open until this member stops. If `to` is removed or its
 /// address changes, dropping its `Peer` aborts this task.
 pub async fn dial<M, R>(shared: Weak<Shared<M, R>>, to: MemberId, address: String)
@@ -29,6 +32,7 @@ where
     R: Receiver<M>,
 {
     let mut pause_ms = PAUSE_MIN_MS;
+    let mut failures = 0_u32;
     loop {
         let Some(owner) = shared.upgrade() else { return };
         let shutdown = owner.shutdown.clone();
@@ -49,6 +53,10 @@ where
             was_connected = attempt => was_connected,
             () = shutdown.stopped() => return,
         };
+        failures = if was_connected { 0 } else { failures.saturating_add(1) };
+        if failures >= UNLISTED_FAILURES_MAX && owner.forget_unlisted(to) {
+            return;
+        }
         drop(owner);
         pause_ms = if was_connected { PAUSE_MIN_MS } else { (2 * pause_ms).min(PAUSE_MAX_MS) };
         let pause = Duration::from_millis(fastrand::u64(pause_ms / 2..=pause_ms));

@@ -194,6 +194,24 @@ async fn a_member_that_nobody_has_named_is_answered_if_it_belongs_to_the_ensembl
 }
 
 #[tokio::test]
+async fn a_member_that_nobody_has_named_is_not_dialled_for_ever() {
+    let cluster_id = Some(Uuid([1; 16]));
+    let mut one = Member::start(1, "key", cluster_id).await;
+    let added = Member::start(4, "key", cluster_id).await;
+    added.meet(&[(1, &one)]);
+    one.hears(Heard::Connected(MemberId(4))).await;
+    added.stop().await;
+    let forgotten = async {
+        while one.peers.shared.is_member(MemberId(4)) {
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(std::time::Duration::from_secs(60), forgotten).await.unwrap();
+    assert!(one.peers.shared.unlisted.lock().is_empty(), "its place is free again");
+    one.stop().await;
+}
+
+#[tokio::test]
 async fn many_who_say_nothing_keep_no_member_out() {
     let (mut one, mut two) = (Member::start(1, "k", None).await, Member::start(2, "k", None).await);
     let mut silent = Vec::new();

@@ -1,10 +1,5 @@
 //! The configs of the authorizer and of the audit log. In Kafka the former belong to the authorizer
 //! plug-in, not the broker, so DescribeConfigs includes them only if they are set.
-//!
-//! The tables are the only definition of a key: parsing, DescribeConfigs and the manual use them,
-//! and a key that is in none is unknown. A row is `Type "name" = default, valid values, how it can
-//! be updated, effect: "description"`. The effect is `Works`, or a constant of [`super::effect`]
-//! that says why the key is ignored or refused.
 
 use super::Valid::*;
 use super::config_keys;

@@ -1,11 +1,6 @@
 //! Kafka's broker configs that have no meaning here: those for KRaft, tiered storage and the JVM.
 //! They are accepted with a warning, and DescribeConfigs includes them, because tools read, change
 //! and write back complete sets of configs.
-//!
-//! The tables are the only definition of a key: parsing, DescribeConfigs and the manual use them,
-//! and a key that is in none is unknown. A row is `Type "name" = default, valid values, how it can
-//! be updated, effect: "description"`. The effect is `Works`, or a constant of [`super::effect`]
-//! that says why the key is ignored or refused.
 
 use super::Valid::*;
 use super::config_keys;

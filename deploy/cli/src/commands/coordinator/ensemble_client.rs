@@ -31,10 +31,11 @@ const PAUSE: Duration = Duration::from_millis(200);
 pub struct EnsembleClient {
     members: BTreeMap<MemberId, AdminClient>,
     /// The members that do not answer, with the reasons. Each is named by its address, or as
-    /// `member ID` if it failed after connecting. They are not tried again.
+    /// `member ID` if it failed after connecting. A request for the leader tries them again.
     pub missing: Vec<(String, String)>,
     /// The members of the ensemble, according to one of them.
     pub known: Members,
+    login: CoordinatorLogin,
 }
 
 impl EnsembleClient {
@@ -48,7 +49,7 @@ impl EnsembleClient {
         let mut login = super::login(context)?;
         login.digest = credentials.map(|text| DigestCredential(text.to_owned())).or(login.digest);
         let (members, missing, known) = (BTreeMap::new(), Vec::new(), Members::default());
-        let mut ensemble = Self { members, missing, known };
+        let mut ensemble = Self { members, missing, known, login: login.clone() };
         ensemble.connect(&context.coordinators, &login).await;
         let Some(first) = ensemble.members.values_mut().next() else {
             let reasons: Vec<String> =
@@ -79,6 +80,18 @@ impl EnsembleClient {
                 Err(error) => self.missing.push((address.clone(), error.to_string())),
             }
         }
+    }
+
+    /// Connects again to the known members that did not answer: one may have restarted, and lead.
+    async fn reconnect(&mut self) {
+        let lost = self.known.members.iter().filter(|(id, _)| !self.members.contains_key(id));
+        let mut addresses = Vec::new();
+        for (id, member) in lost.filter(|(_, member)| !member.client_address.is_empty()) {
+            let names = [&member.client_address, &format!("member {id}")];
+            self.missing.retain(|(name, _)| !names.contains(&name));
+            addresses.push(member.client_address.clone());
+        }
+        self.connect(&addresses, &self.login.clone()).await;
     }
 
     pub fn reaches(&self, id: MemberId) -> bool {
@@ -180,7 +193,11 @@ impl EnsembleClient {
     async fn leader(&mut self) -> Option<MemberId> {
         let statuses = self.statuses().await;
         let newest = statuses.iter().filter(|status| status.leader_id.is_some());
-        newest.max_by_key(|status| status.figures.term).and_then(|status| status.leader_id)
+        let leader = newest.max_by_key(|it| it.figures.term).and_then(|status| status.leader_id);
+        if leader.is_none_or(|leader| !self.reaches(leader)) {
+            self.reconnect().await;
+        }
+        leader
     }
 
     /// Sends a request to a member.
@@ -218,4 +235,30 @@ fn is_temporary(error: &anyhow::Error) -> bool {
 fn is_unknown(error: &anyhow::Error) -> bool {
     let refusal = error.downcast_ref::<AdminError>();
     matches!(refusal, Some(AdminError::Refused(CoordinationError::Unavailable)))
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_common::coordination::protocol::admin::MemberInfo;
+    use ottla_common::shutdown::Shutdown;
+    use ottla_coordinator::server::{Config, Server};
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_member_that_failed_once_is_asked_again_for_the_leader() {
+        let (dir, shutdown) = (tempfile::tempdir().unwrap(), Shutdown::new());
+        let config = Config { listen: "127.0.0.1:0".to_owned(), ..Config::new(dir.path()) };
+        let server = Server::start(config, shutdown.clone()).await.unwrap();
+        let client_address = server.client_address.to_string();
+        let mut known = Members::default();
+        known.members.insert(MemberId(1), MemberInfo { client_address, ..MemberInfo::default() });
+        let missing = vec![("member 1".to_owned(), "connection reset".to_owned())];
+        let (members, login) = (BTreeMap::new(), CoordinatorLogin::default());
+        let mut ensemble = EnsembleClient { members, missing, known, login };
+        ensemble.leader().await;
+        assert!(ensemble.reaches(MemberId(1)), "{:?}", ensemble.missing);
+        assert_eq!(ensemble.missing, []);
+        shutdown.finish(LEADER_TIMEOUT).await;
+    }
 }

@@ -7,6 +7,7 @@
 use std::collections::{HashSet, VecDeque};
 
 use indicatif::ProgressBar;
+use ottla_common::coordination::protocol::Acl;
 
 use super::super::zookeeper_client::ZooKeeperClient;
 use super::nodes::{self, Found, Node, OWN, parent_of};
@@ -25,13 +26,16 @@ pub struct Difference {
 }
 
 /// The change that makes the copy equal to the source.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub enum Change {
     Create,
     /// Replaces the znode that was last changed at this zxid. If `is_count_only`, only the number
     /// of the next sequential child differs.
     Replace {
         mzxid: i64,
+        /// Its ACL and the version of that, which changes without a zxid.
+        acl: Vec<Acl>,
+        aversion: i32,
         is_count_only: bool,
     },
     /// Deletes the znode, if its data still has this version.
@@ -41,7 +45,7 @@ pub enum Change {
 }
 
 impl Change {
-    pub fn name(self) -> &'static str {
+    pub fn name(&self) -> &'static str {
         match self {
             Self::Create => "create",
             Self::Replace { .. } => "replace",
@@ -141,7 +145,12 @@ impl Trees<'_> {
                     comparison.equal += 1;
                     return;
                 }
-                let change = Change::Replace { mzxid: copy.stat.mzxid, is_count_only: is_same };
+                let change = Change::Replace {
+                    mzxid: copy.stat.mzxid,
+                    acl: copy.acl.clone(),
+                    aversion: copy.stat.aversion,
+                    is_count_only: is_same,
+                };
                 let conflict = self.written_on_copy(&source, &copy);
                 (source.path, change, conflict)
             }

@@ -8,7 +8,7 @@
 
 use anyhow::Context as _;
 use ottla_common::coordination::client::{Client, CoordinationClientError};
-use ottla_common::coordination::protocol::{CreateMode, Op, OpResult};
+use ottla_common::coordination::protocol::{CoordinationError, CreateMode, Op, OpResult, Stat};
 use serde::{Deserialize, Serialize};
 
 use super::nodes::Node;
@@ -32,6 +32,9 @@ struct Content {
     zxids: Vec<(i64, i64)>,
     /// The newest complete run for each path.
     runs: Vec<Run>,
+    /// A random number that tells this write from that of another import.
+    #[serde(default)]
+    writer: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -98,6 +101,7 @@ impl ImportRecord {
         ops: &[Op],
     ) -> Result<(), CoordinationClientError> {
         let (path, version) = (RECORD.to_owned(), Some(self.version));
+        self.content.writer = fastrand::u64(1..);
         // The zxid of this transaction is not known yet: it will be that of the record's znode.
         let keep = Op::SetData { path, data: self.encode(), version };
         let written = copy.multi(std::iter::once(keep).chain(ops.iter().cloned()).collect()).await;
@@ -107,10 +111,8 @@ impl ImportRecord {
                 _ => return Err(CoordinationClientError::WrongAnswer),
             },
             Err(CoordinationClientError::Unknown) => {
-                // The response was lost. The record's version shows whether the transaction was
-                // applied, and keeps it from being applied twice.
-                let stat = copy.exists(RECORD).await?.unwrap_or_default();
-                if stat.version == self.version {
+                let (data, stat) = copy.get(RECORD).await?.unwrap_or_default();
+                if !self.was_written(&data, &stat)? {
                     return Box::pin(self.write(copy, ops)).await;
                 }
                 stat
@@ -120,6 +122,16 @@ impl ImportRecord {
         self.version = stat.version;
         self.add(stat.mzxid.0);
         Ok(())
+    }
+
+    /// Whether a transaction without a response was applied, according to the record's znode. Its
+    /// version keeps the transaction from being applied twice. Fails if another import has written.
+    fn was_written(&self, data: &[u8], stat: &Stat) -> Result<bool, CoordinationError> {
+        if stat.version != self.version && data != self.encode() {
+            let error = Box::new(CoordinationError::BadVersion { path: RECORD.to_owned() });
+            return Err(CoordinationError::MultiFailed { index: 0, error });
+        }
+        Ok(stat.version != self.version)
     }
 
     /// Adds the zxid of the record's own last change, which its data cannot contain.
@@ -139,7 +151,7 @@ pub fn is_within(path: &str, top: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use ottla_coordinator::frontends::zookeeper::messages::Stat;
+    use ottla_coordinator::frontends::zookeeper::messages;
 
     use super::*;
 
@@ -155,12 +167,23 @@ mod tests {
     }
 
     #[test]
+    fn after_a_lost_response_the_write_of_another_import_is_not_taken_for_ours() {
+        let (mut ours, mut other) = (ImportRecord::default(), ImportRecord::default());
+        let before = ours.encode();
+        (ours.content.writer, other.content.writer) = (1, 2);
+        let written = Stat { version: 1, ..Stat::default() };
+        assert_eq!(ours.was_written(&before, &Stat::default()), Ok(false));
+        assert_eq!(ours.was_written(&ours.encode(), &written), Ok(true));
+        assert!(ours.was_written(&other.encode(), &written).is_err());
+    }
+
+    #[test]
     fn a_run_covers_what_it_copied_and_nothing_newer() {
         let mut record = ImportRecord::default();
         let missing = vec!["/a/secret".to_owned()];
         record.add_run(Run { path: "/a".to_owned(), source_zxid: 10, missing });
         let covers = |record: &ImportRecord, path: &str, czxid| {
-            let stat = Stat { czxid, ..Stat::default() };
+            let stat = messages::Stat { czxid, ..messages::Stat::default() };
             record.covers(&Node { path: path.to_owned(), stat, ..Node::default() })
         };
         assert!(covers(&record, "/a/b", 10) && covers(&record, "/a", 1));

@@ -45,8 +45,7 @@ impl Writer<'_> {
             let path = difference.path.clone();
             match difference.change {
                 Change::Delete { version } => doomed.push(Op::Delete { path, version }),
-                Change::Create => wanted.push((path, None)),
-                Change::Replace { mzxid, .. } => wanted.push((path, Some(Zxid(mzxid)))),
+                Change::Create | Change::Replace { .. } => wanted.push((path, &difference.change)),
             }
         }
         doomed.sort_by(|one, other| path_of(other).cmp(path_of(one)));
@@ -60,11 +59,11 @@ impl Writer<'_> {
             let paths: Vec<String> = batch.iter().map(|(path, _)| path.clone()).collect();
             let found = nodes::read(self.source, &paths).await?;
             let parents = self.siblings_created(&paths).await?;
-            for ((found, (_, replaces)), siblings) in found.into_iter().zip(batch).zip(parents) {
+            for ((found, (_, change)), siblings) in found.into_iter().zip(batch).zip(parents) {
                 // Deleted or no longer readable since the comparison: left to the next run.
                 let Found::Node(node) = found else { continue };
                 size += node.path.len() + node.data.as_ref().map_or(0, Vec::len);
-                ops.extend(imported(*node, siblings, *replaces));
+                ops.extend(imported(*node, siblings, change));
                 if ops.len() >= OPS_MAX || size >= BYTES_MAX {
                     self.change(std::mem::take(&mut ops)).await?;
                     size = 0;
@@ -118,6 +117,8 @@ impl Writer<'_> {
                 bail!("cannot write the record of imports ({error}); is another import running?");
             };
             let path = path_of(&ops.remove(index)).to_owned();
+            // A replacement has two operations.
+            ops.retain(|op| path_of(op) != path);
             self.written.failed.push(Named { path: path.clone(), what: error.to_string() });
             self.blocked.insert(path);
         }
@@ -134,6 +135,7 @@ impl Writer<'_> {
         let counted = match op {
             Op::Import(node) if node.replaces.is_none() => &mut self.written.created,
             Op::Import(_) => &mut self.written.replaced,
+            Op::SetAcl { .. } => return,
             _ => &mut self.written.deleted,
         };
         *counted += 1;
@@ -143,15 +145,26 @@ impl Writer<'_> {
 fn path_of(op: &Op) -> &str {
     match op {
         Op::Import(node) => &node.path,
-        Op::Delete { path, .. } => path,
+        Op::Delete { path, .. } | Op::SetAcl { path, .. } => path,
         _ => "",
     }
 }
 
-/// The operation that writes a znode of the source; `None` for an ephemeral one.
-fn imported(node: Node, siblings_created: i32, replaces: Option<Zxid>) -> Option<Op> {
-    Some(Op::Import(Box::new(ImportedNode {
-        mode: node.mode()?,
+/// The operations that write a znode of the source; none for an ephemeral one.
+fn imported(node: Node, siblings_created: i32, change: &Change) -> Vec<Op> {
+    let Some(mode) = node.mode() else { return Vec::new() };
+    let (mut ops, mut replaces) = (Vec::new(), None);
+    if let Change::Replace { mzxid, acl, aversion, .. } = change {
+        // Fails if a client has changed the ACL since the comparison.
+        ops.push(Op::SetAcl {
+            path: node.path.clone(),
+            acl: acl.clone(),
+            version: Some(*aversion),
+        });
+        replaces = Some(Zxid(*mzxid));
+    }
+    ops.push(Op::Import(Box::new(ImportedNode {
+        mode,
         children_created: node.children_created(),
         siblings_created,
         ctime_ms: node.stat.ctime,
@@ -162,5 +175,41 @@ fn imported(node: Node, siblings_created: i32, replaces: Option<Zxid>) -> Option
         path: node.path,
         data: node.data,
         acl: node.acl,
-    })))
+    })));
+    ops
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use ottla_common::coordination::client::ClientConfig;
+    use ottla_common::coordination::protocol::{Acl, CreateMode};
+    use ottla_common::shutdown::Shutdown;
+    use ottla_coordinator::server::{Config, Server};
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_acl_that_was_set_after_the_comparison_is_not_overwritten() {
+        let (dir, shutdown) = (tempfile::tempdir().unwrap(), Shutdown::new());
+        let config = Config { listen: "127.0.0.1:0".to_owned(), ..Config::new(dir.path()) };
+        let address = Server::start(config, shutdown.clone()).await.unwrap().client_address;
+        let copy = Client::connect(ClientConfig::new(vec![address.to_string()], "test")).await;
+        let (copy, path, acl) = (copy.unwrap(), "/a".to_owned(), Acl::open());
+        copy.create(&path, Vec::new(), CreateMode::Persistent).await.unwrap();
+        let mzxid = copy.exists(&path).await.unwrap().unwrap().mzxid.0;
+        let set_acl = Op::SetAcl { path: path.clone(), acl: acl.clone(), version: None };
+        copy.multi(vec![set_acl]).await.unwrap();
+        let source = Node { path: path.clone(), acl: acl.clone(), ..Node::default() };
+        for (aversion, is_written) in [(0, false), (1, true)] {
+            let change =
+                Change::Replace { mzxid, acl: acl.clone(), aversion, is_count_only: false };
+            let written = copy.multi(imported(source.clone(), 1, &change)).await;
+            assert_eq!(written.is_ok(), is_written, "{written:?}");
+        }
+        assert_eq!(copy.exists(&path).await.unwrap().unwrap().aversion, 0, "that of the source");
+        copy.close().await;
+        shutdown.finish(Duration::from_secs(10)).await;
+    }
 }
