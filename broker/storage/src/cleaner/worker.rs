@@ -174,11 +174,12 @@ impl Shared {
             match progress::prepare(log, part.first_uncleanable_offset) {
                 Ok(()) => prepared.push(log),
                 Err(_) if log.is_closed() => {}
-                Err(error) => warn!(log = %log.topic_partition(), %error, "compaction failed"),
+                Err(error) => report(log, Err(error.into()), 0),
             }
         }
         if let Err(error) = progress::write_recovery_points(&prepared) {
             warn!(%error, "cannot write the recovery points that compaction needs");
+            prepared.iter().for_each(|log| log.cleaning().set_last_error(Some(error.to_string())));
         }
         due.into_iter().map(|(log, _)| log).collect()
     }

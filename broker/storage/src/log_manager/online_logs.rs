@@ -50,10 +50,14 @@ impl OnlineLogs {
         self.counts.get(dir.path()).copied().unwrap_or(0)
     }
 
-    pub(super) fn values(&self) -> btree_map::Values<'_, TopicPartition, Arc<Log>> {
+    pub(super) fn iter(&self) -> btree_map::Iter<'_, TopicPartition, Arc<Log>> {
         #[cfg(test)]
         self.scans.fetch_add(1, Ordering::Relaxed);
-        self.logs.values()
+        self.logs.iter()
+    }
+
+    pub(super) fn values(&self) -> impl Iterator<Item = &Arc<Log>> {
+        self.iter().map(|(_, log)| log)
     }
 
     /// The logs from this name on.

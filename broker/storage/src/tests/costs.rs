@@ -50,7 +50,7 @@ fn a_round_of_compaction_writes_each_checkpoint_once() {
     };
     let (writes_before, scans_before) = (writes(), manager.scans_of_all_logs());
     let sleepy = CleanerConfig { backoff_ms: u64::MAX >> 1, ..settings(1 << 20) };
-    manager.set_cleaner_config(sleepy).unwrap();
+    manager.set_cleaner_config(sleepy);
     let started = std::time::Instant::now();
     while logs.iter().any(|log| log.dir().cleaner_offset(log.topic_partition()).is_none()) {
         assert!(started.elapsed().as_secs() < 60, "not all logs were compacted");
