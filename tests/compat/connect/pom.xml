@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Kafka Connect 4.4.0, with the file connectors of 4.3.1: Maven Central has none of 4.4.0. -->
+<!-- Kafka Connect 4.3.1: Maven Central has no connect-file of 4.4.0, and the older one does not run on it. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>ottla.compat</groupId>
@@ -10,7 +10,7 @@
     <dependency>
       <groupId>org.apache.kafka</groupId>
       <artifactId>connect-runtime</artifactId>
-      <version>4.4.0</version>
+      <version>4.3.1</version>
     </dependency>
     <dependency>
       <groupId>org.apache.kafka</groupId>

@@ -182,8 +182,20 @@ def second_run(site, clients, template):
     clients.transaction(producer, 2, "open")
     eventually(clients.check_records)
     eventually(clients.check_offsets)
+    settle(site)
     eventually(clients.expect_whole)
     return producer
+
+
+def settle(site):
+    """Waits until no files come or go, so that a seed finds the same targets each time."""
+    listings = []
+
+    def is_settled():
+        listings.append(sorted(os.path.join(parent, name) for parent, _, names in os.walk(site.data) for name in names))
+        return listings[-4:] == listings[-1:] * 4
+
+    until(is_settled, "compaction has ended", pause_s=0.5)
 
 
 def fill(clients, keys, deleted_keys, offset):
