@@ -139,7 +139,8 @@ impl Broker {
         logins::start(&parts, &background).await?;
 
         // Join.
-        let directories = joining::give_up_lost(&parts, &kept, &coordinator, &background).await?;
+        let directories =
+            joining::give_up_lost(&parts, &kept, &broker_epoch, &coordinator, &background).await?;
         let pages = BrokerPages {
             parts: parts.clone(),
             broker_epoch: broker_epoch.clone(),
@@ -208,7 +209,9 @@ impl RunningBroker {
         let broker_epoch = self.broker_epoch.borrow().unwrap_or(-1);
         // From here on, a copy of the log directories that was made while the broker ran is
         // outdated. The broker can also stop without a coordinator.
-        let noted = tokio::time::timeout(RECORD_TIMEOUT, self.directories.advance()).await;
+        let image = self.parts.image.load();
+        let noted =
+            tokio::time::timeout(RECORD_TIMEOUT, self.directories.record_stop(&image)).await;
         if !matches!(noted, Ok(Ok(()))) {
             warn!("cannot record the clean stop with the coordinator");
         }

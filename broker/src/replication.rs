@@ -10,6 +10,8 @@
 //!   Kafka's Fetch. [`divergence`] finds the offset from which two logs differ.
 //! - Lost disks: [`resignation`] removes this broker from the ISRs of partitions whose records it
 //!   has lost, which it detects with the record of its [`directories`].
+//! - Wrong metadata: [`log_audit`] compares the logs with the tree, and `ownership` decides
+//!   whether a log may be given up.
 //! - Clients: [`waiting`] parks produces and fetches, [`fetch_sessions`] implements incremental
 //!   fetches, [`read_replica`] sends consumers to a follower in their rack, and [`peer_images`]
 //!   waits until all brokers know a change.
@@ -29,8 +31,10 @@ pub mod housekeeping;
 pub mod isr_changes;
 pub mod isr_queues;
 pub mod leadership;
+pub mod log_audit;
 pub mod log_dir_moves;
 pub mod outcome;
+mod ownership;
 pub mod partition;
 pub mod peer;
 pub mod peer_images;

@@ -12,8 +12,12 @@
 //! | `/cluster/history` | [`TreeHistory`] |
 //! | `/brokers/ids/<id>` | [`BrokerRegistration`] |
 //! | `/brokers/directories/<id>` | [`BrokerDirectories`] |
+//! | `/brokers/logs/<id>-<page>` | [`LogReport`] |
+//! | `/brokers/configured/<id>` | none; see [`ConfigOverrides::marker_path`] |
 //! | `/brokers/topics/<topic>` | [`TopicAssignment`] |
 //! | `/brokers/topics/<topic>/partitions/<n>/state` | [`PartitionState`] |
+//! | `/brokers/topics/<topic>/partitions/<n>/awaited` | [`AwaitedLog`] |
+//! | `/brokers/topics/<topic>/configured` | none; see [`ConfigOverrides::marker_path`] |
 //! | `/controller` | [`ControllerRegistration`] |
 //! | `/controller_epoch` | [`ControllerEpoch`] |
 //! | `/config/<kind>/<name>` | [`ConfigOverrides`] |
@@ -31,6 +35,7 @@ pub mod access;
 mod acls;
 mod brokers;
 mod configs;
+mod logs;
 mod quotas;
 mod tokens;
 
@@ -47,6 +52,7 @@ use crate::types::{BrokerId, TopicId, Uuid, Zxid};
 pub use acls::ResourceAcls;
 pub use brokers::{BrokerDirectories, BrokerRegistration, Endpoint, SupportedFeature};
 pub use configs::{ConfigKind, ConfigOverrides};
+pub use logs::{AwaitedLog, LogHistory, LogPosition, LogReport, ReportedLog};
 pub use quotas::QuotaEntity;
 pub use tokens::DelegationToken;
 
@@ -516,6 +522,13 @@ pub enum TreePath {
     ClusterId,
     History,
     Broker(BrokerId),
+    /// By broker and page number.
+    LogReport(BrokerId, u32),
+    /// See [`ConfigOverrides::marker_path`].
+    ConfigMarker {
+        kind: ConfigKind,
+        name: String,
+    },
     Topic(String),
     PartitionState {
         topic: String,
@@ -564,6 +577,16 @@ impl TreePath {
             ["brokers", "topics", topic, "partitions", number, "state"] => {
                 let partition = number.parse().ok()?;
                 Some(Self::PartitionState { topic: topic.to_owned(), partition })
+            }
+            ["brokers", "logs", name, "", ..] => {
+                LogReport::parse_name(name).map(|(id, page)| Self::LogReport(id, page))
+            }
+            ["brokers", "topics", topic, "configured", "", ..] => {
+                Some(Self::ConfigMarker { kind: ConfigKind::Topics, name: topic.to_owned() })
+            }
+            ["brokers", "configured", name, "", ..] if !name.is_empty() => {
+                let name = entity_from_segment(name)?;
+                Some(Self::ConfigMarker { kind: ConfigKind::Brokers, name })
             }
             ["controller", "", ..] => Some(Self::Controller),
             ["controller_epoch", "", ..] => Some(Self::ControllerEpoch),

@@ -12,7 +12,9 @@
 mod builder;
 mod changes;
 mod colliding_names;
+mod flaws;
 mod history;
+mod log_reports;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,6 +32,8 @@ use super::features::FinalizedLevels;
 pub use crate::config::Overrides;
 pub use changes::TopicChange;
 pub use colliding_names::CollidingNames;
+pub use flaws::Flaws;
+pub use log_reports::LogReports;
 
 #[derive(Clone, Debug, Default)]
 pub struct MetadataImage {
@@ -44,6 +48,11 @@ pub struct MetadataImage {
     pub topics: OrdMap<Arc<str>, Arc<TopicImage>>,
     /// An index of `topics` by ID.
     pub topic_names: OrdMap<TopicId, Arc<str>>,
+    /// Partition states for which the topic's node has no partition, as while that node is
+    /// unreadable. They take effect when it has one again.
+    pub detached_states: OrdMap<(String, i32), PartitionImage>,
+    pub flaws: Flaws,
+    pub log_reports: LogReports,
     pub topic_configs: OrdMap<Arc<str>, Guarded<Arc<Overrides>>>,
     /// By broker ID or [`DEFAULT_ENTITY`].
     pub broker_configs: BTreeMap<String, Guarded<Arc<Overrides>>>,

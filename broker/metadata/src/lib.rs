@@ -7,6 +7,7 @@
 //! - [`dynamic_config`] combines the dynamic configs of an image with the broker's own;
 //! - [`contact`] logs when the coordinators are unreachable;
 //! - [`eligible`] computes the eligible leader replicas;
+//! - [`most_complete`] compares the logs of a partition without a leader;
 //! - [`features`] defines the cluster's features and their levels;
 //! - [`ensemble`] asks the coordinators for their own status.
 
@@ -18,6 +19,7 @@ pub mod ensemble;
 pub mod features;
 pub mod image;
 pub mod limits;
+pub mod most_complete;
 pub mod previous_registration;
 pub mod registration;
 pub mod registration_lease;

@@ -25,18 +25,24 @@ use super::coordination::{previous_registration, refuse_taken_id};
 use super::deletions;
 use super::waiting::CoordinatorWait;
 use crate::controller::campaign::Campaign;
+use crate::controller::config_markers::mark_configs;
 use crate::error::Error;
 use crate::handlers::shared::context::Parts;
 use crate::replication::directories::DirectoryRecord;
 use crate::replication::isr_changes::IsrKeeper;
+use crate::replication::log_audit::{AuditInputs, LogAudit};
 use crate::replication::resignation::{KeptLogs, Resignation};
 
-/// Leaves the ISRs of logs that lost records, then starts to record the generations of the log
-/// directories. This precedes the registration: otherwise this broker could be elected, and the
-/// other replicas would truncate to its logs.
+/// How long a start waits for the comparison of logs, which normally takes a few round trips.
+const COMPARISON_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Leaves the ISRs of logs that lost records, corrects what the tree has lost, then starts to
+/// record the generations of the log directories. This precedes the registration: otherwise this
+/// broker could be elected, and the other replicas would truncate to its logs.
 pub async fn give_up_lost(
     parts: &Parts,
     kept: &KeptLogs,
+    broker_epoch: &watch::Receiver<Option<i64>>,
     coordinator: &CoordinatorWait<'_>,
     background: &Shutdown,
 ) -> Result<DirectoryRecord, Error> {
@@ -47,8 +53,21 @@ pub async fn give_up_lost(
         parts.dynamic.topic(&image, topic).acks_all_durability == AcksAllDurability::PageCache
     };
     let leave = async || resignation.leave_lost(kept, &image, is_acked_from_memory).await;
-    coordinator.until_answered(leave).await?;
+    let at_start = coordinator.until_answered(leave).await?;
+    let inputs = AuditInputs {
+        client: client.clone(),
+        broker_id,
+        broker_epoch: broker_epoch.clone(),
+        image: parts.image.clone(),
+        replicas: parts.replicas.clone(),
+        problems: parts.problems.clone(),
+    };
+    let mut audit = LogAudit::new(inputs, at_start);
+    coordinator.until_answered(async || audit.round().await).await?;
+    background.spawn(audit.run(background.clone()));
     let logs = parts.replicas.logs().clone();
+    let producers = logs.logs().into_iter().flat_map(|log| log.active_producers());
+    parts.producer_ids.continue_above(producers.map(|producer| producer.producer_id));
     let directories = DirectoryRecord { client: client.clone(), broker_id, logs };
     coordinator.until_answered(async || directories.advance().await).await?;
     background.spawn(directories.clone().run(background.clone()));
@@ -72,6 +91,7 @@ pub fn registrar(
             rack: config.rack.clone(),
             features: features::supported(),
             open_listeners: protected_mode.open_listeners(),
+            reports_logs: true,
             registered_at_ms: wall_time_ms(),
             ..BrokerRegistration::default()
         },
@@ -106,6 +126,8 @@ pub fn take_up_duties(
         metrics: parts.metrics.clone(),
     };
     background.spawn(campaign.run(background.clone()));
+    let marking = mark_configs(client.clone(), parts.broker_id, seen.clone(), background.clone());
+    background.spawn(marking);
     let producer_ids = parts.producer_ids.clone();
     background.spawn(async move { producer_ids.prepare().await });
     deletions::start(parts, background);
@@ -150,7 +172,18 @@ pub async fn until_ready(
     if image.wait_until(timeout, is_settled).await.is_none() {
         warn!("the controller has not elected leaders for all partitions of this broker yet");
     }
+    image.wait_until(COMPARISON_TIMEOUT, |image| !is_being_elected(image, config.broker_id)).await;
     Ok(())
+}
+
+/// Whether a partition of this broker has no leader although all its replicas are back.
+fn is_being_elected(image: &MetadataImage, broker_id: BrokerId) -> bool {
+    let mut partitions = image.topics.values().flat_map(|topic| &topic.partitions);
+    partitions.any(|p| {
+        p.leader.is_none()
+            && p.replicas.contains(&broker_id)
+            && p.replicas.iter().all(|replica| image.is_electable(*replica))
+    })
 }
 
 /// Whether this broker is still the leader of a partition by an election from before it registered.

@@ -183,6 +183,7 @@ impl ClusterAdmin {
 
     /// Creates a topic with the broker's defaults because a Metadata request named it.
     pub async fn auto_create_topic(&self, name: &str) -> Result<CreatedTopic, AdminError> {
+        refuse_if_missing(name, &self.image.load())?;
         let spec = TopicSpec {
             name: name.to_owned(),
             partitions: -1,
@@ -478,6 +479,18 @@ pub(super) fn is_refused_first(error: &CoordinationClientError) -> bool {
 
 fn exists(name: &str) -> AdminError {
     AdminError::new(ErrorCode::TopicAlreadyExists, format!("Topic '{name}' already exists."))
+}
+
+/// Keeps a client's mere use of a name from replacing a topic whose znode was lost.
+pub(super) fn refuse_if_missing(name: &str, image: &MetadataImage) -> Result<(), AdminError> {
+    if image.topic(name).is_some() || !image.is_topic_missing(name) {
+        return Ok(());
+    }
+    let text = format!(
+        "The znode of topic '{name}' is missing or unreadable, but the topic was not deleted. Put \
+         the znode back, or create the topic explicitly."
+    );
+    Err(AdminError::new(ErrorCode::LeaderNotAvailable, text))
 }
 
 /// Kafka's rules for topic names.

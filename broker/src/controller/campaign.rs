@@ -23,6 +23,7 @@ use tracing::{debug, info, warn};
 use super::election::ElectionKind;
 use super::internal_topics::{InternalTopic, missing_replicas};
 use super::leaders::{Election, PartitionName, PartitionScan, rules_of};
+use super::recoveries::Recoveries;
 use super::returning_brokers::ReturningBrokers;
 use super::writes::{TreeChange, broker_epoch_check, topic_check, write};
 use crate::metrics::Metrics;
@@ -73,9 +74,10 @@ struct ControllerState {
     expired_sessions: u64,
     /// The last image that was processed.
     previous: Option<Arc<MetadataImage>>,
-    /// Partitions whose write failed because another writer was first. The next round decides them
-    /// again.
+    /// Partitions whose write failed because another writer was first, or whose election waits.
+    /// The next round decides them again.
     retry: BTreeSet<PartitionName>,
+    recoveries: Recoveries,
 }
 
 impl Campaign {
@@ -135,7 +137,9 @@ impl Campaign {
             let term = self.campaign(&image).await;
             let begin = |term| {
                 let (previous, retry) = (None, BTreeSet::new());
-                ControllerState { term, expired_sessions, previous, retry }
+                let timeout_ms = self.config.coordinator.session_timeout_ms;
+                let recoveries = Recoveries::new(Duration::from_millis(u64::from(timeout_ms)));
+                ControllerState { term, expired_sessions, previous, retry, recoveries }
             };
             *controller = term.map(begin);
         }
@@ -172,6 +176,7 @@ impl Campaign {
         let written = write(&self.client, &controller.term.guard(), changes).await?;
         controller.retry = written.lost.into_iter().flat_map(partitions_of).collect();
         self.count(&elections, &controller.retry);
+        controller.retry.extend(controller.recoveries.waiting());
         controller.previous = Some(image);
         self.image.reached(written.zxid, RETRY_PAUSE).await;
         Ok(())
@@ -195,7 +200,7 @@ impl Campaign {
     fn decide(
         &self,
         image: &MetadataImage,
-        controller: &ControllerState,
+        controller: &mut ControllerState,
         is_balance_due: bool,
     ) -> (Vec<Election>, Vec<TreeChange>) {
         let scan = PartitionScan {
@@ -216,6 +221,7 @@ impl Campaign {
             elections.extend(back);
         }
         let mut completions = scan.completions(&elections);
+        let elections = controller.recoveries.review(image, elections, scan.rules);
         for topic in InternalTopic::ALL {
             let wanted = usize::try_from(topic.replication_factor(&self.config)).unwrap_or(1);
             completions.extend(missing_replicas(image, topic.name(), wanted));
@@ -260,8 +266,10 @@ impl Campaign {
         let found = self.client.get(ControllerEpoch::PATH).await?;
         let held = found.as_ref().and_then(|(data, _)| ControllerEpoch::decode(data).ok());
         // A tree restored from an older copy may hold a lower epoch than the brokers have seen.
-        let held = held.map_or(0, |epoch| epoch.0);
-        let controller_epoch = held.max(image.controller_epoch.value) + 1;
+        let held = held.map_or(0, |epoch| epoch.0).max(image.controller_epoch.value);
+        let states = image.topics.values().flat_map(|topic| &topic.partitions);
+        let used = states.fold(held, |used, state| used.max(state.controller_epoch));
+        let controller_epoch = used.saturating_add(1);
         let value = ControllerEpoch(controller_epoch).encode();
         let path = ControllerEpoch::PATH.to_owned();
         let raise_epoch = match found {

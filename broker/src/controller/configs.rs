@@ -151,7 +151,7 @@ impl ClusterAdmin {
             if validate_only {
                 return Ok(());
             }
-            if changed == current {
+            if changed == current && (found.is_some() || !self.image.load().flaws.concern(&path)) {
                 self.shown_as_found(found.as_ref().map(|(_, stat)| stat)).await;
                 return Ok(());
             }
@@ -159,7 +159,14 @@ impl ClusterAdmin {
             let path = path.clone();
             let write = match found {
                 Some((_, stat)) => Op::SetData { path, data, version: Some(stat.version) },
-                None => create_node(path, data),
+                None => {
+                    // The parents may have been lost with the node.
+                    for parent in ["/config".to_owned(), format!("/config/{}", kind.name())] {
+                        let ensured = self.client.ensure(&parent).await;
+                        ensured.map_err(|error| AdminError::from_client(&error))?;
+                    }
+                    create_node(path, data)
+                }
             };
             match self.client.multi(guard.iter().cloned().chain([write]).collect()).await {
                 Ok(results) => {

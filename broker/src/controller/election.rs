@@ -15,6 +15,9 @@
 //!    later.
 //! 4. A leader that is shutting down hands over to another ISR member; if there is none, it leads
 //!    until it is gone.
+//!
+//! Unless rule 3 finds an ISR member that has been running, the controller compares the replicas'
+//! logs before it writes the decision (`recoveries`).
 
 use ottla_common::cluster_tree::PartitionState;
 use ottla_common::types::BrokerId;
@@ -52,6 +55,8 @@ pub enum ElectionKind {
     Clean,
     /// An eligible leader replica is elected: it is outside the ISR but has all committed records.
     Eligible,
+    /// The replica with the most complete log is elected, after the logs were compared.
+    MostComplete,
     /// A replica is elected that may lack committed records.
     Unclean,
     /// The partition loses its leader.
@@ -100,7 +105,8 @@ impl<'a, P: Fn(BrokerId) -> Option<Presence>> PartitionElection<'a, P> {
     pub fn prefer(&self) -> Option<ElectionDecision> {
         let preferred = *self.partition.replicas.first()?;
         let can_lead = self.is_available(preferred) && self.partition.isr.contains(&preferred);
-        if !can_lead || self.partition.leader == Some(preferred) {
+        // Without a leader, the logs may have to be compared first.
+        if !can_lead || self.partition.leader.is_none_or(|leader| leader == preferred) {
             return None;
         }
         let isr = self.partition.isr.clone();

@@ -74,6 +74,7 @@ impl ClusterAdmin {
         if image.topic(topic.name()).is_some() {
             return Ok(());
         }
+        super::admin::refuse_if_missing(topic.name(), &image)?;
         let live = image.brokers.keys().filter(|broker| image.takes_replicas(**broker)).count();
         let live = live.min(REPLICATION_FACTOR_MAX);
         let possible = i16::try_from(live).unwrap_or(i16::MAX);

@@ -158,6 +158,8 @@ fn election_of(topic: &TopicImage, number: i32, decision: ElectionDecision) -> E
 /// Whether something changed that can affect every partition.
 fn rules_for_all_changed(seen: &MetadataImage, image: &MetadataImage) -> bool {
     seen.brokers != image.brokers
+        || seen.log_reports != image.log_reports
+        || seen.flaws.sentences().len() != image.flaws.sentences().len()
         || seen.default_broker_overrides() != image.default_broker_overrides()
 }
 
@@ -169,7 +171,8 @@ pub fn rules_of(config: &BrokerConfig, image: &MetadataImage, topic: &str) -> El
     let config = TopicConfig::effective(&image.topic_overrides(topic), &config.layers(&own, &all));
     ElectionRules {
         min_insync_replicas: usize::try_from(config.min_insync_replicas).unwrap_or(1),
-        unclean_allowed: config.unclean_leader_election_enable,
+        // The configs that forbid it may be the ones that are lost.
+        unclean_allowed: config.unclean_leader_election_enable && !image.flaws.affect(topic),
     }
 }
 

@@ -4,7 +4,14 @@
 //! The node `/latest_producer_id_block` names the last block and the broker that took it; a
 //! compare-and-set of that node takes the next block. The rest of a block is lost when its broker
 //! stops, which is harmless: there are 2^63 IDs.
+//!
+//! An ID that is issued twice makes partitions drop the new producer's records as duplicates. The
+//! node alone cannot prevent that, since it may be restored from a backup, and neither can this
+//! broker's logs, since they do not hold every ID. So a block also never begins below the clock.
 
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use ottla_common::clock::wall_time_ms;
 use ottla_common::cluster_tree::ProducerIdBlock;
 use ottla_common::coordination::client::Client;
 use ottla_common::coordination::protocol::{CoordinationError, CreateMode};
@@ -17,12 +24,18 @@ use tracing::warn;
 /// The size of a block, as in Kafka.
 const BLOCK_SIZE: i64 = 1000;
 
+/// A client can write any producer ID into a log. Those from here on were not issued by a broker,
+/// and continuing above them could use up the IDs.
+const ISSUED_ID_MAX: i64 = 1 << 62;
+
 #[derive(Debug)]
 pub struct ProducerIds {
     client: Client,
     broker_id: BrokerId,
     /// Remembers blocks that a tree restored from an older copy no longer shows.
     image: ImageHandle,
+    /// The highest ID that this broker's logs held at the start.
+    last_in_logs: AtomicI64,
     /// What is left of the current block. This async lock is held while the next block is fetched,
     /// so that concurrent requests share one fetch.
     left: Mutex<std::ops::Range<i64>>,
@@ -30,7 +43,14 @@ pub struct ProducerIds {
 
 impl ProducerIds {
     pub fn new(client: Client, broker_id: BrokerId, image: ImageHandle) -> Self {
-        Self { client, broker_id, image, left: Mutex::new(0..0) }
+        let last_in_logs = AtomicI64::new(-1);
+        Self { client, broker_id, image, last_in_logs, left: Mutex::new(0..0) }
+    }
+
+    /// Has all further blocks begin above these IDs.
+    pub fn continue_above(&self, used: impl Iterator<Item = i64>) {
+        let last = used.filter(|id| *id < ISSUED_ID_MAX).max().unwrap_or(-1);
+        self.last_in_logs.fetch_max(last, Ordering::Relaxed);
     }
 
     /// Returns a new producer ID, or [`ErrorCode::CoordinatorLoadInProgress`] if no block is
@@ -69,12 +89,13 @@ impl ProducerIds {
         &self,
     ) -> Result<Option<std::ops::Range<i64>>, Box<dyn std::error::Error + Send + Sync>> {
         let found = self.client.get(ProducerIdBlock::PATH).await?;
-        let held = match &found {
-            Some((data, _)) => Some(ProducerIdBlock::decode(data)?.last),
-            None => None,
-        };
+        // An unreadable value is replaced.
+        let held = found.as_ref().and_then(|(data, _)| ProducerIdBlock::decode(data).ok());
         let known = self.image.load().producer_ids.as_ref().map(|block| block.value.last);
-        let first = held.max(known).map_or(0, |last| last + 1);
+        let last = held.map(|block| block.last).max(known).unwrap_or(-1);
+        let last = last.max(self.last_in_logs.load(Ordering::Relaxed));
+        // One block per millisecond is far more than a cluster takes.
+        let first = last.saturating_add(1).max(wall_time_ms().saturating_mul(BLOCK_SIZE));
         let end = first.checked_add(BLOCK_SIZE).ok_or("all producer IDs are used up")?;
         let block = ProducerIdBlock { broker_id: self.broker_id, first, last: end - 1 };
         let path = ProducerIdBlock::PATH;

@@ -74,7 +74,8 @@ pub fn reassigned_state(
     let stays = leader.filter(|leader| isr.contains(leader));
     let next = || replicas.iter().copied().find(|b| isr.contains(b) && can_lead(*b));
     Ok(Some(PartitionState {
-        leader: stays.or_else(next),
+        // A partition that has no leader gets one from the controller.
+        leader: leader.and(stays.or_else(next)),
         leader_epoch: leader_epoch + 1,
         isr,
         controller_epoch,

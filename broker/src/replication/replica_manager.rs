@@ -3,7 +3,8 @@
 //!
 //! The image is this broker's copy of the cluster's metadata in the coordinator's tree. A
 //! *tombstone* in it marks a deleted topic, and names the brokers that still have to delete its
-//! logs. A *stray* is a log on disk that the image does not assign to this broker.
+//! logs. What becomes of other logs that the image does not assign to this broker is decided in
+//! `ownership`.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -31,6 +32,7 @@ use super::fetcher_pool::FetcherPool;
 use super::isr_queues::{Candidates, Failed};
 use super::leadership::succession::Successor;
 use super::log_dir_moves::{LogDirMoves, RateSource};
+use super::ownership::{Ownership, ownership};
 use super::partition::{Lease, Partition, PartitionParts, Shared};
 use super::settings::{PartitionSettings, log_config};
 use super::throttle::{self, Throttles};
@@ -57,6 +59,16 @@ struct AppliedState {
     topic: Arc<TopicImage>,
     overrides: Arc<Overrides>,
     broker_epoch: Option<i64>,
+    is_flawed: bool,
+}
+
+/// The topics of which this broker keeps logs that it does not serve.
+#[derive(Clone, Debug, Default)]
+pub(super) struct UnservedTopics {
+    /// See [`Ownership::Unknown`].
+    pub unknown: BTreeSet<Arc<str>>,
+    /// See [`Ownership::Unassigned`].
+    pub unassigned: BTreeSet<Arc<str>>,
 }
 
 pub struct ReplicaManager {
@@ -76,6 +88,7 @@ pub struct ReplicaManager {
     topics: DashMap<Arc<str>, HeldTopic>,
     /// Topics with a log that could not be opened.
     unopened: Mutex<BTreeSet<Arc<str>>>,
+    unserved: Mutex<UnservedTopics>,
     /// Whether logs without a topic have been searched for.
     has_sought_strays: AtomicBool,
     /// The zxid of the first image. A registration in that image belongs to an earlier process
@@ -118,6 +131,7 @@ impl AppliedState {
     fn is_same(&self, now: &Self, index: usize) -> bool {
         self.broker_epoch == now.broker_epoch
             && self.overrides == now.overrides
+            && self.is_flawed == now.is_flawed
             && self.topic.partitions.get(index) == now.topic.partitions.get(index)
     }
 }
@@ -151,6 +165,7 @@ impl ReplicaManager {
             dir_failed: Notify::new(),
             topics: DashMap::new(),
             unopened: Mutex::default(),
+            unserved: Mutex::default(),
             has_sought_strays: AtomicBool::new(false),
             first_image_zxid: OnceLock::new(),
         });
@@ -329,6 +344,11 @@ impl ReplicaManager {
                 None => self.retire_topic(name),
             }
         }
+        let mut reviewed = delta.topics.clone();
+        if delta.is_reminder || delta.broker_configs || !delta.deleted_topics.is_empty() {
+            let unserved = self.unserved_topics();
+            reviewed.extend(unserved.unknown.into_iter().chain(unserved.unassigned));
+        }
         if delta.broker_configs {
             for topic in image.topics.values() {
                 self.configure_topic(image, topic);
@@ -337,28 +357,75 @@ impl ReplicaManager {
         // Must happen before the next image is applied. That one may add topics, whose new logs
         // would look like strays in this image.
         if image.cluster_id.is_some() && !self.has_sought_strays.swap(true, Ordering::AcqRel) {
-            self.set_strays_aside(image);
+            self.logs.futures().iter().for_each(|log| self.drop_if_orphan(log));
+            reviewed.extend(self.logs.logs().iter().map(|log| log.topic_partition().topic.clone()));
+        }
+        for name in &reviewed {
+            self.review_logs(image, name, delta.is_reminder);
         }
     }
 
-    /// Sets aside logs that belong to no topic of the cluster. Data is never deleted because
-    /// something is missing: only a tombstone deletes it.
-    fn set_strays_aside(&self, image: &MetadataImage) {
-        for log in self.logs.futures() {
-            self.drop_if_orphan(&log);
+    pub(super) fn unserved_topics(&self) -> UnservedTopics {
+        self.unserved.lock().clone()
+    }
+
+    /// Gives up or keeps the logs of a topic that the image does not assign to this broker.
+    fn review_logs(&self, image: &MetadataImage, topic: &Arc<str>, is_reminder: bool) {
+        let (mut is_unknown, mut is_unassigned) = (false, false);
+        for log in self.logs.logs_of_topic(topic) {
+            let name = log.topic_partition();
+            let placed = image.topic(topic).and_then(|topic| topic.partition(name.partition));
+            // A state that the start finds may be from a backup. By the first reminder, the
+            // replicas that it names have shown whether they have the records.
+            let is_recent = |placed: &&PartitionImage| {
+                is_reminder || Some(&placed.state_mzxid) > self.first_image_zxid.get()
+            };
+            // Stands for a folder that was gone because its topic had been deleted.
+            let is_placeholder = || log.topic_id().is_none() && log.has_lost_all();
+            match (ownership(image, self.broker_id, name, log.topic_id()), placed.filter(is_recent))
+            {
+                (Ownership::Assigned, _) => continue,
+                (Ownership::Moved, Some(placed)) => self.drop_reassigned(name, placed),
+                (Ownership::Deleted, _) => self.drop_log(&log),
+                (Ownership::Superseded, _) => self.set_stray(name),
+                (Ownership::Unknown, _) if is_placeholder() => self.set_stray(name),
+                (Ownership::Unknown, _) => is_unknown = true,
+                (Ownership::Unassigned | Ownership::Moved, _) => is_unassigned = true,
+            }
+            let config = LogConfig::clone(&log.config());
+            log.set_config(Arc::new(LogConfig {
+                cleanup_delete: false,
+                cleanup_compact: false,
+                ..config
+            }));
         }
-        for log in self.logs.logs() {
-            let TopicPartition { topic, partition } = log.topic_partition();
-            let owner = image.topic(topic).filter(|t| log.topic_id().is_none_or(|id| id == t.id));
-            let placed = owner.and_then(|topic| topic.partition(*partition));
-            if placed.is_some_and(|placed| placed.replicas.contains(&self.broker_id)) {
-                continue;
-            }
-            let partition = log.topic_partition();
-            warn!(%partition, "this broker is no replica of this log; it is kept aside as stray");
-            if let Err(error) = self.logs.set_stray(log.topic_partition()) {
-                error!(partition = %log.topic_partition(), %error, "set a stray log aside");
-            }
+        let UnservedTopics { unknown, unassigned } = &mut *self.unserved.lock();
+        for (topics, is_among) in [(unknown, is_unknown), (unassigned, is_unassigned)] {
+            match is_among {
+                true => topics.insert(topic.clone()),
+                false => topics.remove(topic),
+            };
+        }
+    }
+
+    fn set_stray(&self, partition: &TopicPartition) {
+        if let Err(error) = self.logs.set_stray(partition) {
+            error!(%partition, %error, "cannot set aside a log that no topic owns");
+        }
+    }
+
+    /// A topic's effective configs. Those that lose records are off while its metadata is flawed,
+    /// since a default may have taken the place of what the operator has set.
+    fn config_of(&self, image: &MetadataImage, topic: &str) -> TopicConfig {
+        let config = (self.topic_config)(image, topic);
+        if !image.flaws.affect(topic) {
+            return config;
+        }
+        TopicConfig {
+            cleanup_delete: false,
+            cleanup_compact: false,
+            unclean_leader_election_enable: false,
+            ..config
         }
     }
 
@@ -388,12 +455,13 @@ impl ReplicaManager {
         if known.as_ref().is_some_and(|known| known.id != topic.id) {
             self.retire_topic(&topic.name);
         }
-        let config = (self.topic_config)(image, &topic.name);
+        let config = self.config_of(image, &topic.name);
         // Shared by all partitions, of which there may be thousands.
         let log_config = Arc::new(log_config(&config));
         let overrides = image.topic_overrides(&topic.name);
         let broker_epoch = self.broker_epoch(image);
-        let current = AppliedState { topic: topic.clone(), overrides, broker_epoch };
+        let is_flawed = image.flaws.affect(&topic.name);
+        let current = AppliedState { topic: topic.clone(), overrides, broker_epoch, is_flawed };
         let known = known.filter(|known| known.id == topic.id);
         let before = known.as_ref().and_then(|known| known.applied.as_ref());
         let configs = Configs { topic: &config, log: &log_config };
@@ -404,7 +472,13 @@ impl ReplicaManager {
             (0_i32..).zip(topic.partitions.iter().enumerate()).filter(|(_, (index, placed))| {
                 placed.replicas.contains(&self.broker_id) && held_at(*index).is_none()
             });
-        let partitions = missing.map(|(number, _)| number).collect();
+        // A new log would displace one whose topic ID may be the right one.
+        let is_free = |number: &i32| {
+            let name = TopicPartition::new(topic.name.clone(), *number);
+            let held_id = self.logs.any_log(&name).and_then(|log| log.topic_id());
+            ownership(image, self.broker_id, &name, held_id) != Ownership::Unknown
+        };
+        let partitions = missing.map(|(number, _)| number).filter(is_free).collect();
         let new_logs = NewLogs { name: &topic.name, id: topic.id, config: &log_config, partitions };
         let mut opened = self.logs.get_or_create_all(&new_logs, wall_time_ms());
         let mut all_applied = true;
@@ -422,7 +496,7 @@ impl ReplicaManager {
             let held = match held {
                 Some(partition) if is_replica => Some(partition),
                 Some(partition) => {
-                    self.drop_reassigned(&partition);
+                    self.retire(&partition);
                     None
                 }
                 None => opened
@@ -449,6 +523,28 @@ impl ReplicaManager {
         placed: &PartitionImage,
         broker_epoch: Option<i64>,
     ) -> bool {
+        let log = partition.log();
+        if log.latest_leader_epoch().is_some_and(|used| used > placed.leader_epoch) {
+            // The state is older than the log. `log_audit` raises its leader epoch.
+            return true;
+        }
+        let has_lost_election = partition.follows().is_none()
+            && !partition.is_leader()
+            && placed.leader.is_some()
+            && !placed.isr.contains(&self.broker_id)
+            && partition.leader_epoch() >= 0;
+        let missing = log.missing_offsets();
+        // An empty range at the end stands for a loss that was only suspected. No replica has more.
+        let has_won_election = placed.leader == Some(self.broker_id)
+            && (0..placed.leader_epoch).contains(&partition.leader_epoch())
+            && missing.iter().all(|range| range.first >= log.log_end_offset());
+        if (has_lost_election || has_won_election)
+            && !missing.is_empty()
+            && let Err(error) = log.refetch_missing()
+        {
+            let name = partition.topic_partition();
+            error!(partition = %name, %error, "cannot cut a damaged log to fetch it again");
+        }
         let taken = partition.apply(placed, broker_epoch);
         if let Err(error) = &taken {
             error!(partition = %partition.topic_partition(), %error, "take the new role");
@@ -462,10 +558,8 @@ impl ReplicaManager {
     }
 
     /// Deletes the log of a replica that was reassigned to other brokers. The topic still exists.
-    fn drop_reassigned(&self, partition: &Partition) {
-        self.retire(partition);
-        let name = partition.topic_partition();
-        info!(partition = %name, "reassigned to other brokers: dropping the log");
+    fn drop_reassigned(&self, name: &TopicPartition, placed: &PartitionImage) {
+        info!(partition = %name, replicas = ?placed.replicas, "reassigned to other brokers: dropping the log");
         if let Err(error) = self.logs.delete(name) {
             error!(partition = %name, %error, "drop a log that was reassigned");
         }
@@ -521,7 +615,7 @@ impl ReplicaManager {
     fn configure_topic(&self, image: &MetadataImage, topic: &TopicImage) {
         let held = self.topics.get(&*topic.name).map(|held| held.partitions.clone());
         let Some(partitions) = held else { return };
-        let config = (self.topic_config)(image, &topic.name);
+        let config = self.config_of(image, &topic.name);
         let log_config = Arc::new(log_config(&config));
         let configs = Configs { topic: &config, log: &log_config };
         for (partition, placed) in partitions.iter().zip(&topic.partitions) {
@@ -553,7 +647,9 @@ impl ReplicaManager {
     fn drop_deleted(&self, image: &MetadataImage, ids: impl Iterator<Item = TopicId>) {
         for id in ids {
             let Some(tombstone) = image.deleted_topics.get(&id) else { continue };
-            if !tombstone.value.pending.contains(&self.broker_id) {
+            // A tombstone of a topic that exists is a mistake.
+            if !tombstone.value.pending.contains(&self.broker_id) || image.topic_by_id(id).is_some()
+            {
                 continue;
             }
             for log in self.logs.logs_of_topic(&tombstone.value.name) {

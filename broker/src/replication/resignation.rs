@@ -8,6 +8,10 @@
 //! and their generations (see [`super::directories`]), and with the records that storage finds
 //! missing.
 //!
+//! The last member that leaves notes which log the partition now awaits, so that it serves again
+//! when that log is back (see [`super::log_audit`]). The last member with a damaged log stays, and
+//! the controller compares its log with the others.
+//!
 //! The ELR lists the eligible leader replicas (KIP-966): outside the ISR, but with all committed
 //! records. Leaving an ISR here means leaving the ELR too.
 
@@ -15,15 +19,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::{TryStreamExt, stream};
-use ottla_common::cluster_tree::{BrokerDirectories, BrokerRegistration, PartitionState};
+use ottla_common::cluster_tree::{
+    AwaitedLog, BrokerDirectories, BrokerRegistration, LogHistory, PartitionState,
+};
 use ottla_common::coordination::client::{Client, CoordinationClientError};
 use ottla_common::coordination::protocol::{CoordinationError, Op};
-use ottla_common::types::{BrokerId, TopicId, TopicPartition, Uuid, Zxid};
+use ottla_common::types::{BrokerId, TopicId, TopicPartition, Uuid, ZXID_STEP, Zxid};
 use ottla_metadata::image::MetadataImage;
 use ottla_storage::dir::log_dirs::LogDir;
 use ottla_storage::log::Log;
 use ottla_storage::log_manager::LogManager;
 use tracing::{error, warn};
+
+use super::directories::{DirectoryVersion, put};
+use super::ownership::{Ownership, ownership};
 
 /// The maximum number of concurrent writes of partition states.
 const WRITES_UNDER_WAY_MAX: usize = 64;
@@ -50,6 +59,23 @@ struct KeptLog {
     is_incomplete: bool,
     /// All of its records are missing.
     has_lost_all: bool,
+    leader_epoch: Option<i32>,
+}
+
+/// A replica as the start found it.
+#[derive(Clone, Copy, Debug)]
+pub struct LogAtStart {
+    pub(super) topic_id: TopicId,
+    pub(super) history: LogHistory,
+    /// The latest one in the log.
+    pub(super) leader_epoch: Option<i32>,
+    pub(super) directory: Option<DirectoryVersion>,
+}
+
+impl LogAtStart {
+    pub(super) fn without_log(topic_id: TopicId, history: LogHistory) -> Self {
+        Self { topic_id, history, leader_epoch: None, directory: None }
+    }
 }
 
 /// The condition of a log that this broker should have.
@@ -60,8 +86,6 @@ enum Found {
     Recovered,
     /// The log is damaged, or files of it were removed.
     Incomplete,
-    /// As [`Self::Incomplete`], with no records left.
-    Emptied,
     /// The log exists, or may exist, and an operator can restore access to it.
     Unreadable,
     /// No log of this topic ID is in any directory.
@@ -80,6 +104,7 @@ impl KeptLogs {
             was_clean: log.dir().was_clean(),
             is_incomplete: !log.missing_offsets().is_empty(),
             has_lost_all: log.has_lost_all(),
+            leader_epoch: log.latest_leader_epoch(),
         };
         let is_safe = |dir: &Arc<LogDir>| dir.was_clean() || dir.generation().is_same_boot();
         let dirs = logs.dirs();
@@ -95,7 +120,6 @@ impl KeptLogs {
     fn find(&self, name: &TopicPartition, topic_id: TopicId) -> Found {
         match self.logs.get(name) {
             Some(kept) if kept.topic_id.is_none_or(|held| held == topic_id) => match kept {
-                KeptLog { has_lost_all: true, .. } => Found::Emptied,
                 KeptLog { is_incomplete: true, .. } => Found::Incomplete,
                 KeptLog { was_clean: true, .. } => Found::Whole,
                 KeptLog { .. } => Found::Recovered,
@@ -112,6 +136,49 @@ impl KeptLogs {
         outdated.map(|(id, _)| *id).collect()
     }
 
+    /// The least that has happened to any log since this broker wrote the record `known`.
+    fn history(&self, known: &BrokerDirectories, is_restored: bool) -> LogHistory {
+        let listed = self.directories.iter().filter(|(id, _)| known.directories.contains(*id));
+        let leads = listed.filter_map(|(id, held)| held.checked_sub(*known.generations.get(id)?));
+        match leads.max() {
+            _ if is_restored => LogHistory::AheadOfTree,
+            Some(..=0) => LogHistory::Closed,
+            // A stop may come between the write to the directory and the write to the tree.
+            Some(1) | None => LogHistory::Recovered,
+            Some(2..) => LogHistory::AheadOfTree,
+        }
+    }
+
+    /// All logs, and the replicas of `broker_id` that have none.
+    fn describe(
+        &self,
+        image: &MetadataImage,
+        broker_id: BrokerId,
+        history: LogHistory,
+    ) -> BTreeMap<TopicPartition, LogAtStart> {
+        let in_doubt = if history == LogHistory::Closed { LogHistory::Recovered } else { history };
+        let mut found = BTreeMap::new();
+        for (name, kept) in &self.logs {
+            let in_tree = || image.topic(&name.topic).map(|topic| topic.id);
+            let Some(topic_id) = kept.topic_id.or_else(in_tree) else { continue };
+            let id = kept.log.dir().id();
+            let directory =
+                self.directories.get(&id).map(|g| DirectoryVersion { id, generation: *g });
+            let history = if kept.was_clean { history } else { in_doubt };
+            let log = LogAtStart { topic_id, history, leader_epoch: kept.leader_epoch, directory };
+            found.insert(name.clone(), log);
+        }
+        for topic in image.topics.values() {
+            for (number, partition) in (0_i32..).zip(&topic.partitions) {
+                if partition.replicas.contains(&broker_id) {
+                    let name = TopicPartition::new(topic.name.clone(), number);
+                    found.entry(name).or_insert(LogAtStart::without_log(topic.id, in_doubt));
+                }
+            }
+        }
+        found
+    }
+
     fn is_in(&self, name: &TopicPartition, directories: &BTreeSet<Uuid>) -> bool {
         self.logs.get(name).is_some_and(|kept| directories.contains(&kept.log.dir().id()))
     }
@@ -123,6 +190,30 @@ struct Promise {
     found: Found,
     /// No other broker has a replica.
     is_alone: bool,
+}
+
+/// What is known of logs that this broker had and no longer has.
+#[derive(Clone, Copy)]
+struct Loss<'a> {
+    known: &'a BrokerDirectories,
+    kept: &'a KeptLogs,
+    image: &'a MetadataImage,
+    is_tree_old: bool,
+}
+
+impl Loss<'_> {
+    fn awaited(self, name: &TopicPartition, leader_epoch: i32) -> AwaitedLog {
+        let Self { known, kept, image, is_tree_old } = self;
+        let mut directories = known.generations.clone();
+        directories.retain(|id, last| {
+            let last = *last;
+            known.directories.contains(id)
+                && kept.directories.get(id).is_none_or(|held| *held < last)
+        });
+        let ends = image.topic(&name.topic).and_then(|topic| known.last_ends.get(&topic.id));
+        let end = ends.and_then(|ends| ends.get(&name.partition)).copied();
+        AwaitedLog { leader_epoch, directories, end: end.filter(|_| !is_tree_old) }
+    }
 }
 
 /// What happens to this broker's ISR membership if no other replica is in sync or eligible.
@@ -151,25 +242,32 @@ impl Resignation {
     ///
     /// Call it at startup, before this broker registers and after any earlier process's
     /// registration has ended: a leader that remembers the earlier process's position would add
-    /// this broker to the ISR again.
+    /// this broker to the ISR again. Returns what is known of each replica.
     pub async fn leave_lost(
         &self,
         kept: &KeptLogs,
         image: &MetadataImage,
         is_acked_from_memory: impl Fn(&str) -> bool,
-    ) -> Result<(), CoordinationClientError> {
+    ) -> Result<BTreeMap<TopicPartition, LogAtStart>, CoordinationClientError> {
         let found = self.client.get(&BrokerDirectories::path(self.broker_id)).await?;
+        // An ensemble that is made from a backup or a survivor adds this step to its zxid.
+        let is_restored = found
+            .as_ref()
+            .is_some_and(|(_, stat)| image.zxid.0.abs_diff(stat.mzxid.0) > ZXID_STEP / 2);
         let known = found.and_then(|(data, _)| BrokerDirectories::decode(&data).ok());
         let known = known.unwrap_or_default();
         let is_one_gone = known.directories.iter().any(|id| !kept.directories.contains_key(id));
         let outdated = kept.outdated(&known);
+        let history = kept.history(&known, is_restored);
+        let is_tree_old = history == LogHistory::AheadOfTree;
+        let loss = Loss { known: &known, kept, image, is_tree_old };
         let promised = self.promised(image, kept);
         let those = |is_meant: &dyn Fn(&Promise) -> bool| -> Vec<TopicPartition> {
             let meant = promised.iter().filter(|promise| is_meant(promise));
             meant.map(|promise| promise.partition.clone()).collect()
         };
         if !outdated.is_empty() {
-            self.leave_outdated(&promised, |name| kept.is_in(name, &outdated)).await?;
+            self.leave_outdated(&promised, |name| kept.is_in(name, &outdated), loss).await?;
         }
         let unreadable = those(&|promise| promise.found == Found::Unreadable);
         if !unreadable.is_empty() {
@@ -188,24 +286,43 @@ impl Resignation {
             self.leave(unsure, LastMember::GivesWay).await?;
         }
         let nowhere = those(&|promise| promise.found == Found::Nowhere);
-        let last = match is_one_gone || !outdated.is_empty() {
-            true => Some(LastMember::Leaves),
-            // A log that had just been created may have no folder yet, but had no records either.
-            false => kept.names_are_safe.then_some(LastMember::GivesWay),
-        };
-        if let Some(last) = last
-            && !nowhere.is_empty()
-        {
+        if !nowhere.is_empty() {
             let count = nowhere.len();
-            warn!(count, "logs are gone: leaving their ISRs");
-            self.leave(nowhere, last).await?;
+            // An old tree may assign partitions here that have since moved to other brokers.
+            if is_one_gone || !outdated.is_empty() || is_tree_old {
+                warn!(count, "logs are gone: leaving their ISRs");
+                self.leave_awaiting(nowhere, loss).await?;
+            } else if kept.names_are_safe {
+                // Otherwise a log that had just been created may have no folder, and no records.
+                warn!(count, "logs are gone: leaving their ISRs");
+                self.leave(nowhere, LastMember::GivesWay).await?;
+            }
         }
-        // Other replicas may have records. They would truncate them if this broker led without any.
-        let emptied = those(&|promise| promise.found == Found::Emptied && !promise.is_alone);
-        self.leave(emptied, LastMember::Leaves).await?;
         let incomplete = those(&|promise| promise.found == Found::Incomplete);
         self.leave(incomplete, LastMember::GivesWay).await?;
-        self.refetch_missing(kept, image).await
+        self.refetch_missing(kept, image).await?;
+        Ok(kept.describe(image, self.broker_id, history))
+    }
+
+    /// Leaves these ISRs even as their last member, and notes which logs they await.
+    async fn leave_awaiting(
+        &self,
+        partitions: Vec<TopicPartition>,
+        loss: Loss<'_>,
+    ) -> Result<(), CoordinationClientError> {
+        let leave = async |name: TopicPartition| {
+            let path = PartitionState::path(&name.topic, name.partition);
+            let state = self.client.get(&path).await?;
+            let state = state.and_then(|(data, _)| PartitionState::decode(&data).ok());
+            let left = state.and_then(|s| state_without(&s, self.broker_id, LastMember::Leaves));
+            if let Some(left) = left.filter(|left| left.isr.is_empty() && left.elr.is_empty()) {
+                let awaited = loss.awaited(&name, left.leader_epoch).encode();
+                put(&self.client, &AwaitedLog::path(&name.topic, name.partition), awaited).await?;
+            }
+            self.leave_one(name, LastMember::Leaves).await.map(drop)
+        };
+        let leaving = partitions.into_iter().map(|name| Ok(leave(name)));
+        stream::iter(leaving).try_buffer_unordered(WRITES_UNDER_WAY_MAX).try_collect().await
     }
 
     /// Leaves the ISRs of partitions in outdated directories, unless there is no other replica. The
@@ -214,6 +331,7 @@ impl Resignation {
         &self,
         promised: &[Promise],
         is_outdated: impl Fn(&TopicPartition) -> bool,
+        loss: Loss<'_>,
     ) -> Result<(), CoordinationClientError> {
         let outdated = promised.iter().filter(|promise| is_outdated(&promise.partition));
         let (alone, shared): (Vec<_>, Vec<_>) = outdated.partition(|promise| promise.is_alone);
@@ -227,7 +345,7 @@ impl Resignation {
              \"ottla topics elect --unclean\""
         );
         let shared = shared.into_iter().map(|promise| promise.partition.clone());
-        self.leave(shared, LastMember::Leaves).await.map(drop)
+        self.leave_awaiting(shared.collect(), loss).await
     }
 
     /// Truncates logs with missing records, if another replica has them, so that they are fetched
@@ -248,7 +366,7 @@ impl Resignation {
             let members = state.map(|state| [state.isr, state.elr].concat()).unwrap_or_default();
             let is_only_copy = members.is_empty() && !kept.has_lost_all;
             if is_only_copy || members.contains(&self.broker_id) {
-                for range in log.missing_offsets() {
+                for range in log.missing_offsets().iter().filter(|range| range.first < range.next) {
                     error!(
                         partition = %name, first = range.first, last = range.next - 1,
                         "records are missing and no other replica in sync has them: everything \
@@ -273,6 +391,11 @@ impl Resignation {
             for (number, partition) in (0_i32..).zip(&topic.partitions) {
                 if partition.isr.iter().chain(&partition.elr).any(|id| *id == self.broker_id) {
                     let name = TopicPartition::new(topic.name.clone(), number);
+                    let held_id = kept.logs.get(&name).and_then(|kept| kept.topic_id);
+                    if ownership(image, self.broker_id, &name, held_id) == Ownership::Unknown {
+                        // The tree is in doubt, not the log.
+                        continue;
+                    }
                     let found = kept.find(&name, topic.id);
                     let is_alone = partition.replicas == [self.broker_id];
                     promised.push(Promise { partition: name, found, is_alone });

@@ -3,6 +3,7 @@
 //! their retention ([`housekeeping`]) and checkpointed ([`checkpointing`]).
 
 mod checkpointing;
+mod duplicates;
 mod housekeeping;
 pub mod lifecycle;
 pub mod loading;
@@ -117,7 +118,7 @@ impl LogManager {
         let lacks_directory =
             loaded.len() < config.dirs.len() || loaded.iter().any(|loaded| !loaded.is_complete);
         let was_clean_start = loaded.iter().all(|loaded| loaded.was_clean);
-        let logs = join(loaded)?;
+        let (logs, spares) = join(loaded)?;
         let flusher = Flusher::start(&dirs, &config)
             .map_err(StorageError::io("start flusher threads for", Path::new("log.dirs")))?;
         info!(logs = logs.online.len(), damaged = logs.damaged.len(), was_clean_start, "logs open");
@@ -145,6 +146,9 @@ impl LogManager {
                     manager.report_failure(&dir);
                 }
             }));
+        }
+        for spare in &spares {
+            manager.set_spare_aside(spare)?;
         }
         *manager.cleaner.lock() = Some(manager.new_cleaner(manager.config.cleaner));
         manager.keep_cleaner_running();
@@ -300,19 +304,22 @@ impl LogManager {
     }
 }
 
-/// Merges the logs of all directories. Fails if a log is in two of them.
-fn join(loaded: Vec<LoadedDir>) -> Result<Logs, StorageError> {
+/// Merges the logs of all directories. Also returns the spare logs of partitions that have two.
+fn join(loaded: Vec<LoadedDir>) -> Result<(Logs, Vec<Arc<Log>>), StorageError> {
+    let mut spares = Vec::new();
     let mut logs = Logs::default();
     for dir in loaded {
         for log in dir.logs {
             let key = log.topic_partition().clone();
-            if let Some(other) = logs.online.insert(key, log) {
-                let twin = other.topic_partition().to_string();
-                return Err(StorageError::WrongDirectory {
-                    path: other.folder().to_owned(),
-                    what: format!("the log {twin} is in two log directories; move one away"),
-                });
-            }
+            let log = match logs.online.remove(&key) {
+                Some(other) => {
+                    let (served, spare) = duplicates::choose(log, other)?;
+                    spares.push(spare);
+                    served
+                }
+                None => log,
+            };
+            logs.online.insert(key, log);
         }
         for log in dir.futures {
             // Of two copies of one log, only one is continued.
@@ -327,5 +334,5 @@ fn join(loaded: Vec<LoadedDir>) -> Result<Logs, StorageError> {
     for log in logs.future.keys().filter_map(|name| logs.online.get(name)) {
         log.set_moving(true);
     }
-    Ok(logs)
+    Ok((logs, spares))
 }

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{InvalidValue, decode, encode, invalid_content};
-use crate::types::{BrokerId, Uuid};
+use super::{InvalidValue, LogPosition, decode, encode, invalid_content};
+use crate::types::{BrokerId, TopicId, Uuid};
 
 /// The address of one of a broker's listeners.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -39,6 +39,8 @@ pub struct BrokerRegistration {
     pub lock_files: Vec<String>,
     /// The listeners that serve other machines without a login. Only shown to people.
     pub open_listeners: Vec<String>,
+    /// Whether it writes a [`LogReport`](super::LogReport) for partitions without a leader.
+    pub reports_logs: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,6 +75,8 @@ struct BrokerJson {
     lock_files: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     open_listeners: Vec<String>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    reports_logs: bool,
 }
 
 impl BrokerRegistration {
@@ -102,6 +106,7 @@ impl BrokerRegistration {
             shutting_down: self.shutting_down,
             lock_files: self.lock_files.clone(),
             open_listeners: self.open_listeners.clone(),
+            reports_logs: self.reports_logs,
         })
     }
 
@@ -117,6 +122,7 @@ impl BrokerRegistration {
             registered_at_ms: json.timestamp.parse().unwrap_or(0),
             lock_files: json.lock_files,
             open_listeners: json.open_listeners,
+            reports_logs: json.reports_logs,
         })
     }
 }
@@ -158,9 +164,14 @@ pub struct BrokerDirectories {
     pub directories: BTreeSet<Uuid>,
     /// The generation of each directory when this was written. It is stored in the directory too,
     /// where it only increases: a directory with a lower one is an older copy, such as a restored
-    /// backup.
+    /// backup. A directory that the broker has run without stays here, with a higher generation
+    /// than it has.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub generations: BTreeMap<Uuid, i64>,
+    /// After a clean stop: the ends of the logs of which it was the last in-sync replica, by topic
+    /// and partition number.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub last_ends: BTreeMap<TopicId, BTreeMap<i32, LogPosition>>,
 }
 
 impl BrokerDirectories {
@@ -168,7 +179,7 @@ impl BrokerDirectories {
     pub const PARENT: &str = "/brokers/directories";
 
     pub fn new(directories: BTreeSet<Uuid>, generations: BTreeMap<Uuid, i64>) -> Self {
-        Self { version: 1, directories, generations }
+        Self { version: 1, directories, generations, last_ends: BTreeMap::new() }
     }
 
     pub fn path(broker_id: BrokerId) -> String {

@@ -57,6 +57,9 @@ pub struct ConfigOverrides {
 }
 
 impl ConfigOverrides {
+    /// The parent of the markers of brokers.
+    pub const BROKER_MARKERS: &str = "/brokers/configured";
+
     pub fn new(config: BTreeMap<String, String>) -> Self {
         Self { version: 1, config }
     }
@@ -64,6 +67,15 @@ impl ConfigOverrides {
     /// The path of an entity's configs. The name may be any text.
     pub fn path(kind: ConfigKind, name: &str) -> String {
         format!("/config/{}/{}", kind.name(), entity_to_segment(name))
+    }
+
+    /// The path of an empty node which says that a topic or a broker has configs, so that their
+    /// loss is noticed. A topic's is deleted with the topic. Other kinds have none.
+    pub fn marker_path(kind: ConfigKind, name: &str) -> String {
+        match kind {
+            ConfigKind::Topics => format!("{}/configured", super::TopicAssignment::path(name)),
+            _ => format!("{}/{}", Self::BROKER_MARKERS, entity_to_segment(name)),
+        }
     }
 
     pub fn encode(&self) -> Vec<u8> {

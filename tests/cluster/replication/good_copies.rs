@@ -3,6 +3,9 @@
 //! An image is a broker's immutable view of the cluster's metadata, built from the coordinator's
 //! tree of znodes.
 
+mod returning;
+mod wrong_znodes;
+
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -45,6 +48,12 @@ async fn until(mut condition: impl FnMut() -> bool, what: &str) {
         }
     };
     assert!(tokio::time::timeout(TIMEOUT, met).await.is_ok(), "timed out waiting until {what}");
+}
+
+/// Waits until a broker's `/health` has a warning with this text.
+async fn until_warned(brokers: &Brokers, id: i32, text: &str) {
+    let warnings = || brokers.broker(id).parts().problems.sentences();
+    until(|| warnings().iter().any(|warning| warning.contains(text)), text).await;
 }
 
 /// The number of in-sync replicas in a broker's image, or 0 without a leader.
@@ -178,9 +187,10 @@ async fn a_follower_keeps_records_that_its_leader_lacks_until_the_operator_decid
     std::fs::copy(brokers.folder(2).join(&generation), backup.path().join(&generation)).unwrap();
     std::fs::remove_dir_all(brokers.folder(2)).unwrap();
     copy(backup.path(), &brokers.folder(2));
-    for id in [2, 1] {
-        brokers.start_broker(id).await.unwrap();
-    }
+    // Broker 1 is back too late for the election.
+    brokers.start_broker(2).await.unwrap();
+    until(|| in_sync(&brokers, 2) == 1, "broker 2 leads").await;
+    brokers.start_broker(1).await.unwrap();
     until(|| held(&brokers, 1).unwrap().keeps_committed(), "broker 1 does not follow").await;
     assert_eq!(held(&brokers, 1).unwrap().log_end_offset(), 100);
     assert_eq!(held(&brokers, 2).unwrap().log_end_offset(), 50);

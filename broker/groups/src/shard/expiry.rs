@@ -79,9 +79,12 @@ impl GroupShard {
                 now_ms - offset.committed_at_ms.max(*at_ms) >= retention_ms
             }
         };
+        let image = turn.image().clone();
         let mut are_all_expired = true;
         for (topic, partitions) in topics {
-            let is_subscribed = group.is_subscribed(topic);
+            // Nobody may be able to consume a topic, and so to commit, while its znodes are wrong.
+            let is_suspended = image.flaws.affect(topic) || image.is_topic_missing(topic);
+            let is_subscribed = is_suspended || group.is_subscribed(topic);
             for (partition, offset) in partitions {
                 let is_needed = is_subscribed || self.offsets.is_pending(id, topic, *partition);
                 if is_needed || !is_expired(offset) {
@@ -96,7 +99,7 @@ impl GroupShard {
 
     /// Deletes the offsets of deleted topics, so that a new topic of the same name is not read from
     /// there. A topic that is merely missing may come back: it may not be restored yet, or its
-    /// znode may be unreadable. Its offsets expire like any others.
+    /// znode may be unreadable.
     ///
     /// A tombstone deletes the offsets in open transactions, too. If one of them is of the new
     /// topic, the old offset stays until the transaction has ended; clients do not see it.
@@ -129,7 +132,11 @@ impl GroupShard {
 /// Whether an offset is of a deleted topic, not of a later one of the same name.
 fn is_deleted(known: &CommittedOffset, topic: &str, image: &MetadataImage) -> bool {
     match image.topic(topic) {
-        Some(present) => known.is_of_another(present.id),
+        // The ID in a node that was written again may be mistyped, and the old one may come back.
+        Some(present) => {
+            known.is_of_another(present.id)
+                && (present.node_version == 0 || image.deleted_topics.contains_key(&known.topic_id))
+        }
         // Old records lack the topic's id, so its name has to do.
         None if known.topic_id.is_zero() => {
             image.deleted_topics.values().any(|deleted| *deleted.value.name == *topic)

@@ -3,19 +3,20 @@
 //! An image is an immutable snapshot of the metadata in the coordinator's tree of znodes. The
 //! watcher calls this, and passes on the `Delta`, which names what has changed.
 
-use std::collections::HashMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_common::acl::ResourcePattern;
 use ottla_common::cluster_tree::{
     BrokerRegistration, ClusterId, ConfigKind, ConfigOverrides, ControllerEpoch,
     ControllerRegistration, DelegationToken, DeletedTopic, FinalizedFeatures, InvalidValue,
-    PartitionState, ProducerIdBlock, QuotaEntity, ResourceAcls, TopicAssignment, TreeHistory,
-    TreePath,
+    LogReport, PartitionState, ProducerIdBlock, QuotaEntity, ResourceAcls, TopicAssignment,
+    TreeHistory, TreePath,
 };
 use ottla_common::coordination::protocol::{Change, ChangeKind, SnapshotNode, Stat};
-use ottla_common::types::{BrokerId, Zxid};
+use ottla_common::types::{BrokerId, TopicId, Zxid};
 
+use super::flaws::{Origin, Scope, invalid_config};
 use super::{BrokerImage, Delta, Guarded, MetadataImage, Overrides, PartitionImage, TopicImage};
 
 impl MetadataImage {
@@ -57,15 +58,44 @@ struct ImageBuilder {
     image: MetadataImage,
     delta: Delta,
     invalid: Vec<(String, InvalidValue)>,
-    /// States that arrived before their topic, which happens within one zxid.
-    early_states: HashMap<(String, i32), (PartitionState, Stat)>,
+    /// The brokers whose configs or markers have changed.
+    configured_brokers: BTreeSet<String>,
+    /// The topics whose nodes were removed.
+    removed_topics: Vec<(Arc<str>, TopicId)>,
 }
 
 impl ImageBuilder {
     fn set(&mut self, path: &str, data: &[u8], stat: &Stat) {
         let Some(tree_path) = TreePath::parse(path) else { return };
-        if let Err(error) = self.try_set(tree_path, data, stat) {
+        self.note_flaw(&tree_path, path, None);
+        if let Err(error) = self.try_set(tree_path.clone(), data, stat) {
+            self.note_flaw(&tree_path, path, Some(format!("is unreadable ({error})")));
             self.invalid.push((path.to_owned(), error));
+        }
+    }
+
+    /// Records what is wrong with a node, or with `None` that nothing is.
+    fn note_flaw(&mut self, tree_path: &TreePath, path: &str, what: Option<String>) {
+        let scope = Scope::of(tree_path);
+        if !self.image.flaws.set(scope.clone(), path, Origin::Node, what) {
+            return;
+        }
+        match (scope, tree_path) {
+            (Scope::Topic(name), _) => self.touch_configs(ConfigKind::Topics, name),
+            (Scope::AllTopics, TreePath::Config { kind, name }) => {
+                self.touch_configs(*kind, name.clone());
+            }
+            _ => {}
+        }
+    }
+
+    /// Has the configs of a topic or broker checked and applied again.
+    fn touch_configs(&mut self, kind: ConfigKind, name: String) {
+        if kind == ConfigKind::Topics {
+            self.delta.topics.insert(name.into());
+        } else {
+            self.configured_brokers.insert(name);
+            self.delta.broker_configs = true;
         }
     }
 
@@ -85,6 +115,15 @@ impl ImageBuilder {
             }
             TreePath::Broker(id) => {
                 self.set_broker(id, BrokerRegistration::decode(data)?, stat);
+            }
+            TreePath::LogReport(id, page) => {
+                // Its broker replaces an unreadable page.
+                let report = Arc::new(LogReport::decode(data).unwrap_or_default());
+                self.image.log_reports.pages.insert((id, page), report);
+            }
+            TreePath::ConfigMarker { kind, name } => {
+                self.image.flaws.markers.insert((kind, name.clone()));
+                self.touch_configs(kind, name);
             }
             TreePath::Topic(name) => self.set_topic(&name, TopicAssignment::decode(data)?, stat),
             TreePath::PartitionState { topic, partition } => {
@@ -130,6 +169,10 @@ impl ImageBuilder {
 
     fn set_broker(&mut self, id: BrokerId, registration: BrokerRegistration, stat: &Stat) {
         self.image.features.broker_registered(id, &registration.features);
+        match registration.reports_logs {
+            true => self.image.log_reports.reporters.insert(id),
+            false => self.image.log_reports.reporters.remove(&id),
+        };
         let broker = BrokerImage {
             id,
             broker_epoch: stat.czxid.0,
@@ -143,24 +186,29 @@ impl ImageBuilder {
     }
 
     fn set_topic(&mut self, name: &str, assignment: TopicAssignment, stat: &Stat) {
-        // Leaders and ISRs are in nodes of their own. They carry over only if the topic ID is the
-        // same.
-        let known = self.image.topics.get(name).filter(|topic| topic.id == assignment.topic_id);
+        // Leaders and ISRs are in nodes of their own. They carry over unless this is another topic.
+        let is_same =
+            |topic: &&Arc<TopicImage>| topic.id == assignment.topic_id || topic.czxid == stat.czxid;
+        let known = self.image.topics.get(name).filter(is_same);
         let name: Arc<str> = known.map_or_else(|| name.into(), |topic| topic.name.clone());
         let before = known.cloned();
         let mut partitions = Vec::with_capacity(assignment.partitions.len());
         for (number, placed) in (0_i32..).zip(assignment.partitions) {
             let old = before.as_ref().and_then(|topic| topic.partition(number)).cloned();
-            let mut partition = PartitionImage {
+            let old =
+                old.or_else(|| self.image.detached_states.remove(&(name.to_string(), number)));
+            partitions.push(PartitionImage {
                 replicas: placed.replicas,
                 adding: placed.adding,
                 removing: placed.removing,
                 ..old.unwrap_or_default()
-            };
-            if let Some((state, stat)) = self.early_states.remove(&(name.to_string(), number)) {
-                apply_state(&mut partition, state, &stat);
+            });
+        }
+        let earlier = before.iter().flat_map(|topic| (0_i32..).zip(&topic.partitions));
+        for (number, dropped) in earlier.skip(partitions.len()) {
+            if dropped.state_mzxid != Zxid(0) {
+                self.image.detached_states.insert((name.to_string(), number), dropped.clone());
             }
-            partitions.push(partition);
         }
         let topic = TopicImage {
             name: name.clone(),
@@ -183,23 +231,41 @@ impl ImageBuilder {
         let known = self.image.topics.get_mut(topic.as_str());
         let found = known.and_then(|topic| Arc::make_mut(topic).partitions.get_mut(index));
         let Some(partition) = found else {
-            self.early_states.insert((topic, number), (state, stat));
+            let mut detached = PartitionImage::default();
+            apply_state(&mut detached, state, &stat);
+            self.mark_topic(&topic);
+            self.image.detached_states.insert((topic, number), detached);
             return;
         };
         apply_state(partition, state, &stat);
         self.mark_topic(&topic);
     }
 
+    /// The partition keeps its last state, but without a zxid, like one whose state was never read.
+    fn remove_state(&mut self, topic: String, number: i32) {
+        let index = usize::try_from(number).unwrap_or(usize::MAX);
+        let known = self.image.topics.get_mut(topic.as_str());
+        if let Some(partition) = known.and_then(|t| Arc::make_mut(t).partitions.get_mut(index)) {
+            partition.state_mzxid = Zxid(0);
+        }
+        self.mark_topic(&topic);
+        self.image.detached_states.remove(&(topic, number));
+    }
+
     fn set_config(&mut self, kind: ConfigKind, name: String, overrides: Overrides, stat: &Stat) {
         let config = Guarded { value: Arc::new(overrides), node_version: stat.version };
+        if let Some(what) = invalid_config(kind, &config.value) {
+            let path = ConfigOverrides::path(kind, &name);
+            self.note_flaw(&TreePath::Config { kind, name: name.clone() }, &path, Some(what));
+        }
         match kind {
             ConfigKind::Topics => {
                 self.image.topic_configs.insert(name.as_str().into(), config);
                 self.delta.topics.insert(name.into());
             }
             ConfigKind::Brokers => {
-                self.image.broker_configs.insert(name, config);
-                self.delta.broker_configs = true;
+                self.image.broker_configs.insert(name.clone(), config);
+                self.touch_configs(kind, name);
             }
             _ => {
                 self.delta.quotas |= QuotaEntity::of_config(kind, &name).is_some();
@@ -225,20 +291,36 @@ impl ImageBuilder {
     }
 
     fn remove(&mut self, path: &str) {
-        match TreePath::parse(path) {
+        let tree_path = TreePath::parse(path);
+        if let Some(tree_path) = &tree_path {
+            self.note_flaw(tree_path, path, None);
+        }
+        match tree_path {
             Some(TreePath::Controller) => {
                 self.image.controller = None;
                 self.delta.controller = true;
             }
             Some(TreePath::Broker(id)) => {
                 self.image.brokers.remove(&id);
+                self.image.log_reports.reporters.remove(&id);
                 self.image.features.broker_removed(id);
                 self.delta.brokers = true;
+            }
+            Some(TreePath::LogReport(id, page)) => {
+                self.image.log_reports.pages.remove(&(id, page));
+            }
+            Some(TreePath::ConfigMarker { kind, name }) => {
+                self.image.flaws.markers.remove(&(kind, name.clone()));
+                self.touch_configs(kind, name);
+            }
+            Some(TreePath::PartitionState { topic, partition }) => {
+                self.remove_state(topic, partition)
             }
             Some(TreePath::Topic(name)) => {
                 if let Some(topic) = self.image.topics.remove(name.as_str()) {
                     self.image.topic_names.remove(&topic.id);
                     self.image.colliding_names.remove(&topic.name);
+                    self.removed_topics.push((topic.name.clone(), topic.id));
                 }
                 self.delta.topics.insert(name.into());
             }
@@ -248,7 +330,7 @@ impl ImageBuilder {
             }
             Some(TreePath::Config { kind: ConfigKind::Brokers, name }) => {
                 self.image.broker_configs.remove(&name);
-                self.delta.broker_configs = true;
+                self.touch_configs(ConfigKind::Brokers, name);
             }
             Some(TreePath::Config { kind, name }) => {
                 self.delta.quotas |= QuotaEntity::of_config(kind, &name).is_some();
@@ -269,8 +351,7 @@ impl ImageBuilder {
                 self.image.deleted_topics.remove(&id);
                 self.delta.deleted_topics.insert(id);
             }
-            // A partition state is deleted only with its topic. Nothing else is concluded from a
-            // missing node.
+            // Nothing else is concluded from a missing node.
             _ => {}
         }
     }
@@ -283,6 +364,19 @@ impl ImageBuilder {
 
     fn finish(mut self, zxid: Zxid) -> (MetadataImage, Delta, Vec<(String, InvalidValue)>) {
         self.image.zxid = zxid;
+        for (name, id) in std::mem::take(&mut self.removed_topics) {
+            if self.image.topic(&name).is_none() && !self.image.deleted_topics.contains_key(&id) {
+                let what = "was removed, but the topic was not deleted".to_owned();
+                let path = TopicAssignment::path(&name);
+                self.note_flaw(&TreePath::Topic(name.to_string()), &path, Some(what));
+            }
+        }
+        for name in &self.delta.topics {
+            self.image.check_topic(name);
+        }
+        for name in &self.configured_brokers {
+            self.image.check_configs(ConfigKind::Brokers, name);
+        }
         (self.image, self.delta, self.invalid)
     }
 }

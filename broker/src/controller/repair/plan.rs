@@ -126,7 +126,7 @@ impl Plan {
             let data = || ConfigOverrides::new((*config.value).clone()).encode();
             match held.remove(&path) {
                 None => self.add_node(create_node(path, data())),
-                Some(held) if held.value != config.value => {
+                Some(held) if held.value != config.value && !known.flaws.concern(&path) => {
                     let (data, version) = (data(), Some(held.node_version));
                     self.add_node(Op::SetData { path, data, version });
                 }
@@ -134,7 +134,7 @@ impl Plan {
             }
         }
         // Empties overrides that only the tree has: one that had been removed might delete records.
-        // Topics that only the tree has keep theirs.
+        // Topics that only the tree has keep theirs, and so do those that had lost theirs.
         for (path, config) in held {
             let is_kept = match TreePath::parse(&path) {
                 Some(TreePath::Config { kind: ConfigKind::Topics, name }) => {
@@ -142,7 +142,7 @@ impl Plan {
                 }
                 _ => false,
             };
-            if !is_kept && !config.value.is_empty() {
+            if !is_kept && !known.flaws.concern(&path) && !config.value.is_empty() {
                 let data = ConfigOverrides::new(Overrides::new()).encode();
                 self.add_node(Op::SetData { path, data, version: Some(config.node_version) });
             }

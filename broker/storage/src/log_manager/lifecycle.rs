@@ -252,6 +252,17 @@ impl LogManager {
         Ok(())
     }
 
+    /// Takes the second log of a partition out of the way; see [`super::duplicates`].
+    pub(super) fn set_spare_aside(&self, log: &Log) -> Result<(), StorageError> {
+        let folder = log.folder().display();
+        warn!(%folder, "the partition has a log in another directory: setting this one aside");
+        close_and_keep(log);
+        log.dir().check_online()?;
+        let renamed = self.rename_folder(log, STRAY_SUFFIX)?;
+        self.logs.write().stray.push(renamed);
+        Ok(())
+    }
+
     /// Renames the folder of a log that is out of service, and forgets its checkpoints.
     pub(super) fn rename_folder(&self, log: &Log, suffix: &str) -> Result<PathBuf, StorageError> {
         let dir = log.dir();

@@ -1,0 +1,50 @@
+//! What the brokers have reported about their logs, for the election of the most complete one and
+//! for the detection of topics that the tree has lost.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use ottla_common::cluster_tree::{LogReport, ReportedLog, TopicAssignment};
+use ottla_common::types::{BrokerId, TopicId};
+
+use super::MetadataImage;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LogReports {
+    /// The registered brokers that report. Those of earlier versions do not.
+    pub reporters: BTreeSet<BrokerId>,
+    /// By broker and page number.
+    pub pages: BTreeMap<(BrokerId, u32), Arc<LogReport>>,
+}
+
+impl LogReports {
+    /// The pages of a broker, with their numbers.
+    pub fn of(&self, broker: BrokerId) -> impl Iterator<Item = (u32, &LogReport)> {
+        let own = self.pages.range((broker, 0)..=(broker, u32::MAX));
+        own.map(|((_, number), page)| (*number, &**page))
+    }
+}
+
+impl MetadataImage {
+    /// What a live broker has reported about a replica since it registered.
+    pub fn reported_log(
+        &self,
+        broker: BrokerId,
+        topic: TopicId,
+        partition: i32,
+    ) -> Option<ReportedLog> {
+        let broker_epoch = self.brokers.get(&broker)?.broker_epoch;
+        let mut pages = self.log_reports.of(broker).filter(|(_, p)| p.broker_epoch == broker_epoch);
+        pages.find_map(|(_, page)| page.logs.get(&topic)?.get(&partition).copied())
+    }
+
+    /// Whether a topic's node is lost or wrong although nobody has deleted the topic. Its records
+    /// and its groups' offsets may be needed again, and a new topic would displace them.
+    pub fn is_topic_missing(&self, name: &str) -> bool {
+        let is_held = |((broker, _), page): (&(BrokerId, u32), &Arc<LogReport>)| {
+            page.missing_topics.contains(name) && self.brokers.contains_key(broker)
+        };
+        self.log_reports.pages.iter().any(is_held)
+            || (self.topic(name).is_none() && self.flaws.concern(&TopicAssignment::path(name)))
+    }
+}

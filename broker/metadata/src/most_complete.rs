@@ -1,0 +1,138 @@
+//! Chooses the leader of a partition that has none by comparing its replicas' logs. Pure.
+//!
+//! The ISR and the ELR name the *members*: the replicas that had all committed records when the
+//! state was written. A member that has restarted since may have lost some without knowing it, and
+//! the state itself may be an old one. So every replica reports where its log ends, and:
+//!
+//! 1. Among the members without a known loss, the most complete log wins. Another replica wins only
+//!    if its log continues that one.
+//! 2. If all members have known losses, a replica wins that has everything that they should have.
+//!    A damaged member leads only if no other replica has any of what it lost.
+//! 3. If a log is newer than the tree, the members mean nothing and the most complete log wins.
+//! 4. The election waits for replicas that have not reported, the longer the less the winner can be
+//!    trusted; in cases 2 and 3 without a limit.
+
+use std::cmp::Reverse;
+
+use ottla_common::cluster_tree::{LogHistory, ReportedLog};
+use ottla_common::types::BrokerId;
+
+use crate::image::{MetadataImage, PartitionImage, TopicImage};
+
+/// Session timeouts to wait after a crash while only one replica has reported. Long enough for
+/// machines that lost their power together to come back, and paid only if one does not.
+const SESSIONS_AFTER_CRASH: u32 = 5;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LogComparison {
+    /// The new ISR, its leader first. Empty if none of the replicas that have reported may lead.
+    pub winners: Vec<BrokerId>,
+    /// The replicas that have reported and must not stay eligible.
+    pub unfit: Vec<BrokerId>,
+    /// The replicas whose reports could change the outcome.
+    pub awaited: Vec<BrokerId>,
+    /// How many session timeouts to wait for them; `None` for no limit.
+    pub sessions: Option<u32>,
+}
+
+type Entry = (BrokerId, ReportedLog);
+
+/// `None` if there is nothing to compare, or a live replica is of a version that does not report.
+pub fn compare_logs(
+    image: &MetadataImage,
+    topic: &TopicImage,
+    number: i32,
+) -> Option<LogComparison> {
+    let partition = topic.partition(number).filter(|partition| partition.replicas.len() > 1)?;
+    let is_live = |broker: BrokerId| image.is_electable(broker);
+    let is_silent = |broker: &BrokerId| !image.log_reports.reporters.contains(broker);
+    if partition.replicas.iter().any(|broker| is_live(*broker) && is_silent(broker)) {
+        return None;
+    }
+    let report = |broker: &BrokerId| {
+        let log = image.reported_log(*broker, topic.id, number)?;
+        (is_live(*broker) && log.leader_epoch == partition.leader_epoch).then_some((*broker, log))
+    };
+    let reports: Vec<Entry> = partition.replicas.iter().filter_map(report).collect();
+    Some(compare(partition, &reports, is_live))
+}
+
+/// `reports` are in the order of the replicas.
+fn compare(
+    partition: &PartitionImage,
+    reports: &[Entry],
+    is_live: impl Fn(BrokerId) -> bool,
+) -> LogComparison {
+    let is_member = |id: BrokerId| partition.isr.contains(&id) || partition.elr.contains(&id);
+    let is_whole = |entry: &Entry| entry.1.lost_from.is_none();
+    let is_tree_old = reports.iter().any(|(_, log)| log.history == LogHistory::AheadOfTree);
+    let mut awaited = partition.replicas.clone();
+    awaited.retain(|broker| reports.iter().all(|(id, _)| id != broker));
+    let mut sessions = None;
+    let winner = if is_tree_old {
+        best(reports, |_| true)
+    } else if let Some(member) = best(reports, |entry| is_member(entry.0) && is_whole(entry)) {
+        sessions = Some(1);
+        match member.1.history {
+            LogHistory::Running => awaited.retain(|id| is_member(*id) && is_live(*id)),
+            LogHistory::Recovered if reports.iter().filter(|entry| is_whole(entry)).count() < 2 => {
+                sessions = Some(SESSIONS_AFTER_CRASH);
+            }
+            _ => {}
+        }
+        // A running member has lost nothing: what others have beyond it was never committed.
+        let is_better = |other: &Entry| {
+            member.1.history != LogHistory::Running
+                && is_whole(other)
+                && continues(&other.1, &member.1)
+        };
+        best(reports, is_better).or(Some(member))
+    } else {
+        best(reports, |entry| is_member(entry.0)).and_then(|damaged| substitute(damaged, reports))
+    };
+    let Some((leader, log)) = winner else {
+        return LogComparison { awaited, sessions, ..LogComparison::default() };
+    };
+    let is_in_sync = |entry: &&Entry| {
+        let has_kept_up =
+            entry.1.history == LogHistory::Running && partition.isr.contains(&entry.0);
+        let has_all = entry.1.end == log.end || (has_kept_up && !is_tree_old);
+        entry.0 != leader && is_member(entry.0) && is_whole(entry) && has_all
+    };
+    let others = reports.iter().filter(is_in_sync).map(|entry| entry.0);
+    let winners: Vec<BrokerId> = std::iter::once(leader).chain(others).collect();
+    let unfit = match is_tree_old {
+        true => partition.replicas.clone(),
+        false => reports.iter().filter(|entry| !is_whole(entry)).map(|entry| entry.0).collect(),
+    };
+    LogComparison { winners, unfit, awaited, sessions }
+}
+
+/// The most complete log that satisfies `condition`; of equal ones, an undamaged one, and then the
+/// first.
+fn best(reports: &[Entry], condition: impl Fn(&Entry) -> bool) -> Option<Entry> {
+    let candidates = reports.iter().copied().filter(|entry| condition(entry));
+    candidates.min_by_key(|(_, log)| (Reverse(log.end), log.lost_from.is_some()))
+}
+
+/// Whether `longer` has all records of `shorter`, and more. A later epoch that begins within
+/// `shorter` contradicts it instead, and may never have been committed.
+fn continues(longer: &ReportedLog, shorter: &ReportedLog) -> bool {
+    longer.end > shorter.end
+        && (longer.end.epoch == shorter.end.epoch || longer.epoch_start >= shorter.end.offset)
+}
+
+/// Rule 2. `None` if each choice would lose records that another replica has.
+fn substitute(damaged: Entry, reports: &[Entry]) -> Option<Entry> {
+    let (id, ReportedLog { end, lost_from, .. }) = damaged;
+    let has_all = |(_, log): &Entry| {
+        log.lost_from.is_none() && log.end.epoch >= end.epoch && log.end.offset >= end.offset
+    };
+    let has_some = |(other, log): &Entry| {
+        *other != id && Some(log.lost_from.unwrap_or(log.end.offset)) > lost_from
+    };
+    best(reports, has_all).or_else(|| (!reports.iter().any(has_some)).then_some(damaged))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,84 @@
+//! Who leads a partition with the replicas 1, 2 and 3, and how long the election waits.
+
+use ottla_common::cluster_tree::LogHistory::{AheadOfTree, Closed, Recovered, Running};
+use ottla_common::cluster_tree::LogPosition;
+
+use super::*;
+
+fn ids(numbers: &[i32]) -> Vec<BrokerId> {
+    numbers.iter().copied().map(BrokerId).collect()
+}
+
+/// A log whose records are all of epoch 1.
+fn log(broker: i32, offset: i64, history: LogHistory) -> Entry {
+    let end = LogPosition { epoch: 1, offset };
+    (
+        BrokerId(broker),
+        ReportedLog { leader_epoch: 9, end, epoch_start: 0, history, lost_from: None },
+    )
+}
+
+fn in_epoch_two(mut entry: Entry, epoch_start: i64) -> Entry {
+    (entry.1.end.epoch, entry.1.epoch_start) = (2, epoch_start);
+    entry
+}
+
+fn damaged(mut entry: Entry, lost_from: i64) -> Entry {
+    entry.1.lost_from = Some(lost_from);
+    entry
+}
+
+/// Only the brokers that have reported are live.
+fn compared(isr: &[i32], reports: &[Entry]) -> LogComparison {
+    let partition =
+        PartitionImage { replicas: ids(&[1, 2, 3]), isr: ids(isr), ..Default::default() };
+    compare(&partition, reports, |broker| reports.iter().any(|entry| entry.0 == broker))
+}
+
+#[test]
+fn the_longest_log_wins_after_a_crash_of_all() {
+    let all = [log(1, 200, Recovered), log(2, 600, Recovered), log(3, 600, Recovered)];
+    let outcome = compared(&[1, 2, 3], &all);
+    assert_eq!((outcome.winners, outcome.awaited), (ids(&[2, 3]), ids(&[])));
+    assert_eq!(compared(&[1], &all).winners, ids(&[2]), "its log continues the member's");
+}
+
+#[test]
+fn the_wait_grows_with_the_doubt() {
+    let wait = |reports: &[Entry]| {
+        let outcome = compared(&[1, 2, 3], reports);
+        (outcome.awaited.len(), outcome.sessions)
+    };
+    assert_eq!(wait(&[log(1, 5, Running)]).0, 0);
+    assert_eq!(wait(&[log(1, 5, Closed)]), (2, Some(1)));
+    assert_eq!(wait(&[log(1, 5, Recovered)]), (2, Some(SESSIONS_AFTER_CRASH)));
+    assert_eq!(wait(&[log(1, 5, Recovered), log(2, 5, Recovered)]), (1, Some(1)));
+    assert_eq!(wait(&[damaged(log(1, 5, Closed), 2)]), (2, None));
+    assert_eq!(wait(&[log(1, 5, Closed), log(2, 5, AheadOfTree)]), (1, None));
+}
+
+#[test]
+fn a_replica_outside_the_isr_does_not_win_with_records_that_contradict_a_member() {
+    let member = log(1, 100, Recovered);
+    let other = |epoch_start| in_epoch_two(log(2, 120, Recovered), epoch_start);
+    assert_eq!(compared(&[1], &[member, other(99)]).winners, ids(&[1]));
+    assert_eq!(compared(&[1], &[member, other(100)]).winners, ids(&[2]));
+    assert_eq!(compared(&[3], &[member, other(100)]).winners, ids(&[]), "no member is there");
+}
+
+#[test]
+fn a_damaged_member_leads_only_if_nobody_has_what_it_lost() {
+    let member = damaged(log(3, 100, Closed), 40);
+    let with = |offset| compared(&[3], &[log(1, offset, Closed), log(2, 10, Closed), member]);
+    assert_eq!((with(100).winners, with(100).unfit), (ids(&[1]), ids(&[3])));
+    assert_eq!(with(70).winners, ids(&[]), "an operator has to choose");
+    assert_eq!(with(40).winners, ids(&[3]));
+    assert_eq!(compared(&[1, 3], &[log(1, 70, Closed), member]).winners, ids(&[1]));
+}
+
+#[test]
+fn the_isr_of_an_old_tree_does_not_count() {
+    let newest = in_epoch_two(log(3, 80, AheadOfTree), 50);
+    let outcome = compared(&[1, 2], &[log(1, 100, Closed), log(2, 100, Running), newest]);
+    assert_eq!((outcome.winners, outcome.unfit), (ids(&[3]), ids(&[1, 2, 3])));
+}

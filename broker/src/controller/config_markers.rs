@@ -1,0 +1,75 @@
+//! Creates the marker of each topic and broker that has configs. With it, a lost node under
+//! `/config` is not mistaken for "no configs" (see [`ottla_metadata::image::Flaws`]).
+//!
+//! One broker does this for all, whoever wrote the configs: that may have been an earlier version,
+//! an import or a person.
+
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, stream};
+use ottla_common::cluster_tree::{ConfigKind, ConfigOverrides};
+use ottla_common::coordination::client::{Client, CoordinationClientError};
+use ottla_common::shutdown::Shutdown;
+use ottla_common::types::BrokerId;
+use ottla_metadata::image::MetadataImage;
+use ottla_metadata::watcher::ImageHandle;
+use tracing::debug;
+
+use super::admin::create_node;
+use super::writes::{newest_zxid, topic_check};
+
+const WRITES_IN_FLIGHT_MAX: usize = 64;
+
+/// How long to wait for an image that shows the new markers.
+const IMAGE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Runs until shutdown. Failed writes are repeated with the next image.
+pub async fn mark_configs(
+    client: Client,
+    broker_id: BrokerId,
+    images: ImageHandle,
+    shutdown: Shutdown,
+) {
+    let mut changed = images.changed();
+    let marking = async {
+        loop {
+            let image = images.load();
+            if image.log_reports.reporters.first() == Some(&broker_id) {
+                let unmarked: Vec<_> = image.flaws.unmarked_configs().cloned().collect();
+                let (client, images, image) = (&client, &images, &*image);
+                let write = |(kind, name): (ConfigKind, String)| async move {
+                    if let Err(error) = mark(client, images, image, kind, &name).await {
+                        debug!(name, %error, "cannot create the marker of configs yet");
+                    }
+                };
+                stream::iter(unmarked).for_each_concurrent(WRITES_IN_FLIGHT_MAX, write).await;
+            }
+            if changed.changed().await.is_err() {
+                return;
+            }
+        }
+    };
+    tokio::select! {
+        () = shutdown.stopped() => {}
+        () = marking => {}
+    }
+}
+
+async fn mark(
+    client: &Client,
+    images: &ImageHandle,
+    image: &MetadataImage,
+    kind: ConfigKind,
+    name: &str,
+) -> Result<(), CoordinationClientError> {
+    let mut ops = Vec::new();
+    match kind {
+        // A later topic of the name may have no configs.
+        ConfigKind::Topics => ops.extend(image.topic(name).map(|topic| topic_check(topic))),
+        _ => client.ensure(ConfigOverrides::BROKER_MARKERS).await?,
+    }
+    ops.push(create_node(ConfigOverrides::marker_path(kind, name), Vec::new()));
+    let results = client.multi(ops).await?;
+    images.reached(newest_zxid(&results), IMAGE_TIMEOUT).await;
+    Ok(())
+}

@@ -1,0 +1,122 @@
+//! Holds back elections in which the ISR alone does not show who has all records, until the
+//! replicas' logs have been compared (see [`ottla_metadata::most_complete`]).
+//!
+//! An ordinary failover is not among them: an in-sync replica that has been running takes over at
+//! once. In every other case the partition is first written without a leader. That freezes its
+//! logs, and has their brokers report where they end.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use ottla_common::cluster_tree::PartitionState;
+use ottla_metadata::eligible::{InSyncAndEligible, eligible_after};
+use ottla_metadata::image::{MetadataImage, PartitionImage};
+use ottla_metadata::most_complete::{LogComparison, compare_logs};
+use tokio::time::Instant;
+use tracing::warn;
+
+use super::election::{ElectionKind, ElectionRules};
+use super::leaders::{Election, PartitionName};
+
+#[derive(Debug)]
+pub(super) struct Recoveries {
+    session_timeout: Duration,
+    /// The elections that wait for a limited time, and since when.
+    waiting: BTreeMap<PartitionName, Instant>,
+}
+
+impl Recoveries {
+    pub(super) fn new(session_timeout: Duration) -> Self {
+        Self { session_timeout, waiting: BTreeMap::new() }
+    }
+
+    /// The partitions that the next round must decide again, even if nothing has changed.
+    pub(super) fn waiting(&self) -> BTreeSet<PartitionName> {
+        self.waiting.keys().cloned().collect()
+    }
+
+    /// Takes the elections of one round, and returns those to write instead.
+    pub(super) fn review(
+        &mut self,
+        image: &MetadataImage,
+        elections: Vec<Election>,
+        rules: impl Fn(&str) -> ElectionRules,
+    ) -> Vec<Election> {
+        let earlier = std::mem::take(&mut self.waiting);
+        // Computing a topic's configs is costly.
+        let mut known_rules = BTreeMap::new();
+        let review = |election: Election| {
+            let topic = image.topic(&election.topic)?;
+            let partition = topic.partition(election.partition)?;
+            let is_state_flawed = image.flaws.affect(&topic.name)
+                && (partition.state_mzxid.0 == 0
+                    || image.flaws.concern(&PartitionState::path(&topic.name, election.partition)));
+            if is_state_flawed {
+                // The write would fail, or replace a state that we do not know.
+                return None;
+            }
+            if !is_in_doubt(image, partition, &election) {
+                return Some(election);
+            }
+            let Some(comparison) = compare_logs(image, topic, election.partition) else {
+                return Some(election);
+            };
+            if partition.leader.is_some() {
+                return Some(without_leader(election, partition));
+            }
+            let rules =
+                *known_rules.entry(topic.name.clone()).or_insert_with(|| rules(&topic.name));
+            let has_winner = !comparison.winners.is_empty();
+            if !has_winner || !comparison.awaited.is_empty() {
+                // Who allows unclean elections prefers any leader to a long wait.
+                let sessions = if rules.unclean_allowed { 1 } else { comparison.sessions? };
+                let name = (election.topic.clone(), election.partition);
+                let since = earlier.get(&name).copied().unwrap_or_else(Instant::now);
+                if since.elapsed() < self.session_timeout * sessions {
+                    self.waiting.insert(name, since);
+                    return None;
+                }
+                warn!(
+                    topic = %election.topic, partition = election.partition,
+                    brokers = ?comparison.awaited, "electing a leader without these replicas' logs"
+                );
+            }
+            Some(match has_winner {
+                true => with_winners(election, partition, comparison, rules),
+                false => election,
+            })
+        };
+        elections.into_iter().filter_map(review).collect()
+    }
+}
+
+/// Whether the election gives the partition to a replica that was not in sync until just now.
+fn is_in_doubt(image: &MetadataImage, partition: &PartitionImage, election: &Election) -> bool {
+    let elected = election.state.leader.and_then(|leader| image.brokers.get(&leader));
+    let has_restarted = elected.is_some_and(|broker| broker.broker_epoch > partition.state_mzxid.0);
+    match election.kind {
+        ElectionKind::Clean => partition.leader.is_none() || has_restarted,
+        ElectionKind::Eligible => true,
+        _ => false,
+    }
+}
+
+fn without_leader(election: Election, partition: &PartitionImage) -> Election {
+    let (isr, elr) = (partition.isr.clone(), partition.elr.clone());
+    let state = PartitionState { leader: None, isr, elr, ..election.state };
+    Election { state, kind: ElectionKind::Nobody, ..election }
+}
+
+fn with_winners(
+    election: Election,
+    partition: &PartitionImage,
+    comparison: LogComparison,
+    rules: ElectionRules,
+) -> Election {
+    let LogComparison { winners: isr, unfit, .. } = comparison;
+    let old = InSyncAndEligible { isr: &partition.isr, elr: &partition.elr };
+    let mut elr = eligible_after(old, &isr, rules.min_insync_replicas, &partition.replicas);
+    elr.retain(|broker| !unfit.contains(broker));
+    let state = PartitionState { leader: isr.first().copied(), isr, elr, ..election.state };
+    Election { state, kind: ElectionKind::MostComplete, ..election }
+}

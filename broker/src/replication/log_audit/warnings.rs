@@ -1,0 +1,84 @@
+//! Says in the log and in `/health` what is wrong with the cluster's metadata, which logs are kept
+//! unserved because of it, and why partitions have no leader.
+
+use std::collections::BTreeSet;
+
+use ottla_common::problems::Problems;
+use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_metadata::image::MetadataImage;
+use ottla_metadata::most_complete::compare_logs;
+use tracing::warn;
+
+use super::AuditInputs;
+
+/// How many cases a warning names.
+const EXAMPLES_MAX: usize = 3;
+
+pub(super) fn update(
+    inputs: &AuditInputs,
+    image: &MetadataImage,
+    leaderless: &BTreeSet<TopicPartition>,
+) {
+    let problems = &inputs.problems;
+    let flaws =
+        "nothing that depends on these znodes is deleted or compacted until they are mended";
+    report(problems, "metadata/flaws", flaws, image.flaws.sentences());
+    let unserved = inputs.replicas.unserved_topics();
+    let unknown = "logs of these topics are kept but not served, because /brokers/topics lacks them \
+                   or gives them another ID. Put the znodes back, or stop the broker and remove \
+                   the folders";
+    report(problems, "metadata/unknown", unknown, unserved.unknown.iter().map(ToString::to_string));
+    let unassigned = "logs of these topics are no longer assigned to this broker, and are kept \
+                      until all assigned replicas are in sync";
+    let names = unserved.unassigned.iter().map(ToString::to_string);
+    report(problems, "metadata/unassigned", unassigned, names);
+    let reasons =
+        leaderless.iter().filter_map(|name| Some(format!("{name} {}", reason(image, name)?)));
+    report(problems, "metadata/leaders", "partitions have no leader", reasons);
+}
+
+/// Sets the problem `key`, or clears it if there are no cases.
+fn report(problems: &Problems, key: &str, what: &str, mut cases: impl Iterator<Item = String>) {
+    let examples: Vec<String> = cases.by_ref().take(EXAMPLES_MAX).collect();
+    if examples.is_empty() {
+        problems.clear(key);
+        return;
+    }
+    let more = match cases.count() {
+        0 => String::new(),
+        count => format!("; and {count} more"),
+    };
+    let sentence = format!("{what}: {}{more}", examples.join("; "));
+    if problems.set(key, sentence.as_str()) {
+        warn!("{sentence}");
+    }
+}
+
+/// Why a partition has no leader; `None` if it is about to get one, or its state is the flaw.
+fn reason(image: &MetadataImage, name: &TopicPartition) -> Option<String> {
+    let topic = image.topic(&name.topic)?;
+    let partition = topic.partition(name.partition).filter(|state| state.state_mzxid.0 != 0)?;
+    let force = "or run \"ottla topics elect --unclean\"";
+    if partition.isr.is_empty() && partition.elr.is_empty() {
+        return Some(format!(
+            "has lost the log of its last in-sync replica (put its log directory back, {force})"
+        ));
+    }
+    let (awaited, is_stuck) = match compare_logs(image, topic, name.partition) {
+        Some(found) => {
+            (found.awaited.clone(), found.awaited.is_empty() && found.winners.is_empty())
+        }
+        None => ([partition.isr.as_slice(), &partition.elr].concat(), false),
+    };
+    if is_stuck {
+        return Some(
+            "has no replica with all records (put a whole copy in place of the damaged one, or \
+             stop that broker and run \"ottla topics elect --unclean\")"
+                .to_owned(),
+        );
+    }
+    let is_down = |broker: &&BrokerId| !image.brokers.contains_key(*broker);
+    let down: Vec<i32> = awaited.iter().filter(is_down).map(|broker| broker.0).collect();
+    (!down.is_empty())
+        .then(|| format!("waits for the logs of the brokers {down:?} (start them, {force})"))
+}
