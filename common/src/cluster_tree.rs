@@ -10,6 +10,7 @@
 //! | `/cluster/id` | [`ClusterId`] |
 //! | `/cluster/inter_broker_secret` | [`InterBrokerSecret`] |
 //! | `/cluster/history` | [`TreeHistory`] |
+//! | `/cluster/restored` | none; see [`RESTORED_PATH`] |
 //! | `/brokers/ids/<id>` | [`BrokerRegistration`] |
 //! | `/brokers/directories/<id>` | [`BrokerDirectories`] |
 //! | `/brokers/logs/<id>-<page>` | [`LogReport`] |
@@ -76,6 +77,11 @@ pub const PARENT_PATHS: [&str; 16] = [
     "/delegation_token/tokens",
     "/deleted_topics",
 ];
+
+/// An empty node that a starting broker creates if the tree is older than its logs, and no running
+/// broker has repaired it. The configs may be outdated, so nothing is deleted until an operator
+/// removes the node.
+pub const RESTORED_PATH: &str = "/cluster/restored";
 
 /// The name in `/config/<kind>/` that holds the defaults for all entities of a kind.
 pub const DEFAULT_ENTITY: &str = "<default>";
@@ -521,6 +527,8 @@ impl FinalizedFeatures {
 pub enum TreePath {
     ClusterId,
     History,
+    /// See [`RESTORED_PATH`].
+    Restored,
     Broker(BrokerId),
     /// By broker and page number.
     LogReport(BrokerId, u32),
@@ -570,6 +578,7 @@ impl TreePath {
         match at {
             ["cluster", "id", "", ..] => Some(Self::ClusterId),
             ["cluster", "history", "", ..] => Some(Self::History),
+            ["cluster", "restored", "", ..] => Some(Self::Restored),
             ["brokers", "ids", id, "", ..] => id.parse().ok().map(|id| Self::Broker(BrokerId(id))),
             ["brokers", "topics", topic, "", ..] if !topic.is_empty() => {
                 Some(Self::Topic(topic.to_owned()))

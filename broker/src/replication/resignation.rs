@@ -20,7 +20,8 @@ use std::sync::Arc;
 
 use futures_util::{TryStreamExt, stream};
 use ottla_common::cluster_tree::{
-    AwaitedLog, BrokerDirectories, BrokerRegistration, LogHistory, PartitionState,
+    AwaitedLog, BrokerDirectories, BrokerRegistration, LogHistory, PartitionState, RESTORED_PATH,
+    TreeHistory,
 };
 use ottla_common::coordination::client::{Client, CoordinationClientError};
 use ottla_common::coordination::protocol::{CoordinationError, Op};
@@ -250,16 +251,18 @@ impl Resignation {
         is_acked_from_memory: impl Fn(&str) -> bool,
     ) -> Result<BTreeMap<TopicPartition, LogAtStart>, CoordinationClientError> {
         let found = self.client.get(&BrokerDirectories::path(self.broker_id)).await?;
+        let found_at = found.as_ref().map_or(Zxid(0), |(_, stat)| stat.mzxid);
         // An ensemble that is made from a backup or a survivor adds this step to its zxid.
-        let is_restored = found
-            .as_ref()
-            .is_some_and(|(_, stat)| image.zxid.0.abs_diff(stat.mzxid.0) > ZXID_STEP / 2);
+        let is_restored = found.is_some() && image.zxid.0.abs_diff(found_at.0) > ZXID_STEP / 2;
         let known = found.and_then(|(data, _)| BrokerDirectories::decode(&data).ok());
         let known = known.unwrap_or_default();
         let is_one_gone = known.directories.iter().any(|id| !kept.directories.contains_key(id));
         let outdated = kept.outdated(&known);
         let history = kept.history(&known, is_restored);
         let is_tree_old = history == LogHistory::AheadOfTree;
+        if is_tree_old {
+            self.note_restore(found_at, image).await?;
+        }
         let loss = Loss { known: &known, kept, image, is_tree_old };
         let promised = self.promised(image, kept);
         let those = |is_meant: &dyn Fn(&Promise) -> bool| -> Vec<TopicPartition> {
@@ -302,6 +305,26 @@ impl Resignation {
         self.leave(incomplete, LastMember::GivesWay).await?;
         self.refetch_missing(kept, image).await?;
         Ok(kept.describe(image, self.broker_id, history))
+    }
+
+    /// Suspends deletions in the whole cluster, unless brokers that kept running have written back
+    /// the configs since `recorded_at`, the last time that the tree heard of this broker.
+    async fn note_restore(
+        &self,
+        recorded_at: Zxid,
+        image: &MetadataImage,
+    ) -> Result<(), CoordinationClientError> {
+        let repair = self.client.exists(TreeHistory::PATH).await?;
+        if repair.is_some_and(|stat| stat.mzxid > recorded_at) {
+            return Ok(());
+        }
+        error!(
+            zxid = image.zxid.0,
+            "the coordinator's tree is older than this broker's logs, as after a restore from a \
+             backup: partitions without a leader wait for all their replicas, and nothing is \
+             deleted until you have checked the configs and removed {RESTORED_PATH}"
+        );
+        self.client.ensure(RESTORED_PATH).await
     }
 
     /// Leaves these ISRs even as their last member, and notes which logs they await.

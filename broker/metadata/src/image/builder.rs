@@ -10,8 +10,8 @@ use ottla_common::acl::ResourcePattern;
 use ottla_common::cluster_tree::{
     BrokerRegistration, ClusterId, ConfigKind, ConfigOverrides, ControllerEpoch,
     ControllerRegistration, DelegationToken, DeletedTopic, FinalizedFeatures, InvalidValue,
-    LogReport, PartitionState, ProducerIdBlock, QuotaEntity, ResourceAcls, TopicAssignment,
-    TreeHistory, TreePath,
+    LogReport, PartitionState, ProducerIdBlock, QuotaEntity, RESTORED_PATH, ResourceAcls,
+    TopicAssignment, TreeHistory, TreePath,
 };
 use ottla_common::coordination::protocol::{Change, ChangeKind, SnapshotNode, Stat};
 use ottla_common::types::{BrokerId, TopicId, Zxid};
@@ -85,6 +85,7 @@ impl ImageBuilder {
             (Scope::AllTopics, TreePath::Config { kind, name }) => {
                 self.touch_configs(*kind, name.clone());
             }
+            (Scope::AllTopics, _) => self.delta.broker_configs = true,
             _ => {}
         }
     }
@@ -158,6 +159,11 @@ impl ImageBuilder {
                 let value = ProducerIdBlock::decode(data)?;
                 let block = Guarded { value, node_version: stat.version };
                 self.image.producer_ids = Some(block);
+            }
+            TreePath::Restored => {
+                let what = "says that the coordinators were restored from an older copy (set \
+                            again the configs that have changed since, then remove the znode)";
+                self.note_flaw(&TreePath::Restored, RESTORED_PATH, Some(what.to_owned()));
             }
             TreePath::History => {
                 let value = TreeHistory::decode(data)?;

@@ -33,7 +33,9 @@ impl Scope {
             TreePath::Topic(name)
             | TreePath::PartitionState { topic: name, .. }
             | TreePath::Config { kind: ConfigKind::Topics, name } => Self::Topic(name.clone()),
-            TreePath::Config { kind: ConfigKind::Brokers, .. } => Self::AllTopics,
+            TreePath::Config { kind: ConfigKind::Brokers, .. } | TreePath::Restored => {
+                Self::AllTopics
+            }
             _ => Self::NoTopic,
         }
     }

@@ -124,6 +124,7 @@ async fn counters_continue_after_a_restore_of_the_tree_while_the_brokers_were_st
     let after = brokers.broker(3).parts().image.load();
     let epochs = [&before, &after].map(|image| image.topics[TOPIC].partitions[0].leader_epoch);
     assert!(epochs[0] < epochs[1], "{epochs:?}");
+    assert!(after.flaws.affect(TOPIC), "the backup may lack a longer retention");
     let issued = before.producer_ids.as_ref().unwrap().value.last;
     for id in 1..=3 {
         assert!(brokers.broker(id).parts().producer_ids.next().await.unwrap().0 > issued);
