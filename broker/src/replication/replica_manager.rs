@@ -26,7 +26,7 @@ use ottla_storage::log_manager::lifecycle::NewLogs;
 use ottla_storage::log_manager::movements::can_be_moved;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tracing::{error, info, warn};
+use tracing::{error, info};
 
 use super::fetcher_pool::FetcherPool;
 use super::isr_queues::{Candidates, Failed};
