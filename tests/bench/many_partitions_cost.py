@@ -1,7 +1,7 @@
-#!/usr/bin/env python3
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/../harness/python" "$0" "$@"'
 """Measures the cost per partition of work on many partitions, beside the same work on a tenth of them.
 
-usage: tests/harness/python tests/bench/many_partitions_cost.py FOLDER [--create N] [--clean N] [--ratio-max X]
+usage: many_partitions_cost.py FOLDER [--create N] [--clean N] [--ratio-max X]
 
 FOLDER has `ottla-broker` and `ottla-coordinator`. Each case starts a new broker with two log directories.
 

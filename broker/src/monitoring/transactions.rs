@@ -15,9 +15,10 @@ pub fn gauges(parts: &Parts) -> Vec<GaugeFigure> {
     let max_age_ms = i64::from(parts.config.transactions.max_timeout_ms).saturating_add(GRACE_MS);
     let (mut open, mut late, mut producers) = (0, 0, 0);
     for partition in parts.replicas.all().iter().filter(|partition| partition.is_leader()) {
-        open += partition.open_transactions();
-        late += usize::from(partition.late_transactions(now_ms, max_age_ms));
-        producers += partition.producer_count();
+        let figures = partition.log().producer_figures(now_ms, max_age_ms);
+        open += figures.open_transactions;
+        late += usize::from(figures.has_late_transaction);
+        producers += figures.producers;
     }
     let metrics = &parts.metrics;
     vec![

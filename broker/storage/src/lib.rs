@@ -54,7 +54,7 @@
 //! journal, together with those of other logs, or else syncs the segment files, and the folder if
 //! it has new names. Everything below `flushed_offset` survives a power cut.
 //!
-//! Indexes, snapshots and epochs only repeat what the batches say. [`log::Log::prepare_checkpoint`]
+//! Indexes, snapshots and epochs only repeat what the batches say. `Log::prepare_checkpoint`
 //! syncs them, after which the **recovery point** may be checkpointed; what lies before it is not
 //! read again after a crash. Behind it, [`recovery`] reads the batches, checks their CRCs, cuts the
 //! log where they stop being valid, and rebuilds the side files. It also reads each segment whose

@@ -12,6 +12,9 @@
 //! | [`CleaningState`] | whether compaction may touch the log | for moments |
 //! | [`LogFolder`] | the place on disk; whether the log is closed | for moments |
 //!
+//! Replication sees only the `pub` methods; [`Log::offsets`] and [`Log::producer_figures`] give it
+//! the log's state in one piece. The rest is for the log manager, the flusher and the cleaner.
+//!
 //! Batches are **flushed** once they are on disk, if only in the journal that the logs of a
 //! directory share, and **synced** once they are on disk in their segment files.
 
@@ -74,6 +77,16 @@ pub(super) struct LoadedLog {
     pub offsets: LogOffsets,
     /// Records that the log has lost.
     pub missing: Vec<OffsetRange>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ProducerFigures {
+    /// How many producers the log remembers.
+    pub producers: usize,
+    pub open_transactions: usize,
+    /// One has been open for too long, by the timestamps of its records: probably its marker was
+    /// lost.
+    pub has_late_transaction: bool,
 }
 
 pub struct Log {
@@ -351,7 +364,7 @@ impl Log {
     }
 
     /// Everything before this offset is on disk.
-    pub fn flushed_offset(&self) -> i64 {
+    pub(crate) fn flushed_offset(&self) -> i64 {
         self.offsets().flushed
     }
 
@@ -379,19 +392,22 @@ impl Log {
     }
 
     /// How many transactions are open here.
-    pub fn open_transactions(&self) -> usize {
+    pub(crate) fn open_transactions(&self) -> usize {
         self.transactions.open_count()
     }
 
-    /// Whether a transaction has been open here for longer than `max_age_ms`, by the timestamps of
-    /// its records.
-    pub fn has_late_transactions(&self, now_ms: i64, max_age_ms: i64) -> bool {
-        self.transactions.has_late(now_ms, max_age_ms)
+    /// For monitoring. A transaction is late after `max_age_ms`. Never waits for an append.
+    pub fn producer_figures(&self, now_ms: i64, max_age_ms: i64) -> ProducerFigures {
+        ProducerFigures {
+            producers: self.producer_count(),
+            open_transactions: self.open_transactions(),
+            has_late_transaction: self.transactions.has_late(now_ms, max_age_ms),
+        }
     }
 
     /// The log start offset if the directory's checkpoint has to name it: recovery takes the base
     /// offset of the first segment otherwise.
-    pub fn start_within_segment(&self) -> Option<i64> {
+    pub(crate) fn start_within_segment(&self) -> Option<i64> {
         let start = self.log_start_offset();
         let first = self.segments.load().first().map(|segment| segment.base_offset());
         (first != Some(start)).then_some(start)
@@ -428,12 +444,12 @@ impl Log {
     }
 
     /// How many producers the log remembers. Never waits for an append.
-    pub fn producer_count(&self) -> usize {
+    pub(crate) fn producer_count(&self) -> usize {
         self.producer_count.load(Ordering::Relaxed)
     }
 
     /// Forgets producers that have written nothing for this long.
-    pub fn expire_producers(&self, now_ms: i64, producer_id_expiration_ms: i64) {
+    pub(crate) fn expire_producers(&self, now_ms: i64, producer_id_expiration_ms: i64) {
         self.writer.lock().producers().expire(now_ms, producer_id_expiration_ms);
     }
 
@@ -477,7 +493,7 @@ impl Log {
     }
 
     /// [`Log::delete_old_segments`] without retention.ms, for as long as the clock is not trusted.
-    pub fn delete_excess_segments(&self, now_ms: i64) -> Result<usize, StorageError> {
+    pub(crate) fn delete_excess_segments(&self, now_ms: i64) -> Result<usize, StorageError> {
         self.delete_segments(now_ms, false)
     }
 
@@ -515,7 +531,7 @@ impl Log {
     }
 
     /// Removes the files of deleted segments that no reader should need any more.
-    pub fn remove_deleted_files(&self, now_ms: i64) {
+    pub(crate) fn remove_deleted_files(&self, now_ms: i64) {
         let delay_ms = self.config().file_delete_delay_ms;
         self.segments.deleted().remove_due(self.folder.file_system(), now_ms, delay_ms);
     }
@@ -545,7 +561,7 @@ impl Log {
         Ok(())
     }
 
-    /// Calls `listener` whenever [`Log::flushed_offset`] has advanced, until the log is closed. The
+    /// Calls `listener` whenever [`LogOffsets::flushed`] has advanced, until the log is closed. The
     /// partition uses it to advance its high watermark, which answers `acks=all`.
     pub fn on_flush(&self, listener: FlushListener) {
         self.sync.add_listener(listener);
@@ -568,12 +584,12 @@ impl Log {
         self.folder.leave_journal().map(drop)
     }
 
-    pub fn unflushed_records(&self) -> i64 {
+    pub(crate) fn unflushed_records(&self) -> i64 {
         self.sync.unflushed_records()
     }
 
     /// Whether `flush.ms` asks for a flush now.
-    pub fn is_flush_due(&self, now_ms: i64) -> bool {
+    pub(crate) fn is_flush_due(&self, now_ms: i64) -> bool {
         self.sync.is_due(now_ms, self.config().flush_ms)
     }
 
@@ -582,7 +598,7 @@ impl Log {
     ///
     /// # Errors
     /// If the disk fails; the directory is offline then, unless it is only full.
-    pub fn prepare_checkpoint(&self) -> Result<i64, StorageError> {
+    pub(crate) fn prepare_checkpoint(&self) -> Result<i64, StorageError> {
         Ok(self.sync.begin_checkpoint(&self.writer, Syncing::Each)?.end())
     }
 
@@ -598,7 +614,7 @@ impl Log {
     ///
     /// # Errors
     /// If the disk fails; the log has to be recovered then.
-    pub fn close(&self) -> Result<i64, StorageError> {
+    pub(crate) fn close(&self) -> Result<i64, StorageError> {
         self.close_with(Syncing::Each)
     }
 

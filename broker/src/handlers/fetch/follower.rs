@@ -201,7 +201,7 @@ fn note(
     // Consumers of this follower may wait for records to be committed, while no produce
     // request has asked this leader for the necessary flush.
     if sends_to_followers(context)
-        && position.ends.flushed_offset > partition.log().flushed_offset()
+        && position.ends.flushed_offset > partition.log().offsets().flushed
     {
         partition.flush_tail();
     }

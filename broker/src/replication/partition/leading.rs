@@ -126,7 +126,8 @@ impl Partition {
     /// Requests a flush of records that no client waits for, with disk durability. Monitoring and
     /// consumers that read from followers look at the high watermark without asking this leader.
     pub fn flush_tail(&self) {
-        if self.needs_disk() && self.is_leader() && self.log().unflushed_records() > 0 {
+        let ends = self.ends();
+        if self.needs_disk() && self.is_leader() && ends.flushed_offset < ends.log_end_offset {
             self.request_flush();
         }
     }

@@ -1,5 +1,5 @@
 //! What a partition does for transactions: as leader it verifies their first write and appends
-//! their markers; monitoring asks for those that stay open.
+//! their markers.
 
 use ottla_common::clock::wall_time_ms;
 use ottla_protocol::error_code::ErrorCode;
@@ -81,22 +81,6 @@ impl Partition {
         let request = AppendRequest { records, acks: ACKS_ALL, verification };
         let origin = AppendOrigin::Marker { transaction_version };
         self.append_from(origin, expected_leader_epoch, request)
-    }
-
-    /// How many transactions are open here.
-    pub fn open_transactions(&self) -> usize {
-        self.log().open_transactions()
-    }
-
-    /// Whether a transaction has been open here for longer than `max_age_ms`, by the timestamps of
-    /// its records: probably its marker was lost.
-    pub fn late_transactions(&self, now_ms: i64, max_age_ms: i64) -> bool {
-        self.log().has_late_transactions(now_ms, max_age_ms)
-    }
-
-    /// How many producers the log remembers.
-    pub fn producer_count(&self) -> usize {
-        self.log().producer_count()
     }
 }
 
@@ -181,10 +165,9 @@ mod tests {
         assert_eq!(ask(&partition, &batch(1)), Ok(FirstWrite::Open));
         assert_eq!(partition.first_write_of(7, 0, true), Ok(FirstWrite::Open));
         append(&partition, batch(1), None).unwrap();
-        assert_eq!((partition.open_transactions(), partition.producer_count()), (1, 1));
-        assert!(
-            partition.late_transactions(1002, 1000) && !partition.late_transactions(1001, 1000)
-        );
+        let figures = |now_ms| partition.log().producer_figures(now_ms, 1000);
+        assert_eq!((figures(0).open_transactions, figures(0).producers), (1, 1));
+        assert!(figures(1002).has_late_transaction && !figures(1001).has_late_transaction);
     }
 
     #[tokio::test]

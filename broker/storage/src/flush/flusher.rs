@@ -241,7 +241,7 @@ impl Flusher {
     }
 
     /// Asks for a flush of everything appended to `log` so far, without waiting. [`Log::on_flush`]
-    /// and [`Log::flushed_offset`] tell when it is done. If the disk fails, the directory goes
+    /// and [`Log::offsets`] tell when it is done. If the disk fails, the directory goes
     /// offline, and the manager calls its failure listener instead.
     pub fn request(&self, log: &Arc<Log>) {
         // `true` only if the log is neither queued nor being flushed.
