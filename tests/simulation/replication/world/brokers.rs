@@ -88,7 +88,10 @@ impl ReplicationWorld {
         self.fetch(at);
         self.produce(at);
         self.check_leadership_status(at)?;
-        self.propose(at)?;
+        // A broker checks its ISRs in rounds, so a follower's report often comes first.
+        if !self.is_calm || self.rng.u8(..4) == 0 {
+            self.propose(at)?;
+        }
         self.control(at);
         self.flush(at);
         if self.rng.u8(..) < 20 {
