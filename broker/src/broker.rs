@@ -119,7 +119,7 @@ impl Broker {
         let client = coordination::client(&config)?;
         let coordinator = CoordinatorWait { client: &client, shutdown };
         let cluster = coordination::meet_cluster(&config, &coordinator).await?;
-        let dialler = listeners::dialler(&config, &listeners, cluster.secret)?;
+        let dialler = listeners::dialler(&config, &listeners)?;
 
         // Open the logs. Protected mode first, while a new log directory can still be told from an
         // existing one.
@@ -225,6 +225,9 @@ impl RunningBroker {
         };
         if tasks::spawn_blocking(close).await.is_err() {
             warn!("closing the logs failed");
+        }
+        if let Some(audit) = &self.parts.audit {
+            audit.flush().await;
         }
         info!(broker_id = %self.broker_id, "broker stopped");
     }

@@ -57,6 +57,7 @@ mod list_groups;
 mod list_offsets;
 mod list_partition_reassignments;
 mod list_transactions;
+mod login;
 mod metadata;
 mod offset_commit;
 mod offset_delete;
@@ -77,6 +78,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Instant;
 
+use ottla_metadata::image::MetadataImage;
 use ottla_protocol::ApiKey;
 use ottla_protocol::request::{ApiRequest, RequestHeader};
 use ottla_protocol::wire::Reader;
@@ -84,6 +86,8 @@ use ottla_protocol::wire::Reader;
 use crate::network::reply::BoxFuture;
 use crate::network::request_queue::RequestQueue;
 use crate::network::{Close, ConnectionInfo, Dispatch, Reply};
+use crate::security::mechanism::LoginFailure;
+use crate::security::sessions::{CERTIFICATE, LoginAttempt, SharedSession};
 use shared::charging::{Charge, working};
 use shared::context::{Context, Parts};
 
@@ -301,13 +305,14 @@ impl Handlers {
         &self,
         connection: &Arc<ConnectionInfo>,
         header: RequestHeader,
+        image: Arc<MetadataImage>,
         charge: Option<&Arc<Charge>>,
     ) -> Context {
         Context {
             parts: Arc::clone(&self.parts),
             connection: Arc::clone(connection),
             header,
-            image: self.parts.image.load(),
+            image,
             charge: charge.cloned(),
         }
     }
@@ -317,6 +322,7 @@ impl Handlers {
         &self,
         connection: &Arc<ConnectionInfo>,
         header: RequestHeader,
+        image: Arc<MetadataImage>,
         charge: Option<&Arc<Charge>>,
         body: Reader,
     ) -> Served {
@@ -329,7 +335,7 @@ impl Handlers {
         let Some(api) = find(key, version) else {
             return Served::Now(Err(Close::UnsupportedVersion { key: key.code(), version }));
         };
-        let context = self.context(connection, header, charge);
+        let context = self.context(connection, header, image, charge);
         match charge {
             Some(charge) => charge.work(|| (api.serve)(context, body)),
             None => (api.serve)(context, body),
@@ -338,28 +344,40 @@ impl Handlers {
 }
 
 impl Dispatch for Handlers {
-    fn open(&self, connection: &Arc<ConnectionInfo>) {
-        self.parts.logins.open(connection);
+    /// `None` on listeners without SASL.
+    type Session = Option<SharedSession>;
+
+    fn open(&self, connection: &Arc<ConnectionInfo>) -> Self::Session {
+        self.parts.logins.open(connection)
+    }
+
+    fn refused(&self, connection: &ConnectionInfo, reason: &str) {
+        let attempt = LoginAttempt { connection, client_id: None, mechanism: Some(CERTIFICATE) };
+        self.parts.logins.report_failure(attempt, &LoginFailure::open(reason));
     }
 
     async fn dispatch(
         &self,
         connection: &Arc<ConnectionInfo>,
+        session: &Self::Session,
         header: RequestHeader,
         body: Reader,
     ) -> Result<Reply, Close> {
-        if connection.protocol.has_sasl() && !shared::login::admits(connection, header.api_key) {
+        let (key, image, session) = (header.api_key, self.parts.image.load(), session.as_ref());
+        if connection.protocol.has_sasl()
+            && !login::admits(&self.parts.logins, connection, session, &image, key)?
+        {
+            let context = self.context(connection, header, image, None);
             // Boxed, so that the future of every connection does not grow by it.
-            return Box::pin(shared::login::serve(self.context(connection, header, None), body))
-                .await;
+            return Box::pin(login::serve(context, session, body)).await;
         }
-        let (key, began) = (header.api_key, Instant::now());
+        let began = Instant::now();
         let Parts { quotas, metrics, .. } = &*self.parts;
         let charge = Charge::of(quotas, metrics, connection, header.client_id.as_deref());
         if let Some(charge) = charge.as_ref().filter(|_| key == ApiKey::Produce) {
             charge.produced(body.remaining() as u64);
         }
-        let reply = match self.serve(connection, header, charge.as_ref(), body) {
+        let reply = match self.serve(connection, header, image, charge.as_ref(), body) {
             Served::Now(result) => result,
             // Brokers wait for each other. Behind clients in the queue, a broker could end up
             // waiting for itself.

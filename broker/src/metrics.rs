@@ -37,8 +37,8 @@ pub struct Metrics {
     pub throttled_connections: Counter,
     /// Operations on resources that the authorizer has denied.
     pub authorization_denials: Counter,
-    /// Lines that the audit log lacks, because its queue was full or a write failed.
-    pub dropped_audit_lines: Counter,
+    /// Failed SASL logins, TLS handshakes and inter-broker handshakes.
+    pub failed_logins: Counter,
     /// Replicas removed from the ISRs of local leaders because they lagged.
     pub isr_shrinks: Counter,
     /// Replicas added to the ISRs of local leaders.
@@ -110,7 +110,7 @@ impl Default for Metrics {
             throttled_ms: Counter::default(),
             throttled_connections: Counter::default(),
             authorization_denials: Counter::default(),
-            dropped_audit_lines: Counter::default(),
+            failed_logins: Counter::default(),
             isr_shrinks: Counter::default(),
             isr_expands: Counter::default(),
             leader_elections: Counter::default(),

@@ -218,7 +218,10 @@ impl Figures {
                     metrics.authorization_denials.get()
                 }),
                 ("dropped_audit_lines", "Lines missing from the audit log", {
-                    metrics.dropped_audit_lines.get()
+                    pages.parts.audit.as_ref().map_or(0, |log| log.dropped_lines())
+                }),
+                ("failed_logins", "Failed SASL logins and TLS handshakes", {
+                    metrics.failed_logins.get()
                 }),
                 ("isr_shrinks", "Replicas that left the ISRs of local leaders", {
                     metrics.isr_shrinks.get()

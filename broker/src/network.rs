@@ -168,8 +168,14 @@ pub enum PeerHandshake {
 
 /// Serves the requests of a listener's connections.
 pub trait Dispatch: Send + Sync + 'static {
+    /// The state of a connection's login. The connection's task owns it.
+    type Session: Send + Sync;
+
     /// Called once for each connection, before anything is read from it.
-    fn open(&self, _connection: &Arc<ConnectionInfo>) {}
+    fn open(&self, connection: &Arc<ConnectionInfo>) -> Self::Session;
+
+    /// Called instead of `open` if the TLS handshake has failed.
+    fn refused(&self, _connection: &ConnectionInfo, _reason: &str) {}
 
     /// Serves one request, whose `body` starts after the header. When the returned future
     /// completes, the order of the request's effects is fixed, and the connection's next request is
@@ -177,6 +183,7 @@ pub trait Dispatch: Send + Sync + 'static {
     fn dispatch(
         &self,
         connection: &Arc<ConnectionInfo>,
+        session: &Self::Session,
         header: RequestHeader,
         body: Reader,
     ) -> impl Future<Output = Result<Reply, Close>> + Send;

@@ -1,6 +1,7 @@
 //! Authentication. Brokers prove who they are with [`inter_broker`]. Clients of SASL listeners go
 //! through a [`login`], whose messages the [`authenticator`] passes to one of the mechanisms
 //! [`plain`], [`scram`] (also for [`delegation`] tokens) and [`oauthbearer`].
+//! [`sessions`] ends the connections whose credential is gone.
 //!
 //! The [`authorizer`] then limits what a client may do, and the [`audit`] log records it.
 
@@ -19,3 +20,4 @@ pub mod oauthbearer;
 pub mod plain;
 pub mod scram;
 pub mod scram_accounts;
+pub mod sessions;

@@ -34,10 +34,10 @@ use prometheus_client::encoding::{MetricEncoder, NoLabelSet};
 use tokio::net::TcpStream;
 
 use crate::config::Secret;
+use crate::mac::secrets_equal;
 use crate::metrics::{BOUNDS_MICROS, Durations};
 use crate::net::Listener;
 use crate::protected_mode::{self, GuardedListener, PeerGuard, ProtectedMode};
-use crate::scram::secrets_equal;
 use crate::shutdown::Shutdown;
 use crate::text::printable;
 use crate::tls::{Acceptor, AcceptorOptions, Store, Stream, TlsError};

@@ -11,6 +11,7 @@
 //! several in flight.
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
+mod bearer;
 mod connection;
 mod error;
 mod sasl;
@@ -18,9 +19,10 @@ mod security;
 mod transport;
 mod versions;
 
+pub use bearer::BearerSource;
 pub use connection::{Connection, Pending, Written};
 pub use error::ClientError;
-pub use sasl::{SaslLogin, SaslMechanism};
+pub use sasl::{SASL_KEYS, SaslLogin, SaslMechanism};
 pub use security::ClientSecurity;
 pub use versions::ApiVersionRanges;
 

@@ -4,15 +4,18 @@
 //! `tests/tidy.rs` has the order of the modules: each uses only those below it.
 
 pub mod acl;
+pub mod audit;
 pub mod clock;
 pub mod cluster_tree;
 pub mod config;
 pub mod coordination;
 pub mod http;
+pub mod http_client;
 pub mod jaas;
 pub mod kafka_client;
 pub mod log_throttle;
 pub mod logging;
+pub mod mac;
 pub mod metrics;
 pub mod name_pattern;
 pub mod net;

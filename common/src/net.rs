@@ -54,6 +54,14 @@ pub fn host_of(address: &str) -> &str {
     host.trim_start_matches('[').trim_end_matches(']')
 }
 
+/// Whether a host name or an IP address is this machine's loopback. Looks nothing up.
+pub fn is_loopback_host(host: &str) -> bool {
+    match host.parse::<std::net::IpAddr>() {
+        Ok(address) => address.to_canonical().is_loopback(),
+        Err(_) => host.eq_ignore_ascii_case("localhost"),
+    }
+}
+
 /// Binds the first address that `address` (`host:port`; an empty host means all addresses) resolves
 /// to and that can be bound. Errors name the address.
 pub async fn bind(address: &str) -> io::Result<TcpListener> {

@@ -14,6 +14,8 @@ use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use ring::{digest, hmac, pbkdf2};
 
+use crate::mac::secrets_equal;
+
 /// The iteration counts that Kafka accepts.
 pub const ITERATIONS: RangeInclusive<u32> = 4096..=16384;
 
@@ -149,17 +151,18 @@ impl ScramCredential {
         )
     }
 
+    /// Like [`encode`](Self::encode), with a [`credential_id`] unless that is empty.
+    pub fn encode_with_id(&self, id: &str) -> String {
+        if id.is_empty() { self.encode() } else { format!("{},id={id}", self.encode()) }
+    }
+
     pub fn decode(text: &str) -> Option<Self> {
-        let field = |name: &str| {
-            let mut fields = text.split(',').filter_map(|field| field.split_once('='));
-            fields.find(|(key, _)| *key == name).map(|(_, value)| value)
-        };
-        let bytes = |name| STANDARD.decode(field(name)?).ok();
+        let bytes = |name| STANDARD.decode(field(text, name)?).ok();
         Some(Self {
             salt: bytes("salt")?,
             stored_key: bytes("stored_key")?,
             server_key: bytes("server_key")?,
-            iterations: field("iterations")?.parse().ok()?,
+            iterations: field(text, "iterations")?.parse().ok()?,
         })
     }
 
@@ -172,11 +175,15 @@ impl ScramCredential {
     }
 }
 
-/// Compares in a time that does not depend on where the two differ.
-pub fn secrets_equal(left: &[u8], right: &[u8]) -> bool {
-    // ring offers its constant-time comparison only as the verification of a tag.
-    let key = hmac::Key::new(hmac::HMAC_SHA256, &[]);
-    hmac::verify(&key, left, hmac::sign(&key, right).as_ref()).is_ok()
+/// The ID in the text of a stored credential. A new password keeps it, but a credential that was
+/// deleted and created again has another. Empty for credentials of Kafka and of earlier builds.
+pub fn credential_id(text: &str) -> &str {
+    field(text, "id").unwrap_or_default()
+}
+
+fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
+    let mut fields = text.split(',').filter_map(|field| field.split_once('='));
+    fields.find(|(key, _)| *key == name).map(|(_, value)| value)
 }
 
 pub fn random_salt() -> Result<Vec<u8>, getrandom::Error> {
@@ -243,10 +250,11 @@ mod tests {
     }
 
     #[test]
-    fn cve_2021_38153_secrets_are_compared_whole() {
-        assert!(secrets_equal(b"secret", b"secret"));
-        for other in [&b"Secret"[..], b"secreT", b"secre", b"secret\0", b""] {
-            assert!(!secrets_equal(b"secret", other));
-        }
+    fn the_id_is_an_extra_field_of_the_text() {
+        let credential = ScramCredential::from_password(ScramMechanism::Sha256, "p", 4096).unwrap();
+        assert_eq!(credential_id(&credential.encode_with_id("")), "");
+        let text = credential.encode_with_id("a-1");
+        assert_eq!(credential_id(&text), "a-1");
+        assert_eq!(ScramCredential::decode(&text), Some(credential));
     }
 }

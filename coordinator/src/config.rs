@@ -9,6 +9,7 @@
 //! | `members` | | the ensemble: `1=host:port,2=host:port`; see [`members`] |
 //! | `peer.listen` | own address in `members` | where the other members connect |
 //! | `peer.key` | | shared secret with which members authenticate to each other |
+//! | `peer.key.length.min` | 16 | a member with an empty data folder refuses a shorter key |
 //! | `peer.auth` | `key` | `none` trusts every connection to the peer port |
 //! | `peer.tls` | false | whether members connect to each other with mutual TLS; see [`members`] |
 //! | `election.timeout.ms` | 300 | minimum time without a leader before an election starts |

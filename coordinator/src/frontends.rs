@@ -23,7 +23,7 @@ use ottla_common::coordination::protocol::PREAMBLE;
 use ottla_common::net::{ConnectionPermit, Listener};
 use ottla_common::protected_mode::PeerGuard;
 use ottla_common::shutdown::Shutdown;
-use ottla_common::tls::Acceptor;
+use ottla_common::tls::{Acceptor, HandshakeError};
 pub use ottla_common::tls::{Stream, StreamReader, StreamWriter};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
@@ -32,6 +32,7 @@ use self::connections::ConnectionGuard;
 pub use self::connections::Connections;
 use self::four_letter::{FourLetterWords, ReportedConfig};
 use crate::limits::{FIRST_BYTE_DEADLINE_MS, HELLO_DEADLINE_MS};
+use crate::login_log::LoginAttempt;
 use crate::requests::Service;
 use crate::tree::Identity;
 use crate::watches::ConnectionKind;
@@ -153,12 +154,21 @@ impl FrontEnds {
         }
         let now_ms = self.service.clock().wall_time_ms();
         let connection = self.connections.add(peer, acceptor.is_some(), now_ms);
+        let login_log = &self.service.options().login_log;
+        let attempt = LoginAttempt { host: peer.ip(), mechanism: "x509", user: None };
         let beginning = async {
             let stream = match acceptor {
                 None => Stream::Plain(stream),
-                Some(acceptor) => Box::pin(acceptor.accept(stream)).await?,
+                Some(acceptor) => Box::pin(acceptor.accept(stream)).await.inspect_err(|error| {
+                    if let HandshakeError::Refused(reason) = error {
+                        login_log.failed(attempt, reason);
+                    }
+                })?,
             };
             let subject = stream.peer_x509_id();
+            if let Some(subject) = &subject {
+                login_log.succeeded(LoginAttempt { user: Some(subject), ..attempt });
+            }
             let certificate = subject.map(|id| Identity { scheme: "x509".to_owned(), id });
             let is_login = |proved| self.service.is_login(proved, ConnectionKind::Native);
             // A certificate that counts as a login is enough.

@@ -43,6 +43,7 @@ use self::tasks::Tasks;
 use crate::config::access::Logins;
 use crate::config::zookeeper::ZooKeeperOptions;
 use crate::consensus::Ensemble;
+use crate::login_log::LoginLog;
 use crate::metrics::Metrics;
 use crate::sessions::clocks::ClientClocks;
 use crate::tree::Identity;
@@ -68,6 +69,7 @@ pub struct ServiceOptions {
     /// The digest identity (`user:hash`) of the superuser.
     pub super_digest: Option<String>,
     pub logins: Logins,
+    pub login_log: LoginLog,
     pub protected_mode: Arc<ProtectedMode>,
     /// Whether hard quotas are enforced.
     pub enforces_quota: bool,

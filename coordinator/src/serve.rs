@@ -139,6 +139,7 @@ async fn run_member(config: Config) -> anyhow::Result<()> {
     if !shutdown.finish(STOP_TIMEOUT).await {
         tracing::warn!("not everything stopped in time");
     }
+    server.flush_audit_log().await;
     // Supervisors restart a process only if it exits, and many only if it exits with an error.
     failure.map_or(Ok(()), |reason| Err(anyhow!("the member failed: {reason}")))
 }

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use ottla_common::audit::AuditLog;
 use ottla_common::http::HttpAccess;
 use ottla_common::net::{self, ConnectionLimits, LimitKeys, Listener};
 use ottla_common::protected_mode::{GuardedListener, HTTP, PeerGuard, ProtectedMode};
@@ -23,6 +24,7 @@ use crate::frontends::four_letter::ReportedConfig;
 use crate::frontends::http::disk_space::DiskSpace;
 use crate::frontends::{self, Entrance, FrontEnds};
 use crate::limits::HTTP_CONNECTIONS_MAX;
+use crate::login_log::LoginLog;
 use crate::metrics::Metrics;
 use crate::requests::sasl::SaslOptions;
 use crate::requests::secrets::Secrets;
@@ -58,6 +60,8 @@ pub enum Error {
     Tls(#[from] TlsError),
     #[error(transparent)]
     Io(#[from] std::io::Error),
+    #[error("{0}. To join an existing ensemble with this key, set peer.key.length.min=0")]
+    WeakPeerKey(String),
 }
 
 #[derive(Debug)]
@@ -89,6 +93,9 @@ impl Server {
     }
 
     async fn start_parts(config: Config, shutdown: Shutdown) -> Result<RunningServer, Error> {
+        check_peer_key(&config)?;
+        let audit = config.access.audit.as_ref().map(AuditLog::start).transpose()?;
+        let login_log = LoginLog::new(config.member_id, audit);
         let insecure = config.access.insecure_listeners.clone();
         let folders = std::slice::from_ref(&config.data_dir);
         // Protected mode: a port without a login serves only its own machine, unless exempted.
@@ -100,7 +107,7 @@ impl Server {
         let session_tracker =
             SessionTracker::new(config.expiry_tick_ms, config.disconnect_grace_ms);
         let metrics = Arc::new(Metrics::default());
-        let network = network_options(&config, &mode).await?;
+        let network = network_options(&config, &mode, login_log.clone()).await?;
         let peer_tls = network.as_ref().and_then(|network| network.security.tls.clone());
         let token = &config.access.http_token;
         let http_access = http_address.map(|at| HttpAccess::new(token.clone(), at, &mode));
@@ -117,7 +124,7 @@ impl Server {
         let (ensemble, live) = started.map_err(std::io::Error::from)??;
         let (reported, disk) = (ReportedConfig::of(&config), DiskSpace::new(&config.data_dir));
         let configured = membership_of(&config.ensemble.members);
-        let options = service_options(config, metrics, mode);
+        let options = service_options(config, metrics, mode, login_log);
         let member_id = options.member_id;
         let service = Arc::new(Service::new(options, live, ensemble));
         let (expiring, stop) = (Arc::clone(&service), shutdown.clone());
@@ -174,10 +181,22 @@ impl Server {
     }
 }
 
+/// Refuses a weak key where a new member has peers on other machines. A member with data, or among
+/// peers on its own machine, only logs a warning.
+fn check_peer_key(config: &Config) -> Result<(), Error> {
+    let Some(weakness) = config.ensemble.key_weakness() else { return Ok(()) };
+    if config.ensemble.spans_network() && !config.data_dir.join(LOG_FOLDER).exists() {
+        return Err(Error::WeakPeerKey(weakness));
+    }
+    tracing::warn!("{weakness}");
+    Ok(())
+}
+
 fn service_options(
     config: Config,
     metrics: Arc<Metrics>,
     protected_mode: Arc<ProtectedMode>,
+    login_log: LoginLog,
 ) -> ServiceOptions {
     let zookeeper = config.zookeeper;
     let users = zookeeper.sasl_users.iter().flatten();
@@ -198,6 +217,7 @@ fn service_options(
         container_unused_max_ms: config.container_unused_max_ms,
         super_digest: config.super_digest,
         logins: config.access.logins,
+        login_log,
         protected_mode,
         enforces_quota: zookeeper.enforce_quota,
         skips_acl: zookeeper.skip_acl,
@@ -297,6 +317,7 @@ fn membership_of(configured: &BTreeMap<MemberId, ConfiguredMember>) -> Membershi
 async fn network_options(
     config: &Config,
     mode: &ProtectedMode,
+    login_log: LoginLog,
 ) -> Result<Option<NetworkOptions>, Error> {
     if config.ensemble.peer_listen.is_empty() {
         return Ok(None);
@@ -308,7 +329,7 @@ async fn network_options(
     let guarded =
         GuardedListener { name: access::PEER, address: listener.local_addr()?, has_login };
     let guard = peer_guard(&config.ensemble, guarded, mode);
-    Ok(Some(NetworkOptions { listener, key, security: PeerSecurity { tls, guard } }))
+    Ok(Some(NetworkOptions { listener, key, security: PeerSecurity { tls, guard, login_log } }))
 }
 
 fn peer_guard(
@@ -338,6 +359,11 @@ fn peer_guard(
 impl RunningServer {
     pub fn ensemble(&self) -> &Ensemble {
         self.service.ensemble()
+    }
+
+    /// Waits until the audit log has all its lines. To be called when the member has stopped.
+    pub async fn flush_audit_log(&self) {
+        self.service.options().login_log.flush().await;
     }
 
     /// What all connections share.
@@ -377,5 +403,23 @@ mod tests {
         assert!(is_open(&format!("{two}\npeer.auth=none")));
         assert!(is_open(&format!("{two}\ninsecure.listeners=PEER")));
         assert!(is_open("members=1=192.0.2.1:1"));
+    }
+
+    #[test]
+    fn only_a_new_member_with_peers_on_other_machines_refuses_a_short_key() {
+        let folder = tempfile::tempdir().unwrap();
+        let check = |host: &str, more: &str| {
+            let (mut settings, data) = (Settings::new(), folder.path().display());
+            let text = format!("data.dir={data}\nmembers=1=localhost:1,2={host}:2\n{more}");
+            settings.add_properties("test", &text).unwrap();
+            check_peer_key(&Config::from_settings(&settings).unwrap()).map_err(|e| e.to_string())
+        };
+        let error = check("far", "peer.key=hush").unwrap_err();
+        assert!(error.contains("16 characters") && !error.contains("hush"), "{error}");
+        assert_eq!(check("far", "peer.key=0123456789abcdef"), Ok(()));
+        assert_eq!(check("far", "peer.key=hush\npeer.key.length.min=0"), Ok(()));
+        assert_eq!(check("localhost", "peer.key=hush"), Ok(()));
+        std::fs::create_dir(folder.path().join(LOG_FOLDER)).unwrap();
+        assert_eq!(check("far", "peer.key=hush"), Ok(()));
     }
 }

@@ -1,6 +1,7 @@
 //! Logins on SASL listeners. The brokers here have no other listener, so they also log in to each
 //! other on it.
 
+mod audit;
 mod oauth;
 mod rights;
 mod tokens;
@@ -8,11 +9,15 @@ mod users;
 
 use std::time::{Duration, Instant};
 
+use ottla_broker::security::inter_broker;
+use ottla_common::cluster_tree::InterBrokerSecret;
 use ottla_common::config::Secret;
+use ottla_common::coordination::client::{Client, ClientConfig};
 use ottla_common::kafka_client::{
     ClientError, ClientOptions, Connection, SaslLogin, SaslMechanism,
 };
 use ottla_common::scram::ScramMechanism;
+use ottla_common::types::BrokerId;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::api_versions::ApiVersionsRequest;
 use ottla_protocol::messages::create_topics::CreateTopicsRequest;
@@ -107,6 +112,42 @@ async fn brokers_replicate_over_a_sasl_listener_without_a_user() {
     // Larger than a frame may be before the login.
     let records = batch(&[&"x".repeat(600_000)], BatchOptions::default());
     let request = produce(-1, vec![("t", 0, records)]);
+    let response = leader.dispatch(9, &request).await.unwrap().await.unwrap();
+    assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+    brokers.stop().await;
+}
+
+/// Proves to broker 1 that the client is broker 2.
+async fn as_broker(brokers: &Brokers, secret: &InterBrokerSecret) -> Option<RawClient> {
+    let mut client = handshake(brokers, 1, inter_broker::MECHANISM).await;
+    let hello = inter_broker::hello(BrokerId(2), BrokerId(1), [0; 32]);
+    let request =
+        |bytes: Vec<u8>| SaslAuthenticateRequest { auth_bytes: bytes.into(), ..Default::default() };
+    let challenge = client.call(2, &request(hello.clone())).await.unwrap().auth_bytes;
+    let proof = inter_broker::Secret(secret).answer(&hello, &challenge).ok()?;
+    assert_eq!(client.call(2, &request(proof)).await.unwrap().error_code, 0);
+    Some(client)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_inter_broker_secret_needs_no_restart_and_ends_the_old_one() {
+    let brokers =
+        start(2, &[("min.insync.replicas", "2"), ("default.replication.factor", "2")]).await;
+    let parts = brokers.broker(1).parts();
+    parts.admin.auto_create_topic("t").await.unwrap();
+    let old = parts.image.load().inter_broker_secret.clone().unwrap();
+    let mut former_broker = as_broker(&brokers, &old).await.unwrap();
+
+    let new = old.rotated().unwrap();
+    let addresses = parts.config.coordinator.addresses.clone();
+    let coordinator = Client::connect(ClientConfig::new(addresses, "test")).await.unwrap();
+    coordinator.set(InterBrokerSecret::PATH, new.encode(), None).await.unwrap();
+    assert_closed(&mut former_broker).await;
+    assert!(as_broker(&brokers, &old).await.is_none() && as_broker(&brokers, &new).await.is_some());
+
+    let id = parts.image.load().topic("t").unwrap().partitions[0].leader.unwrap().0;
+    let leader = connect(&brokers, id, login(SaslMechanism::Plain, "bob", "bob")).await.unwrap();
+    let request = produce(-1, vec![("t", 0, batch(&["x"], BatchOptions::default()))]);
     let response = leader.dispatch(9, &request).await.unwrap().await.unwrap();
     assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
     brokers.stop().await;

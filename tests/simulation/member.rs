@@ -183,6 +183,7 @@ impl Member {
             container_unused_max_ms: 0,
             super_digest: None,
             logins: Default::default(),
+            login_log: Default::default(),
             protected_mode: Arc::default(),
             enforces_quota: false,
             skips_acl: false,

@@ -22,10 +22,10 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use ottla_common::acl::{AclSet, ResourcePattern};
 use ottla_common::cluster_tree::{
-    ConfigKind, DEFAULT_ENTITY, DelegationToken, DeletedTopic, Endpoint, ProducerIdBlock,
-    QuotaEntity, TreeHistory, TreePath,
+    ConfigKind, DEFAULT_ENTITY, DelegationToken, DeletedTopic, Endpoint, InterBrokerSecret,
+    ProducerIdBlock, QuotaEntity, TreeHistory, TreePath,
 };
-use ottla_common::scram::{ScramCredential, ScramMechanism};
+use ottla_common::scram::{ScramCredential, ScramMechanism, credential_id};
 use ottla_common::types::{BrokerId, TopicId, Zxid, is_internal_name};
 
 use super::features::FinalizedLevels;
@@ -41,6 +41,8 @@ pub struct MetadataImage {
     pub zxid: Zxid,
     /// `None` until the first broker has created it.
     pub cluster_id: Option<Arc<str>>,
+    /// Every broker makes sure that it exists before it builds its first image.
+    pub inter_broker_secret: Option<InterBrokerSecret>,
     pub controller: Option<BrokerId>,
     /// The epoch of the last elected controller. The node version guards the writes of controllers.
     pub controller_epoch: Guarded<i32>,
@@ -253,6 +255,11 @@ impl MetadataImage {
         mechanism: ScramMechanism,
     ) -> Option<ScramCredential> {
         ScramCredential::decode(self.user(user)?.get(mechanism.name())?)
+    }
+
+    /// The [`credential_id`] of a user's credential, if it has one of this mechanism.
+    pub fn scram_credential_id(&self, user: &str, mechanism: ScramMechanism) -> Option<&str> {
+        Some(credential_id(self.user(user)?.get(mechanism.name())?))
     }
 
     /// Whether there is a telemetry subscription (KIP-714).

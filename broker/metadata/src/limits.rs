@@ -249,9 +249,3 @@ pub const ACL_FIELD_SIZE_MAX: usize = 1024;
 /// Resource patterns whose ACLs one request writes at a time, so that they share the coordinators'
 /// flushes.
 pub const ACL_WRITES_IN_FLIGHT_MAX: usize = 64;
-
-/// Bytes of audit lines that may wait for the disk: about four requests of [`ACL_CHANGES_MAX`].
-pub const AUDIT_QUEUE_SIZE_MAX: usize = 16 * 1024 * 1024;
-
-/// The characters of a client ID or a resource name that an audit line contains.
-pub const AUDITED_NAME_LENGTH_MAX: usize = 1024;

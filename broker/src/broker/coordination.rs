@@ -15,12 +15,10 @@ use ottla_storage::dir::lock_files;
 use super::live;
 use super::waiting::CoordinatorWait;
 use crate::error::Error;
-use crate::security::inter_broker::{SECRET_SIZE, Secret};
 
 /// What a broker learns from the coordinator before it opens its logs.
 pub struct ClusterFacts {
     pub cluster_id: Uuid,
-    pub secret: Secret,
     /// The broker's configs with the dynamic ones, which no image shows yet.
     pub stored_config: BrokerConfig,
 }
@@ -33,10 +31,10 @@ pub async fn meet_cluster(
     coordinator.until_answered(async || client.connected().await).await?;
     refuse_taken_id(config, coordinator).await?;
     let cluster_id = coordinator.until_answered(async || agree_on_cluster(client).await).await?;
-    let secret = coordinator.until_answered(async || agree_on_secret(client).await).await?;
+    coordinator.until_answered(async || ensure_secret(client).await).await?;
     let stored_config =
         coordinator.until_answered(async || live::stored(config, client).await).await?;
-    Ok(ClusterFacts { cluster_id, secret, stored_config })
+    Ok(ClusterFacts { cluster_id, stored_config })
 }
 
 /// Deletes the registration of an earlier process instead of waiting for its session to expire.
@@ -122,22 +120,20 @@ async fn agree_on_cluster(client: &Client) -> Result<Uuid, CoordinationClientErr
     }
 }
 
-/// Returns the secret that the brokers authenticate each other with, creating it if it does not
-/// exist.
-async fn agree_on_secret(client: &Client) -> Result<Secret, CoordinationClientError> {
+/// Creates the secret that the brokers authenticate each other with, unless it exists. They read it
+/// from their images.
+async fn ensure_secret(client: &Client) -> Result<(), CoordinationClientError> {
     let unusable =
         |reason: String| CoordinationClientError::from(CoordinationError::BadArguments { reason });
-    let mut proposed = [0; SECRET_SIZE];
-    getrandom::fill(&mut proposed)
+    let proposed = InterBrokerSecret::random()
         .map_err(|error| unusable(format!("cannot generate a secret: {error}")))?;
     let path = InterBrokerSecret::PATH;
     loop {
         if let Some((data, _)) = client.get(path).await? {
-            let held = InterBrokerSecret::decode(&data).and_then(|secret| secret.bytes());
-            let held = held.map_err(|error| unusable(format!("{path}: {error}")))?;
-            return Ok(Secret::new(held));
+            let held = InterBrokerSecret::decode(&data);
+            return held.map(drop).map_err(|error| unusable(format!("{path}: {error}")));
         }
-        let value = InterBrokerSecret::new(proposed).encode();
+        let value = proposed.encode();
         match client.create(path, value, CreateMode::Persistent).await {
             Ok(_) | Err(CoordinationClientError::Unknown) => {}
             Err(CoordinationClientError::Refused(CoordinationError::NodeExists { .. })) => {}

@@ -26,7 +26,6 @@ use crate::network::listener::{Gate, ListenerConfig, serve};
 use crate::network::memory::MemoryBudget;
 use crate::network::transport::ListenerTls;
 use crate::replication::peer::Dialler;
-use crate::security::inter_broker::Secret;
 
 /// A listener whose socket is bound, but whose connections are not accepted until [`serve_all`].
 pub struct Bound {
@@ -93,7 +92,7 @@ fn tls_error(listener: &str, error: &TlsError) -> Error {
 
 /// Builds the connector to other brokers, with the key and trust stores of the inter-broker
 /// listener if that uses TLS.
-pub fn dialler(config: &BrokerConfig, bound: &[Bound], secret: Secret) -> Result<Dialler, Error> {
+pub fn dialler(config: &BrokerConfig, bound: &[Bound]) -> Result<Dialler, Error> {
     let rules = &config.replication;
     let response_max = usize::try_from(rules.replica_fetch_response_max_bytes).unwrap_or(0);
     let defaults = ClientOptions::default();
@@ -110,7 +109,7 @@ pub fn dialler(config: &BrokerConfig, bound: &[Bound], secret: Secret) -> Result
         let connector = own.acceptor.connector(tls.checks_names);
         options.security.tls = Some(connector.map_err(|error| tls_error(&listener, &error))?);
     }
-    Ok(Dialler { broker_id: config.broker_id, secret, listener, options })
+    Ok(Dialler { broker_id: config.broker_id, listener, options })
 }
 
 /// Spawns the accept loop of each listener, to run until `serving` stops. The listeners share one

@@ -4,16 +4,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_common::clock::wall_time_ms;
+use ottla_common::net::is_loopback_host;
 use ottla_common::scram::{ScramCredential, ScramMechanism};
+use ottla_common::security_protocol::SecurityProtocol;
 use ottla_common::shutdown::Shutdown;
-use ottla_metadata::config::{InitialCredential, InitialUser};
+use ottla_metadata::config::listeners::protocol_of;
+use ottla_metadata::config::{BrokerConfig, InitialCredential, InitialUser, MechanismKind};
 use tokio::time::sleep;
 use tracing::warn;
 
 use crate::error::Error;
 use crate::handlers::shared::context::Parts;
 
-/// How long a connection can outlive its user or its delegation token.
+/// How long a connection can stay open after its credential is gone.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Fails if the keys of an OAuth provider cannot be loaded, or an initial user cannot be created.
@@ -23,10 +26,9 @@ pub async fn start(parts: &Arc<Parts>, background: &Shutdown) -> Result<(), Erro
         background.spawn(provider.clone().keep_fresh(background.clone()));
     }
     warn_of_open_tree(parts);
+    exposed_secrets(&parts.config).iter().for_each(|warning| warn!("{warning}"));
     create_initial_users(parts).await?;
-    if !parts.config.sasl.listeners.is_empty() {
-        background.spawn(review_sessions(parts.clone(), background.clone()));
-    }
+    background.spawn(review_sessions(parts.clone(), background.clone()));
     if parts.config.sasl.tokens.secret_key.is_some() {
         background.spawn(delete_expired_tokens(parts.clone(), background.clone()));
     }
@@ -45,6 +47,29 @@ fn warn_of_open_tree(parts: &Parts) {
              coordinator.user and coordinator.password, and leave coordinator.set.acl on"
         );
     }
+}
+
+/// A warning for each mechanism that lets other machines send passwords or tokens unencrypted.
+fn exposed_secrets(config: &BrokerConfig) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for endpoint in &config.listeners {
+        let name = &endpoint.listener;
+        let Some(listener) = config.sasl.listeners.get(name) else { continue };
+        if protocol_of(endpoint) == SecurityProtocol::SaslSsl || is_loopback_host(&endpoint.host) {
+            continue;
+        }
+        let kinds = listener.mechanisms.iter().map(|mechanism| &mechanism.kind);
+        warnings.extend(kinds.filter(|kind| !matches!(kind, MechanismKind::Scram(_))).map(
+            |kind| {
+                format!(
+                    "the listener {name} offers {} to other machines without TLS, so anyone on the \
+                 network can read the clients' credentials. Use SASL_SSL",
+                    kind.name()
+                )
+            },
+        ));
+    }
+    warnings
 }
 
 /// Creates the users in `sasl.scram.initial.users`. While the cluster has any SCRAM user, the list
@@ -70,7 +95,7 @@ async fn create_initial_users(parts: &Parts) -> Result<(), Error> {
     Ok(())
 }
 
-/// Closes connections whose user or token is gone, or that take too long to log in.
+/// Closes connections whose credential is gone, or that take too long to log in.
 async fn review_sessions(parts: Arc<Parts>, shutdown: Shutdown) {
     loop {
         tokio::select! {
@@ -96,5 +121,27 @@ async fn delete_expired_tokens(parts: Arc<Parts>, shutdown: Shutdown) {
     tokio::select! {
         () = shutdown.stopped() => {}
         () = deleting => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn plain_without_tls_beyond_loopback_draws_a_warning() {
+        let jaas = format!("{} required user_a=a;", ottla_common::jaas::PLAIN_MODULE);
+        let warnings = |host: &str| {
+            let listeners = format!("PLAINTEXT://:1,SASL_PLAINTEXT://{host}:2");
+            let config = BrokerConfig::from_properties([
+                ("node.id", "1"),
+                ("log.dirs", "/data"),
+                ("listeners", &listeners),
+                ("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256"),
+                ("listener.name.sasl_plaintext.plain.sasl.jaas.config", &jaas),
+            ]);
+            exposed_secrets(&config.unwrap()).len()
+        };
+        assert_eq!([warnings(""), warnings("192.0.2.1"), warnings("127.0.0.1")], [1, 1, 0]);
     }
 }

@@ -29,7 +29,7 @@ use crate::replication::peer::Dialler;
 use crate::replication::peer_images::PeerImages;
 use crate::replication::replica_manager::{ReplicaManager, ReplicaManagerParts};
 use crate::replication::throttle::Throttles;
-use crate::security::audit::AuditLog;
+use crate::security::audit;
 use crate::transactions::marker_sender::MarkerSender;
 use crate::transactions::peers::BrokerPeers;
 use crate::transactions::verification::Verifier;
@@ -85,11 +85,7 @@ pub async fn build(foundation: Foundation<'_>, background: &Shutdown) -> Result<
         held.apply(image, delta);
     });
     // Writes back what the tree lacks if the coordinator is restored from an older copy.
-    let tree_repair = TreeRepair {
-        client: client.clone(),
-        broker_id: config.broker_id,
-        secret: dialler.secret.in_tree(),
-    };
+    let tree_repair = TreeRepair { client: client.clone(), broker_id: config.broker_id };
     let callbacks = TreeCallbacks { apply, repair: tree_repair.into_callback() };
     let publishers = Publishers { known: at_once, applied };
     background.spawn(follow(client.clone(), publishers, callbacks, background.clone()));
@@ -114,13 +110,12 @@ pub async fn build(foundation: Foundation<'_>, background: &Shutdown) -> Result<
             transactions,
             verifier,
             peer_images: PeerImages::new(dialler.for_purpose("admin")),
-            secret: dialler.secret.clone(),
+            audit: audit::start(config)?,
             quotas,
             problems,
         },
     );
-    let audit = AuditLog::start(config, &parts.metrics)?;
-    let parts = Arc::new(Parts { audit, ..parts });
+    let parts = Arc::new(parts);
     background.spawn(marker_sender(&parts, &dialler).run(background.clone()));
     Ok(Built { parts, limits, seen })
 }

@@ -3,10 +3,15 @@
 //! The tree is the coordinator's znode tree; the image is this broker's snapshot of it, which may
 //! lag.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use ottla_common::cluster_tree::{ConfigKind, ConfigOverrides, DelegationToken};
 use ottla_common::coordination::client::CoordinationClientError;
 use ottla_common::coordination::protocol::{CoordinationError, Op, Request};
-use ottla_common::scram::{ScramCredential, ScramMechanism};
+use ottla_common::principal::Principal;
+use ottla_common::scram::{ScramCredential, ScramMechanism, credential_id};
+use ottla_common::types::Uuid;
+use ottla_metadata::config::Overrides;
 use ottla_protocol::error_code::ErrorCode;
 use tracing::info;
 
@@ -25,7 +30,7 @@ enum Edit {
 
 impl ClusterAdmin {
     /// Sets a user's credential of one mechanism, or deletes it if `credential` is `None`. The
-    /// user's other credential and quotas stay.
+    /// user's other credential and quotas stay. Its delegation tokens go with its last credential.
     ///
     /// # Errors
     /// `RESOURCE_NOT_FOUND` if there is nothing to delete.
@@ -35,22 +40,60 @@ impl ClusterAdmin {
         mechanism: ScramMechanism,
         credential: Option<&ScramCredential>,
     ) -> Result<(), AdminError> {
+        // A former user, whose deletion may have been interrupted or made by an earlier build.
+        let is_former = self.image.load().user(user).is_some_and(|it| !has_credential(it));
+        if is_former && credential.is_some() {
+            self.revoke_tokens(user).await?;
+        }
+        let new_id = Uuid::random()
+            .map_err(|error| AdminError::new(ErrorCode::UnknownServerError, error.to_string()))?;
+        let (new_id, is_gone) = (new_id.to_string(), AtomicBool::new(false));
         let edit = |data: Option<&[u8]>, may_be_done: bool| {
             let current =
                 data.map(ConfigOverrides::decode).transpose().map_err(|_| unreadable())?;
             let mut config = current.unwrap_or_default().config;
             let key = mechanism.name().to_owned();
             if let Some(credential) = credential {
-                config.insert(key, credential.encode());
+                let id = config.get(&key).map_or(new_id.as_str(), |old| credential_id(old));
+                let text = credential.encode_with_id(id);
+                config.insert(key, text);
             } else if config.remove(&key).is_none() && !may_be_done {
                 let text = "Attempt to delete a user credential that does not exist";
                 return Err(AdminError::new(ErrorCode::ResourceNotFound, text));
             }
+            is_gone.store(!has_credential(&config), Ordering::Relaxed);
             Ok(Edit::Put(ConfigOverrides::new(config).encode()))
         };
         self.edit(&ConfigOverrides::path(ConfigKind::Users, user), &edit).await?;
         let verb = if credential.is_some() { "set" } else { "deleted" };
         info!(?user, %mechanism, "{verb} a SCRAM credential");
+        if is_gone.load(Ordering::Relaxed) {
+            self.revoke_tokens(user).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the tokens that a user owns or has requested. Also takes the user off the renewers
+    /// of others, since a renewer can read a token's secret.
+    async fn revoke_tokens(&self, user: &str) -> Result<(), AdminError> {
+        let principal = Principal::user(user);
+        let edit = |data: Option<&[u8]>, _| {
+            let Some(Ok(mut token)) = data.map(DelegationToken::decode) else {
+                return Ok(Edit::Keep);
+            };
+            if token.owner == principal || token.requester == principal {
+                return Ok(Edit::Delete);
+            }
+            token.renewers.retain(|renewer| *renewer != principal);
+            Ok(Edit::Put(token.encode()))
+        };
+        let image = self.image.load();
+        for (id, token) in &image.delegation_tokens {
+            if token.value.is_managed_by(&principal) {
+                self.edit(&DelegationToken::path(id), &edit).await?;
+                info!(?user, token = id.as_str(), "took a delegation token from a deleted user");
+            }
+        }
         Ok(())
     }
 
@@ -117,6 +160,10 @@ impl ClusterAdmin {
             }
         }
     }
+}
+
+fn has_credential(configs: &Overrides) -> bool {
+    ScramMechanism::ALL.iter().any(|mechanism| configs.contains_key(mechanism.name()))
 }
 
 fn is_missing(error: &CoordinationClientError) -> bool {

@@ -55,8 +55,6 @@ const ATTEMPTS_PER_LOG: usize = 20;
 pub struct TreeRepair {
     pub client: Client,
     pub broker_id: BrokerId,
-    /// The secret that brokers authenticate each other with.
-    pub secret: InterBrokerSecret,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -178,7 +176,9 @@ impl TreeRepair {
             }
             let mut ops = vec![guard.clone(), mark(known, &tree)];
             if progress == Progress::Untouched {
-                self.put(InterBrokerSecret::PATH, self.secret.encode()).await?;
+                if let Some(secret) = &known.inter_broker_secret {
+                    self.put(InterBrokerSecret::PATH, secret.encode()).await?;
+                }
                 ops.extend(self.reset_registrations(known, &tree).await?);
             }
             match self.client.multi(ops).await {

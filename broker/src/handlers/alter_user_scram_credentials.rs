@@ -4,6 +4,7 @@
 //! - Sets or deletes one credential of each user. The request carries the salted password; only
 //!   the keys derived from it are stored. All live brokers know the change when this one replies.
 //! - Deleting a credential closes the connections that logged in with it. Replacing one does not.
+//!   Deleting a user's last one deletes its delegation tokens too.
 //! - DUPLICATE_RESOURCE for a user named twice, RESOURCE_NOT_FOUND for deleting a missing one,
 //!   UNSUPPORTED_SASL_MECHANISM, and UNACCEPTABLE_CREDENTIAL for an invalid name, salt, salted
 //!   password or number of iterations.

@@ -3,6 +3,8 @@
 //! Behaviour:
 //! - Validates each ACL independently. One that exists already succeeds. The ACLs of one resource
 //!   pattern take effect together.
+//! - INVALID_REQUEST for a Deny that can never apply, which Kafka stores: its author would rely on
+//!   it. Such an Allow is stored, with a warning in the log.
 //! - Replies when all live brokers enforce the ACLs.
 //! - POLICY_VIOLATION for a request with too many ACLs, and for a pattern whose ACLs outgrow a
 //!   znode. SECURITY_DISABLED without an authorizer.
@@ -85,6 +87,13 @@ fn binding(asked: &AclCreation) -> Result<AclBinding, AdminError> {
     };
     let acl = AclBinding { pattern, entry };
     acl.validate().map_err(invalid)?;
+    match (acl.flaw(), acl.entry.permission) {
+        (Some(flaw), Permission::Deny) => {
+            return Err(invalid(format!("This Deny would never apply: {flaw}.")));
+        }
+        (Some(flaw), Permission::Allow) => tracing::warn!(%acl, "an ACL will never apply: {flaw}"),
+        (None, _) => {}
+    }
     Ok(acl)
 }
 

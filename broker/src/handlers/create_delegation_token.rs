@@ -15,6 +15,7 @@
 use ottla_common::clock::wall_time_ms;
 use ottla_common::cluster_tree::DelegationToken;
 use ottla_common::principal::{Principal, USER};
+use ottla_common::scram::ScramMechanism;
 use ottla_common::types::Uuid;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::create_delegation_token::{
@@ -103,7 +104,21 @@ async fn create(
         return Err(ErrorCode::PolicyViolation);
     }
     context.parts.admin.create_token(&token).await.map_err(|error| error.code)?;
+    // A deletion of the user that came first could not take this token along.
+    if has_lost_credential(context, &token.requester.name) {
+        context.parts.admin.set_token_expiry(&token.id, None).await.map_err(|error| error.code)?;
+        return Err(ErrorCode::DelegationTokenRequestNotAllowed);
+    }
     audit(context, Operation::Create, &token, Some(token.expires_at_ms));
     let hmac = key.hmac(&token.id);
     Ok((token, hmac))
+}
+
+/// Whether a SCRAM credential of the user was deleted since the request arrived.
+fn has_lost_credential(context: &Context, user: &str) -> bool {
+    let image = context.parts.image.load();
+    ScramMechanism::ALL.into_iter().any(|mechanism| {
+        let before = context.image.scram_credential_id(user, mechanism);
+        before.is_some() && before != image.scram_credential_id(user, mechanism)
+    })
 }

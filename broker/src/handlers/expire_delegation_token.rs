@@ -3,7 +3,8 @@
 //! Behaviour:
 //! - Lets a token expire after the period in the request, at most at the token's maximum. A
 //!   negative period deletes it now. The connections of an expired token are closed.
-//! - The errors are those of RenewDelegationToken.
+//! - The errors are those of RenewDelegationToken. Unlike in Kafka, a client whom the authorizer
+//!   allows to Alter the cluster can expire every token.
 //!
 //! Version notes: 2 flexible.
 //!
@@ -15,7 +16,7 @@ use ottla_protocol::messages::expire_delegation_token::{
     ExpireDelegationTokenRequest, ExpireDelegationTokenResponse,
 };
 
-use super::shared::authorization::Operation;
+use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
 use super::shared::delegation_tokens::{audit, expire_after, managed};
 
@@ -35,7 +36,9 @@ async fn expire(
     context: &Context,
     request: &ExpireDelegationTokenRequest,
 ) -> Result<i64, ErrorCode> {
-    let (token, now_ms) = (managed(context, &request.hmac)?, wall_time_ms());
+    let is_administrator = context.parts.authorizer.is_some()
+        && context.is_authorized_unaudited(Operation::Alter, Resource::Cluster);
+    let (token, now_ms) = (managed(context, &request.hmac, is_administrator)?, wall_time_ms());
     if request.expiry_time_period_ms >= 0 {
         return expire_after(context, &token, now_ms, request.expiry_time_period_ms).await;
     }

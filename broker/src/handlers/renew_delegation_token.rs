@@ -32,7 +32,7 @@ pub async fn handle(
 }
 
 async fn renew(context: &Context, request: &RenewDelegationTokenRequest) -> Result<i64, ErrorCode> {
-    let token = managed(context, &request.hmac)?;
+    let token = managed(context, &request.hmac, false)?;
     let period_ms =
         limited(request.renew_period_ms, context.parts.config.sasl.tokens.expiry_time_ms);
     expire_after(context, &token, wall_time_ms(), period_ms).await

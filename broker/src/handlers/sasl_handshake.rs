@@ -3,7 +3,7 @@
 //! Behaviour:
 //! - Brokers announce the mechanism with which they authenticate each other.
 //! - On a listener without SASL, any other mechanism is ILLEGAL_SASL_STATE, as in Kafka. On SASL
-//!   listeners, [`login`](super::shared::login) serves the other mechanisms.
+//!   listeners, [`login`](super::login) serves the other mechanisms.
 //!
 //! Version notes: 1 the messages of the mechanism are SaslAuthenticate requests.
 //!

@@ -8,6 +8,5 @@ pub mod context;
 pub mod dedup;
 pub mod delegation_tokens;
 pub mod groups;
-pub mod login;
 pub mod topics;
 pub mod transactions;

@@ -76,10 +76,10 @@ pub async fn run<D: Dispatch>(
     rules: ConnectionRules,
     shared: SharedState,
 ) -> Close {
-    dispatch.open(&info);
+    let session = dispatch.open(&info);
     let mut connection = Connection::new(transport, Arc::clone(&info), rules, &shared);
     let shutdown = shared.shutdown;
-    let start = |header, body| dispatch.dispatch(&info, header, body);
+    let start = |header, body| dispatch.dispatch(&info, &session, header, body);
     let mut dispatching = pin!(None);
     let mut stopped = pin!(shutdown.stopped());
     let mut is_stopping = false;
@@ -89,9 +89,7 @@ pub async fn run<D: Dispatch>(
             connection.close(Close::Stopping);
         }
         // A failed login or a withdrawn credential closes the connection from outside.
-        if info.protocol.has_sasl()
-            && let Poll::Ready(close) = info.login.poll_ended(context)
-        {
+        if let Poll::Ready(close) = info.login.poll_ended(context) {
             connection.close(close);
         }
         connection.poll(context, dispatching.as_mut(), &start)

@@ -182,7 +182,12 @@ fn start<D: Dispatch>(
                 Ok(transport) => {
                     connection::run(transport, Arc::clone(&info), dispatch, rules, shared).await
                 }
-                Err(close) => close,
+                Err(close) => {
+                    if let Close::Tls(reason) = &close {
+                        dispatch.refused(&info, reason);
+                    }
+                    close
+                }
             }
         };
         // A panic in a handler is a bug, but it only costs the connection that triggered it.

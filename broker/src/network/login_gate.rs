@@ -1,7 +1,6 @@
 //! The part of a SASL login that the transport has to know: how requests are framed before it, and
 //! when the connection must close. The login itself is up to the [`Dispatch`](super::Dispatch).
 
-use std::any::Any;
 use std::sync::OnceLock;
 use std::task::{Context, Poll};
 
@@ -62,16 +61,13 @@ impl Framing {
     }
 }
 
-/// The login state of one connection, shared by the connection's task and the login handler. Only
-/// connections of SASL listeners use it.
+/// The login state of one connection, shared by the connection's task and the login handler.
 #[derive(Debug, Default)]
 pub struct LoginGate {
     framing: Mutex<Framing>,
     /// Why the connection must close.
     ended: OnceLock<String>,
     waker: AtomicWaker,
-    /// The state of the login, whose type the transport does not know.
-    pub session: OnceLock<Box<dyn Any + Send + Sync>>,
 }
 
 impl LoginGate {

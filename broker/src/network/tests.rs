@@ -66,9 +66,14 @@ impl Fake {
 struct FakeDispatch(Arc<Fake>);
 
 impl Dispatch for FakeDispatch {
+    type Session = ();
+
+    fn open(&self, _: &Arc<ConnectionInfo>) {}
+
     async fn dispatch(
         &self,
         info: &Arc<ConnectionInfo>,
+        _: &(),
         header: RequestHeader,
         body: Reader,
     ) -> Result<Reply, Close> {

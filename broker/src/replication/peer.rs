@@ -35,8 +35,6 @@ pub enum PeerError {
 #[derive(Clone, Debug)]
 pub struct Dialler {
     pub broker_id: BrokerId,
-    /// The secret with which brokers authenticate each other.
-    pub secret: Secret,
     /// The name of the inter-broker listener.
     pub listener: String,
     pub options: ClientOptions,
@@ -60,11 +58,16 @@ impl Dialler {
         let endpoint = registered.and_then(|broker| broker.endpoint(&self.listener));
         let endpoint = endpoint.ok_or(PeerError::NotThere(peer))?;
         let connection = Connection::connect(&address(endpoint), &self.options).await?;
-        self.prove(&connection, peer).await?;
+        self.prove(&connection, peer, Secret::of(image)?).await?;
         Ok(connection)
     }
 
-    async fn prove(&self, connection: &Connection, peer: BrokerId) -> Result<(), PeerError> {
+    async fn prove(
+        &self,
+        connection: &Connection,
+        peer: BrokerId,
+        secret: Secret<'_>,
+    ) -> Result<(), PeerError> {
         let mechanism = SaslHandshakeRequest { mechanism: MECHANISM.into() };
         let response = connection.send(&mechanism).await?;
         accepted(response.error_code, None)?;
@@ -72,7 +75,7 @@ impl Dialler {
         getrandom::fill(&mut nonce)?;
         let hello = hello(self.broker_id, peer, nonce);
         let challenge = authenticate(connection, hello.clone()).await?;
-        let answer = self.secret.answer(&hello, &challenge.auth_bytes)?;
+        let answer = secret.answer(&hello, &challenge.auth_bytes)?;
         authenticate(connection, answer).await.map(drop)
     }
 }

@@ -9,7 +9,6 @@ use ottla_metadata::config::{MechanismKind, SaslConfig, SaslListenerConfig};
 use ottla_metadata::image::MetadataImage;
 
 use super::delegation::TokenKey;
-use super::inter_broker::Secret;
 use super::jwks::ProviderKeys;
 use super::mechanism::{LoginFailure, Step};
 use super::oauthbearer::{BearerMessage, INVALID_TOKEN};
@@ -43,9 +42,8 @@ pub enum Exchange {
 
 impl Authenticator {
     /// No bearer token is valid until the keys of all [`Authenticator::providers`] are loaded.
-    pub fn new(config: &SaslConfig, secret: &Secret) -> Self {
-        let accounts =
-            Arc::new(ScramAccounts::new(secret.salt_key(), TokenKey::of(&config.tokens)));
+    pub fn new(config: &SaslConfig, salt_key: Vec<u8>) -> Self {
+        let accounts = Arc::new(ScramAccounts::new(salt_key, TokenKey::of(&config.tokens)));
         let listener = |config: &SaslListenerConfig| {
             let provider = config.mechanisms.iter().find_map(|mechanism| match &mechanism.kind {
                 MechanismKind::OauthBearer(oauth) => {
@@ -76,6 +74,11 @@ impl SaslListener {
     /// `connections.max.reauth.ms` of the mechanism with this index.
     pub(super) fn lifetime_max_ms(&self, mechanism: usize) -> Option<u64> {
         self.config.mechanisms.get(mechanism)?.lifetime_max_ms
+    }
+
+    /// Whether the OAuth provider still publishes the key with this fingerprint.
+    pub(super) fn has_signing_key(&self, fingerprint: &[u8; 32]) -> bool {
+        self.provider.as_ref().is_some_and(|provider| provider.has(fingerprint))
     }
 
     /// Advances an exchange of the mechanism with this index.
@@ -109,8 +112,9 @@ impl SaslListener {
                     Ok(_) => return Err(LoginFailure::other_authzid()),
                     Err(error) => {
                         let (told, logged) = (INVALID_TOKEN.to_owned(), error.to_string());
-                        *exchange = Exchange::Rejected(LoginFailure { told, logged });
-                        return Ok(Step::Challenge(INVALID_TOKEN.into()));
+                        let failure = LoginFailure { told, logged, user: None };
+                        *exchange = Exchange::Rejected(failure.clone());
+                        return Ok(Step::Rejected { reply: INVALID_TOKEN.into(), failure });
                     }
                 }
             }

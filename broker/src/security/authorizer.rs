@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use ottla_common::acl::{Access, AclPolicy, Requester, Verdict};
 use ottla_common::log_throttle::LogThrottle;
+use ottla_common::principal::Principal;
 use ottla_metadata::config::broker::AuthorizationConfig;
 use ottla_protocol::ApiKey;
 use tracing::{debug, info, warn};
@@ -32,6 +33,9 @@ impl Authorizer {
                  authorizer.class.name: every client has full access"
             ),
             _ => {}
+        }
+        for flaw in config.policy.super_users.iter().filter_map(Principal::flaw) {
+            warn!("an entry of super.users has no effect: {flaw}");
         }
         config.is_enabled.then(|| Self {
             policy: Arc::new(config.policy.clone()),

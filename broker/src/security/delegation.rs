@@ -8,7 +8,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ottla_common::cluster_tree::DelegationToken;
 use ottla_common::config::Secret;
-use ottla_common::scram::{ScramMechanism, secrets_equal};
+use ottla_common::mac::secrets_equal;
+use ottla_common::scram::ScramMechanism;
 use ottla_metadata::config::TokenConfig;
 use ottla_metadata::image::MetadataImage;
 

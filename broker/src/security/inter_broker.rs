@@ -19,17 +19,17 @@
 //! proof from being relayed to a third broker, and the label prevents it from being reflected. The
 //! traffic after the handshake is neither encrypted nor authenticated: if an attacker may be on the
 //! path, brokers need a separate network or TLS.
+//!
+//! Each handshake takes the secret from the current image, so a new one needs no restart.
 
-use hmac::{Hmac, KeyInit, Mac};
 use ottla_common::cluster_tree::InterBrokerSecret;
+use ottla_common::mac::{hmac_sha256, secrets_equal};
 use ottla_common::types::BrokerId;
-use sha2::Sha256;
+use ottla_metadata::image::MetadataImage;
 
 pub const MECHANISM: &str = "OTTLA-BROKER";
 
 const VERSION: u8 = 1;
-
-pub const SECRET_SIZE: usize = 32;
 
 const NONCE_SIZE: usize = 32;
 const PROOF_SIZE: usize = 32;
@@ -37,19 +37,12 @@ const HELLO_SIZE: usize = 1 + 4 + 4 + NONCE_SIZE;
 
 const DIALLER: &[u8] = b"ottla broker dialler";
 const ACCEPTOR: &[u8] = b"ottla broker acceptor";
-const SALTS: &[u8] = b"ottla scram salts";
 
 pub type Nonce = [u8; NONCE_SIZE];
 
 /// The secret that all brokers of a cluster share.
-#[derive(Clone)]
-pub struct Secret([u8; SECRET_SIZE]);
-
-impl std::fmt::Debug for Secret {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Secret")
-    }
-}
+#[derive(Clone, Copy, Debug)]
+pub struct Secret<'a>(pub &'a InterBrokerSecret);
 
 /// Why a handshake failed. Reveals nothing about the secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -60,6 +53,8 @@ pub enum HandshakeError {
     OtherBroker,
     #[error("wrong proof: the peer does not know this cluster's secret")]
     WrongProof,
+    #[error("the coordinators have no inter-broker secret; restart a broker, which creates one")]
+    NoSecret,
 }
 
 /// A handshake that waits for the dialler's proof.
@@ -71,39 +66,18 @@ pub struct PendingHandshake {
     pub transcript: Vec<u8>,
 }
 
-impl Secret {
-    pub fn new(bytes: [u8; SECRET_SIZE]) -> Self {
-        Self(bytes)
-    }
-
-    /// The value to store in the coordinator's tree.
-    pub fn in_tree(&self) -> InterBrokerSecret {
-        InterBrokerSecret::new(self.0)
-    }
-
-    /// A key that all brokers share, for the salts that SCRAM makes up. It tells nothing about the
-    /// secret.
-    pub fn salt_key(&self) -> Vec<u8> {
-        self.prove(SALTS, &[])
-    }
-
-    fn mac(&self, side: &[u8], transcript: &[u8]) -> Hmac<Sha256> {
-        // A key shorter than a block is padded with zeros (RFC 2104).
-        let mut block = hmac::digest::Key::<Hmac<Sha256>>::default();
-        block.iter_mut().zip(self.0).for_each(|(place, byte)| *place = byte);
-        let mut mac: Hmac<Sha256> = Hmac::new(&block);
-        mac.update(side);
-        mac.update(transcript);
-        mac
+impl<'a> Secret<'a> {
+    pub fn of(image: &'a MetadataImage) -> Result<Self, HandshakeError> {
+        image.inter_broker_secret.as_ref().map(Self).ok_or(HandshakeError::NoSecret)
     }
 
     fn prove(&self, side: &[u8], transcript: &[u8]) -> Vec<u8> {
-        self.mac(side, transcript).finalize().into_bytes().to_vec()
+        hmac_sha256(self.0.key(), &[side, transcript]).to_vec()
     }
 
     fn check(&self, side: &[u8], transcript: &[u8], proof: &[u8]) -> Result<(), HandshakeError> {
-        let checked = self.mac(side, transcript).verify_slice(proof);
-        checked.map_err(|_| HandshakeError::WrongProof)
+        let is_right = secrets_equal(&self.prove(side, transcript), proof);
+        is_right.then_some(()).ok_or(HandshakeError::WrongProof)
     }
 
     /// The acceptor's response to a hello.
@@ -185,7 +159,8 @@ mod tests {
 
     #[test]
     fn brokers_with_the_same_secret_authenticate_each_other() {
-        let secret = Secret::new([7; 32]);
+        let stored = InterBrokerSecret::new([7; 32]);
+        let secret = Secret(&stored);
         let hello = hello(ONE, TWO, [1; 32]);
         let (challenge, waiting) = secret.challenge(&hello, TWO, [2; 32]).unwrap();
         let answer = secret.answer(&hello, &challenge).unwrap();
@@ -194,7 +169,8 @@ mod tests {
 
     #[test]
     fn a_wrong_secret_fails_on_either_side() {
-        let (secret, guess) = (Secret::new([7; 32]), Secret::new([8; 32]));
+        let stored = [[7; 32], [8; 32]].map(InterBrokerSecret::new);
+        let [secret, guess] = stored.each_ref().map(Secret);
         let hello = hello(ONE, TWO, [1; 32]);
         let (challenge, waiting) = secret.challenge(&hello, TWO, [2; 32]).unwrap();
         assert_eq!(guess.answer(&hello, &challenge), Err(HandshakeError::WrongProof));
@@ -208,7 +184,8 @@ mod tests {
 
     #[test]
     fn an_old_answer_does_not_fit_a_new_challenge() {
-        let secret = Secret::new([7; 32]);
+        let stored = InterBrokerSecret::new([7; 32]);
+        let secret = Secret(&stored);
         let hello = hello(ONE, TWO, [1; 32]);
         let (challenge, _) = secret.challenge(&hello, TWO, [2; 32]).unwrap();
         let answer = secret.answer(&hello, &challenge).unwrap();
@@ -218,7 +195,8 @@ mod tests {
 
     #[test]
     fn a_malformed_or_misaddressed_hello_is_rejected() {
-        let secret = Secret::new([7; 32]);
+        let stored = InterBrokerSecret::new([7; 32]);
+        let secret = Secret(&stored);
         let good = hello(ONE, TWO, [1; 32]);
         let refused = |hello: &[u8], own| secret.challenge(hello, own, [2; 32]).unwrap_err();
         assert_eq!(refused(&good, BrokerId(3)), HandshakeError::OtherBroker);

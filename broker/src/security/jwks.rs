@@ -1,23 +1,17 @@
 //! Keeps the signing keys of an OAuth provider up to date. They come from the URL in
-//! `sasl.oauthbearer.jwks.endpoint.url`: `file:`, `http:` or `https:`. Redirects are not followed.
+//! `sasl.oauthbearer.jwks.endpoint.url`: `file:`, `http:` or `https:`.
 //!
 //! The keys are loaded at startup, then periodically, and when a token names an unknown key. If a
-//! refresh fails, the last keys stay.
+//! refresh fails, the last keys stay. A set without usable keys is no failure: it withdraws them.
 
-use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use bytes::Bytes;
-use http_body_util::{BodyExt, Empty, Limited};
-use hyper::{Request, StatusCode, Uri, header};
-use hyper_util::rt::TokioIo;
+use ottla_common::http_client::{self, FetchError};
 use ottla_common::shutdown::Shutdown;
 use ottla_common::tls::properties::SslProperties;
-use ottla_common::tls::{Connector, Stream};
 use ottla_metadata::config::OauthConfig;
-use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
@@ -27,12 +21,8 @@ use super::mechanism::Login;
 
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
-const KEYS_SIZE_MAX: usize = 1 << 20;
-
 /// The shortest time between two refreshes. Anyone can present a token with an unknown key.
 const REFRESH_PAUSE: Duration = Duration::from_secs(10);
-
-type FetchError = Box<dyn Error + Send + Sync>;
 
 #[derive(Debug)]
 pub struct ProviderKeys {
@@ -56,8 +46,28 @@ impl ProviderKeys {
         verified
     }
 
-    /// Loads the keys. Retries with doubling pauses, which add up to the configured maximum.
+    pub(super) fn has(&self, fingerprint: &[u8; 32]) -> bool {
+        self.keys.load().has(fingerprint)
+    }
+
+    /// Loads the first keys. Fails if none is usable.
     pub async fn load(&self) -> Result<(), String> {
+        self.refresh().await?;
+        self.lack_of_keys().map_or(Ok(()), Err)
+    }
+
+    fn lack_of_keys(&self) -> Option<String> {
+        self.keys.load().is_empty().then(|| {
+            format!(
+                "{} (sasl.oauthbearer.jwks.endpoint.url) has no signing key of type RSA, P-256, \
+                 P-384, P-521 or Ed25519, so no token can log in",
+                http_client::shown_url(&self.config.jwks_url)
+            )
+        })
+    }
+
+    /// Retries with doubling pauses, which add up to the configured maximum.
+    async fn refresh(&self) -> Result<(), String> {
         let mut pause_ms = self.config.retry_backoff_ms.max(1);
         let mut left_ms = self.config.retry_backoff_max_ms;
         loop {
@@ -70,7 +80,7 @@ impl ProviderKeys {
                 Err(error) => error,
             };
             if pause_ms > left_ms {
-                let url = &self.config.jwks_url;
+                let url = http_client::shown_url(&self.config.jwks_url);
                 return Err(format!(
                     "cannot load the OAuth provider's keys from {url} \
                      (sasl.oauthbearer.jwks.endpoint.url): {error}"
@@ -88,8 +98,10 @@ impl ProviderKeys {
         let refreshing = async {
             loop {
                 let _ = timeout(period - pause, self.wanted.notified()).await;
-                if let Err(error) = self.load().await {
+                if let Err(error) = self.refresh().await {
                     warn!("{error}; the keys loaded before stay in use");
+                } else if let Some(lack) = self.lack_of_keys() {
+                    warn!("{lack}");
                 }
                 sleep(pause).await;
             }
@@ -102,51 +114,11 @@ impl ProviderKeys {
 
     async fn fetch(&self) -> Result<KeySet, FetchError> {
         let url = &self.config.jwks_url;
-        let json = match url.strip_prefix("file:") {
-            Some(path) => tokio::fs::read(path.strip_prefix("//").unwrap_or(path)).await?.into(),
-            None => self.get(&url.parse()?).await?,
-        };
-        Ok(KeySet::parse(&json)?)
-    }
-
-    async fn get(&self, url: &Uri) -> Result<Bytes, FetchError> {
-        let (authority, has_tls) = match (url.authority(), url.scheme_str()) {
-            (Some(authority), Some(scheme @ ("http" | "https"))) => (authority, scheme == "https"),
-            _ => return Err("the URL must start with https://, http:// or file:".into()),
-        };
-        let host = authority.host().trim_matches(['[', ']']);
-        let port = authority.port_u16().unwrap_or(if has_tls { 443 } else { 80 });
-        let socket = TcpStream::connect((host, port)).await?;
-        let stream = match has_tls {
-            true => self.connector()?.connect(host, socket).await?,
-            false => Stream::Plain(socket),
-        };
-        let request = Request::get(url.path_and_query().map_or("/", |path| path.as_str()))
-            .header(header::HOST, authority.as_str())
-            .header(header::ACCEPT, "application/json")
-            .body(Empty::<Bytes>::new())?;
-        let (mut sender, connection) =
-            hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-        let exchange = async move {
-            let response = sender.send_request(request).await?;
-            if response.status() != StatusCode::OK {
-                return Err(format!("the server answers {}", response.status()).into());
-            }
-            Ok(Limited::new(response.into_body(), KEYS_SIZE_MAX).collect().await?.to_bytes())
-        };
-        // The connection does the I/O. Its errors reach the exchange too.
-        let driving = async {
-            let _ = connection.await;
-            std::future::pending().await
-        };
-        tokio::select! {
-            body = exchange => body,
-            never = driving => never,
+        if let Some(path) = http_client::file_path(url) {
+            return Ok(KeySet::parse(&tokio::fs::read(path).await?)?);
         }
-    }
-
-    fn connector(&self) -> Result<Connector, FetchError> {
         let option = |key: &str| Some(self.config.jwks_options.get(key)?.expose().to_owned());
-        Ok(Connector::new(&SslProperties(&option).connector_options()?)?)
+        let tls = SslProperties(&option).connector_options()?;
+        Ok(KeySet::parse(&http_client::get(url, &tls).await?)?)
     }
 }

@@ -6,7 +6,9 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ottla_common::mac::hmac_sha256;
 use ottla_common::principal::Principal;
+use ottla_common::tls::curves::verify_es512;
 use ottla_metadata::config::OauthConfig;
 use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
 use serde_json::Value;
@@ -15,6 +17,9 @@ use super::mechanism::{Login, LoginSource};
 
 /// The longest header. It is parsed before anything is verified.
 const HEADER_SIZE_MAX: usize = 16 * 1024;
+
+/// The bytes of a coordinate on the curve P-521.
+const P521_SIZE: usize = 66;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JwtError {
@@ -42,6 +47,8 @@ struct Jwk {
     /// Set if the provider restricts the key to one algorithm.
     algorithm: Option<String>,
     material: Material,
+    /// Identifies the key among those of later sets, whatever its ID.
+    fingerprint: [u8; 32],
 }
 
 #[derive(Debug)]
@@ -50,19 +57,27 @@ enum Material {
     /// An uncompressed point.
     P256(Vec<u8>),
     P384(Vec<u8>),
+    P521(Vec<u8>),
+    Ed25519(Vec<u8>),
 }
 
 impl KeySet {
-    /// Skips keys of other types and uses. Fails if none is left.
+    /// Skips keys of other types and uses. None may be left: the provider has then withdrawn all
+    /// that were in use.
     pub fn parse(json: &[u8]) -> Result<Self, String> {
         let set: Value =
             serde_json::from_slice(json).map_err(|error| format!("no JSON: {error}"))?;
-        let keys = set.get("keys").and_then(Value::as_array).into_iter().flatten();
-        let keys: Vec<Jwk> = keys.filter_map(Jwk::parse).collect();
-        if keys.is_empty() {
-            return Err("it has no signing key of type RSA, P-256 or P-384".to_owned());
-        }
-        Ok(Self(keys))
+        let keys =
+            set.get("keys").and_then(Value::as_array).ok_or("the JSON has no list of keys")?;
+        Ok(Self(keys.iter().filter_map(Jwk::parse).collect()))
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn has(&self, fingerprint: &[u8; 32]) -> bool {
+        self.0.iter().any(|key| key.fingerprint == *fingerprint)
     }
 
     /// `now_ms` is wall time.
@@ -83,12 +98,17 @@ impl KeySet {
         let signature = signature.ok_or(JwtError::Malformed)?;
         let id = text(&header, "kid");
         let named = self.0.iter().filter(|key| id.is_none() || key.id.as_deref() == id);
-        let mut verdicts = named.filter_map(|key| key.verifies(algorithm, signed, &signature));
-        let first = verdicts.next().ok_or(JwtError::UnknownKey)?;
-        if !first && !verdicts.any(|is_right| is_right) {
-            return Err(JwtError::Signature);
+        let mut error = JwtError::UnknownKey;
+        for key in named {
+            match key.verifies(algorithm, signed, &signature) {
+                Some(true) => {
+                    return login(&json(claims).ok_or(JwtError::Malformed)?, key, config, now_ms);
+                }
+                Some(false) => error = JwtError::Signature,
+                None => {}
+            }
         }
-        login(&json(claims).ok_or(JwtError::Malformed)?, config, now_ms)
+        Err(error)
     }
 }
 
@@ -107,10 +127,26 @@ impl Jwk {
             }
             ("EC", Some("P-256")) => Material::P256(point()?),
             ("EC", Some("P-384")) => Material::P384(point()?),
+            ("EC", Some("P-521")) => {
+                // Some providers leave out the leading zero that half of these coordinates have.
+                let padded = |name| {
+                    let bytes = field(name)?;
+                    Some([vec![0; P521_SIZE.checked_sub(bytes.len())?], bytes].concat())
+                };
+                Material::P521([vec![4], padded("x")?, padded("y")?].concat())
+            }
+            ("OKP", Some("Ed25519")) => Material::Ed25519(field("x")?),
             _ => return None,
         };
+        let fingerprint = match &material {
+            Material::Rsa(RsaPublicKeyComponents { n: public, .. })
+            | Material::P256(public)
+            | Material::P384(public)
+            | Material::P521(public)
+            | Material::Ed25519(public) => hmac_sha256(&[], &[public.as_slice()]),
+        };
         let owned = |name| text(key, name).map(str::to_owned);
-        Some(Self { id: owned("kid"), algorithm: owned("alg"), material })
+        Some(Self { id: owned("kid"), algorithm: owned("alg"), material, fingerprint })
     }
 
     /// `None` if this key is not for the algorithm.
@@ -140,6 +176,12 @@ impl Jwk {
                 UnparsedPublicKey::new(&signature::ECDSA_P384_SHA384_FIXED, point)
                     .verify(signed, signature)
             }
+            (Material::P521(point), "ES512") => {
+                return Some(verify_es512(point, signed, signature));
+            }
+            (Material::Ed25519(key), "EdDSA" | "Ed25519") => {
+                UnparsedPublicKey::new(&signature::ED25519, key).verify(signed, signature)
+            }
             _ => return None,
         };
         Some(verified.is_ok())
@@ -147,7 +189,7 @@ impl Jwk {
 }
 
 /// Checks the claims of a token whose signature is right.
-fn login(claims: &Value, config: &OauthConfig, now_ms: i64) -> Result<Login, JwtError> {
+fn login(claims: &Value, key: &Jwk, config: &OauthConfig, now_ms: i64) -> Result<Login, JwtError> {
     let time_ms = |name| claims.get(name).and_then(milliseconds).ok_or(JwtError::Claim(name));
     let skew_ms = i64::try_from(config.clock_skew_ms).unwrap_or(i64::MAX);
     let expires_at_ms = time_ms("exp")?;
@@ -174,8 +216,7 @@ fn login(claims: &Value, config: &OauthConfig, now_ms: i64) -> Result<Login, Jwt
     let subject = text(claims, &config.subject_claim).filter(|name| !name.trim().is_empty());
     Ok(Login {
         principal: Principal::user(subject.ok_or(JwtError::Claim("of the subject"))?),
-        // The broker cannot revoke this login; it only expires.
-        source: LoginSource::Fixed,
+        source: LoginSource::SigningKey(key.fingerprint),
         // A token that is valid only thanks to the clock skew still gets a session with time left.
         expires_at_ms: Some(if expires_at_ms > now_ms {
             expires_at_ms

@@ -10,6 +10,8 @@
 //! principal (KIP-368). Every failure except `HandshakeRefusal::NotNow` is final: the state is then
 //! `Ended`. Another broker may reach `Ready` through `ProvingBroker` instead of `Exchanging`.
 
+use ottla_common::clock::{monotonic_ms, wall_time_ms};
+use ottla_common::types::Zxid;
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::limits;
 
@@ -27,6 +29,12 @@ pub struct Moment {
     pub wall_ms: i64,
 }
 
+impl Moment {
+    pub(crate) fn now() -> Self {
+        Self { monotonic_ms: monotonic_ms(), wall_ms: wall_time_ms() }
+    }
+}
+
 #[derive(Debug)]
 pub struct LoginSession {
     state: State,
@@ -35,6 +43,11 @@ pub struct LoginSession {
     granted: Option<Granted>,
     connected_at_ms: u64,
     reauthenticated_at_ms: Option<u64>,
+    /// The name of the mechanism of the last SaslHandshake that was accepted.
+    mechanism_name: Option<&'static str>,
+    /// The image of the last `review`.
+    reviewed_at: Option<Zxid>,
+    has_failed: bool,
 }
 
 #[derive(Debug)]
@@ -77,14 +90,37 @@ pub struct Answered {
     pub reply: Vec<u8>,
     /// Set when the login is complete.
     pub login: Option<Login>,
+    /// Set if the login has failed. The client may leave without waiting for that news.
+    pub rejection: Option<LoginFailure>,
     /// 0 if the session does not end.
     pub lifetime_ms: u64,
 }
 
 impl LoginSession {
     pub fn new(now_ms: u64) -> Self {
-        let state = State::Greeting { has_versions: false };
-        Self { state, granted: None, connected_at_ms: now_ms, reauthenticated_at_ms: None }
+        Self {
+            state: State::Greeting { has_versions: false },
+            granted: None,
+            connected_at_ms: now_ms,
+            reauthenticated_at_ms: None,
+            mechanism_name: None,
+            reviewed_at: None,
+            has_failed: false,
+        }
+    }
+
+    pub(crate) fn mechanism_name(&self) -> Option<&'static str> {
+        self.mechanism_name
+    }
+
+    /// Whether `review` has yet to see this image.
+    pub(crate) fn is_behind(&self, image: &MetadataImage) -> bool {
+        self.reviewed_at != Some(image.zxid)
+    }
+
+    /// Notes that the login has failed. Returns true the first time, so that it counts once.
+    pub(crate) fn note_failure(&mut self) -> bool {
+        !std::mem::replace(&mut self.has_failed, true)
     }
 
     /// Whether ordinary requests are served. Reads the clock only if the session has a lifetime.
@@ -169,6 +205,7 @@ impl LoginSession {
                 None => format!("the mechanism {} is not in sasl.enabled.mechanisms", shown(name)),
             }));
         };
+        self.mechanism_name = listener.mechanism_names().nth(mechanism);
         self.state = State::Exchanging { mechanism, exchange: Box::new(Exchange::Opening) };
         Ok(())
     }
@@ -187,15 +224,17 @@ impl LoginSession {
         else {
             return Err(LoginFailure::open("SaslHandshake has to come first"));
         };
-        let (reply, login) =
-            match listener.step(mechanism, &mut exchange, message, image, now.wall_ms)? {
-                Step::Done { reply, login } => (reply, login),
-                Step::Challenge(reply) => {
-                    self.state = State::Exchanging { mechanism, exchange };
-                    return Ok(Answered { reply, login: None, lifetime_ms: 0 });
-                }
-            };
-        if let Some(cause) = withdrawal(&login, image, now.wall_ms) {
+        let step = listener.step(mechanism, &mut exchange, message, image, now.wall_ms)?;
+        let proceed = |reply, rejection| {
+            self.state = State::Exchanging { mechanism, exchange };
+            Ok(Answered { reply, login: None, rejection, lifetime_ms: 0 })
+        };
+        let (reply, login) = match step {
+            Step::Done { reply, login } => (reply, login),
+            Step::Challenge(reply) => return proceed(reply, None),
+            Step::Rejected { reply, failure } => return proceed(reply, Some(failure)),
+        };
+        if let Some(cause) = withdrawal(&login, listener, image, now.wall_ms) {
             return Err(LoginFailure::credentials(&login.principal.name, cause));
         }
         let is_token = |login: &Login| matches!(login.source, LoginSource::Token(_));
@@ -211,17 +250,24 @@ impl LoginSession {
         let ends_at_ms = lifetime_ms.map(|ms| now.monotonic_ms.saturating_add(ms));
         self.granted = Some(Granted { mechanism, login: login.clone(), ends_at_ms });
         self.state = State::Ready;
-        Ok(Answered { reply, login: Some(login), lifetime_ms: lifetime_ms.unwrap_or(0) })
+        let lifetime_ms = lifetime_ms.unwrap_or(0);
+        Ok(Answered { reply, login: Some(login), rejection: None, lifetime_ms })
     }
 
     /// Ends the session if its credential is gone or its first login takes too long, and returns
     /// the reason. A re-authentication has no time limit: it may wait behind a long request.
-    pub fn review(&mut self, image: &MetadataImage, now: Moment) -> Option<String> {
+    pub fn review(
+        &mut self,
+        listener: &SaslListener,
+        image: &MetadataImage,
+        now: Moment,
+    ) -> Option<String> {
+        self.reviewed_at = Some(image.zxid);
         let waited_ms = u128::from(now.monotonic_ms.saturating_sub(self.connected_at_ms));
         let reason = match (&self.state, &self.granted) {
             (State::Ended, _) | (State::Ready, None) => return None,
             (_, Some(Granted { login, .. })) => {
-                let cause = withdrawal(login, image, now.wall_ms)?;
+                let cause = withdrawal(login, listener, image, now.wall_ms)?;
                 format!("user {}: {cause}", shown(&login.principal.name))
             }
             (_, None) if waited_ms < limits::LOGIN_TIMEOUT.as_millis() => return None,
@@ -234,13 +280,21 @@ impl LoginSession {
 
 /// Why the credential behind a login no longer counts. A new password ends no session, so that
 /// passwords can be rotated without errors.
-fn withdrawal(login: &Login, image: &MetadataImage, wall_ms: i64) -> Option<&'static str> {
+fn withdrawal(
+    login: &Login,
+    listener: &SaslListener,
+    image: &MetadataImage,
+    wall_ms: i64,
+) -> Option<&'static str> {
     match &login.source {
         LoginSource::Fixed => None,
-        LoginSource::Scram(mechanism) => {
-            let configs = image.user(&login.principal.name);
-            let exists = configs.is_some_and(|configs| configs.contains_key(mechanism.name()));
-            (!exists).then_some("the SCRAM credential was deleted")
+        LoginSource::Scram(mechanism, id) => {
+            let current = image.scram_credential_id(&login.principal.name, *mechanism);
+            (current != Some(id.as_str())).then_some("the SCRAM credential was deleted")
+        }
+        LoginSource::SigningKey(fingerprint) => {
+            let is_withdrawn = !listener.has_signing_key(fingerprint);
+            is_withdrawn.then_some("the OAuth provider has withdrawn the token's key")
         }
         LoginSource::Token(id) => {
             let token = image.delegation_tokens.get(id);

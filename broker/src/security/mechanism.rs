@@ -1,5 +1,6 @@
 //! What the SASL mechanisms have in common: the results of a step of their exchange.
 
+use ottla_common::audit::shortened;
 use ottla_common::principal::Principal;
 use ottla_common::scram::ScramMechanism;
 
@@ -11,6 +12,11 @@ const SHOWN_CHARS_MAX: usize = 100;
 pub enum Step {
     /// The client has to answer these bytes.
     Challenge(Vec<u8>),
+    /// The login has failed, but the client has to acknowledge these bytes before it learns so.
+    Rejected {
+        reply: Vec<u8>,
+        failure: LoginFailure,
+    },
     Done {
         reply: Vec<u8>,
         login: Login,
@@ -31,7 +37,10 @@ pub struct Login {
 pub enum LoginSource {
     /// One that cannot be withdrawn while the broker runs.
     Fixed,
-    Scram(ScramMechanism),
+    /// A user's credential, by its [`credential_id`](ottla_common::scram::credential_id).
+    Scram(ScramMechanism, String),
+    /// The key of an OAuth provider that has signed the token, by its fingerprint.
+    SigningKey([u8; 32]),
     /// A delegation token, by ID.
     Token(String),
 }
@@ -43,12 +52,18 @@ pub struct LoginFailure {
     pub told: String,
     /// For the operator.
     pub logged: String,
+    /// The name that the client has claimed, if it came so far.
+    pub user: Option<String>,
 }
 
 impl LoginFailure {
     /// A failure whose cause the client may know.
     pub fn open(cause: &str) -> Self {
-        Self { told: format!("Authentication failed: {cause}"), logged: cause.to_owned() }
+        Self {
+            told: format!("Authentication failed: {cause}"),
+            logged: cause.to_owned(),
+            user: None,
+        }
     }
 
     /// A wrong name or password. The client is not told which.
@@ -56,6 +71,7 @@ impl LoginFailure {
         Self {
             told: "Authentication failed: Invalid username or password".to_owned(),
             logged: format!("user {}: {cause}", shown(user)),
+            user: Some(shortened(user).to_owned()),
         }
     }
 

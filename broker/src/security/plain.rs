@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use ottla_common::config::Secret;
+use ottla_common::mac::secrets_equal;
 use ottla_common::principal::Principal;
-use ottla_common::scram::secrets_equal;
 
 use super::mechanism::{Login, LoginFailure, LoginSource};
 

@@ -61,7 +61,8 @@ impl ClientFirst {
     pub fn parse(message: &[u8]) -> Result<Self, LoginFailure> {
         let text = str::from_utf8(message).ok().filter(|text| text.len() <= FIRST_SIZE_MAX);
         let (flag, rest) = text.and_then(|text| text.split_once(',')).ok_or_else(malformed)?;
-        if flag != "n" {
+        // `y` is a client that could bind the channel and sees that this server cannot.
+        if flag != "n" && flag != "y" {
             return Err(LoginFailure::open("SCRAM channel binding is not offered"));
         }
         let (authzid, bare) = rest.split_once(',').ok_or_else(malformed)?;
@@ -78,7 +79,7 @@ impl ClientFirst {
             name: unescape_name(escaped).ok_or_else(malformed)?,
             is_token: fields.any(|field| field.eq_ignore_ascii_case("tokenauth=true")),
             nonce: nonce.to_owned(),
-            header: format!("n,{authzid},"),
+            header: format!("{flag},{authzid},"),
             bare: bare.to_owned(),
         })
     }
@@ -145,7 +146,8 @@ mod tests {
         let salted = [7; 32];
         let credential = ScramCredential::from_salted_password(SHA, &salted, vec![1], 4096);
         let stored_key = credential.stored_key.clone();
-        let (principal, source) = (Principal::user("alice"), LoginSource::Scram(SHA));
+        let (principal, source) =
+            (Principal::user("alice"), LoginSource::Scram(SHA, String::new()));
         let login = Ok(Login { principal, source, expires_at_ms: None });
         let first = ClientFirst::parse(first.as_bytes())?;
         let signed = format!("{},r=abcXYZ,s=AQ==,i=4096,{unproven}", first.bare);
@@ -183,9 +185,16 @@ mod tests {
     }
 
     #[test]
+    fn a_client_may_say_that_it_could_bind_the_channel() {
+        // `eSws` is `y,,` in base64.
+        assert!(exchange("y,,n=alice,r=abc", "c=eSws,r=abcXYZ").is_ok());
+        assert!(exchange("y,,n=alice,r=abc", "c=biws,r=abcXYZ").is_err());
+    }
+
+    #[test]
     fn malformed_first_messages_are_refused() {
         for first in
-            ["", "y,,n=a,r=b", "p=x,,n=a,r=b", "n,,m=x,n=a,r=b", "n,,n=,r=b", "n,,n=a=,r=b"]
+            ["", "x,,n=a,r=b", "p=x,,n=a,r=b", "n,,m=x,n=a,r=b", "n,,n=,r=b", "n,,n=a=,r=b"]
         {
             assert!(ClientFirst::parse(first.as_bytes()).is_err(), "{first}");
         }

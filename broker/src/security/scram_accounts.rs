@@ -12,9 +12,28 @@ use super::delegation::TokenKey;
 use super::mechanism::{Login, LoginSource};
 use super::scram::ScramAccount;
 
-/// A decoy imitates the credential of a real user, its model. The model is one of the first this
-/// many users, by name, that have a credential of the mechanism.
-const MODELS_MAX: usize = 64;
+/// How a tool makes its salts.
+#[derive(Clone, Copy)]
+enum SaltFormat {
+    /// [`SALT_SIZE`] random bytes, as `ottla` and franz-go do.
+    Bytes,
+    /// A random number of 130 bits in base 36, as Kafka's Java tools do.
+    Digits,
+}
+
+/// The salt formats and iteration counts of the usual tools, the more common ones several times.
+/// A name picks one for its decoy. The cluster's real users play no part: a decoy that changed when
+/// one of them is added would give itself away.
+const DECOY_SHAPES: [(SaltFormat, u32); 8] = [
+    (SaltFormat::Bytes, 8192),
+    (SaltFormat::Bytes, 8192),
+    (SaltFormat::Bytes, 8192),
+    (SaltFormat::Bytes, 8192),
+    (SaltFormat::Bytes, 4096),
+    (SaltFormat::Digits, 4096),
+    (SaltFormat::Digits, 4096),
+    (SaltFormat::Digits, 8192),
+];
 
 const TOKEN_ITERATIONS: u32 = 4096;
 
@@ -40,10 +59,12 @@ impl ScramAccounts {
         name: &str,
     ) -> ScramAccount {
         // Made for known users too, so that the time does not tell them apart.
-        let decoy = self.decoy(image, mechanism, name);
+        let decoy = self.decoy(mechanism, name);
         match image.scram_credential(name, mechanism) {
             Some(credential) if credential.iterations >= *ITERATIONS.start() => {
-                let (principal, source) = (Principal::user(name), LoginSource::Scram(mechanism));
+                let id = image.scram_credential_id(name, mechanism).unwrap_or_default();
+                let (principal, source) =
+                    (Principal::user(name), LoginSource::Scram(mechanism, id.to_owned()));
                 let login = Ok(Login { principal, source, expires_at_ms: None });
                 ScramAccount { credential, login }
             }
@@ -88,37 +109,38 @@ impl ScramAccounts {
         self.token_credentials.retain(|(id, _), _| image.delegation_tokens.contains_key(id));
     }
 
-    /// Tools differ in their iteration counts and salt formats, so a decoy copies both from a real
-    /// user's credential. Uses the defaults if there is none.
-    fn decoy(
-        &self,
-        image: &MetadataImage,
-        mechanism: ScramMechanism,
-        name: &str,
-    ) -> ScramCredential {
-        let seed = self.seed("user", mechanism, name);
-        let texts = image.users().filter_map(|(_, configs)| configs.get(mechanism.name()));
-        let models: Vec<&String> = texts.take(MODELS_MAX).collect();
-        let choice = self.seed("model", mechanism, name).first().copied().unwrap_or_default();
-        let model = usize::from(choice).checked_rem(models.len()).and_then(|at| models.get(at));
-        let Some(model) = model.and_then(|text| ScramCredential::decode(text)) else {
-            let salt = seed.into_iter().take(SALT_SIZE).collect();
-            return unprovable(mechanism, salt, ITERATIONS_DEFAULT);
+    fn decoy(&self, mechanism: ScramMechanism, name: &str) -> ScramCredential {
+        let mut seed = self.seed("user", mechanism, name);
+        let choice = usize::from(seed.pop().unwrap_or_default()) % DECOY_SHAPES.len();
+        let shape = DECOY_SHAPES.get(choice).copied();
+        let (format, iterations) = shape.unwrap_or((SaltFormat::Bytes, ITERATIONS_DEFAULT));
+        seed.truncate(SALT_SIZE);
+        let salt = match format {
+            SaltFormat::Bytes => seed,
+            SaltFormat::Digits => base_36(&seed),
         };
-        // Kafka's Java tools make salts of base-36 digits, among which raw bytes would stand out.
-        let is_text = model.salt.iter().all(u8::is_ascii_alphanumeric);
-        let digit =
-            |byte: u8| if byte % 36 < 10 { b'0' + byte % 36 } else { b'a' + byte % 36 - 10 };
-        let blocks = (0_u32..).flat_map(|n| ScramMechanism::Sha512.hmac(&seed, &n.to_be_bytes()));
-        let salt =
-            blocks.take(model.salt.len()).map(|byte| if is_text { digit(byte) } else { byte });
-        unprovable(mechanism, salt.collect(), model.iterations)
+        unprovable(mechanism, salt, iterations)
     }
 
     fn seed(&self, purpose: &str, mechanism: ScramMechanism, name: &str) -> Vec<u8> {
         let message = format!("{purpose} {mechanism} {name}");
         ScramMechanism::Sha512.hmac(&self.salt_key, message.as_bytes())
     }
+}
+
+/// The digits of a number of 130 bits, which are taken from the first 17 bytes.
+fn base_36(bytes: &[u8]) -> Vec<u8> {
+    let Some(([top], rest)) = bytes.split_first_chunk() else { return Vec::new() };
+    let low = rest.first_chunk().map_or(0, |low| u128::from_be_bytes(*low));
+    // Divides by 36 = 4 * 9 once, after which the number fits 128 bits.
+    let quarter = (u128::from(top & 3) << 126) | (low >> 2);
+    let (mut number, mut digits) = (quarter / 9, vec![quarter % 9 * 4 + (low & 3)]);
+    while number > 0 {
+        digits.push(number % 36);
+        number /= 36;
+    }
+    let letter = |digit| u8::try_from(char::from_digit(u32::try_from(digit).ok()?, 36)?).ok();
+    digits.into_iter().rev().filter_map(letter).collect()
 }
 
 /// A credential that no proof matches: the client would need a key whose hash is all zeros.

@@ -107,7 +107,6 @@ mod tests {
     use ottla_protocol::messages::describe_cluster::DescribeClusterRequest;
 
     use super::*;
-    use crate::security::inter_broker::{SECRET_SIZE, Secret};
     use ottla_metadata::watcher::image_channel;
 
     #[tokio::test(start_paused = true)]
@@ -115,7 +114,6 @@ mod tests {
         let (_publisher, image) = image_channel();
         let dialler = Dialler {
             broker_id: BrokerId(1),
-            secret: Secret::new([0; SECRET_SIZE]),
             listener: "PLAINTEXT".to_owned(),
             options: ClientOptions::default(),
         };

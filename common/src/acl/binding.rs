@@ -6,6 +6,7 @@ use std::fmt;
 use super::{
     AclOperation, CLUSTER_NAME, HostPattern, PatternType, Permission, ResourceType, WILDCARD,
 };
+use crate::principal::{Principal, USER};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ResourcePattern {
@@ -32,6 +33,31 @@ impl ResourcePattern {
         match self.pattern_type {
             PatternType::Literal => self.name == name || self.name == WILDCARD,
             PatternType::Prefixed => name.starts_with(&self.name),
+        }
+    }
+
+    /// Why the pattern covers no resource, with the remedy.
+    pub fn flaw(&self) -> Option<String> {
+        let (name, is_prefix) = (&self.name, self.pattern_type == PatternType::Prefixed);
+        if name == WILDCARD {
+            let text = "in a prefix, * is no wildcard; the name * without a prefix covers all";
+            return is_prefix.then(|| text.to_owned());
+        }
+        let is_legal = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
+        let user = format!("{USER}:");
+        match self.resource_type {
+            ResourceType::Topic if name.contains('*') => Some(format!(
+                "no topic is named {name:?}, and a star matches only on its own; for names that \
+                 begin alike, give the beginning as a prefix"
+            )),
+            ResourceType::Topic if !name.chars().all(is_legal) => Some(format!(
+                "no topic is named {name:?}; names have only letters, digits and . _ -"
+            )),
+            ResourceType::User if is_prefix && user.starts_with(name) => None,
+            ResourceType::User if !name.starts_with(&user) => {
+                Some(format!("a user resource is a principal, such as {:?}", user + name))
+            }
+            _ => None,
         }
     }
 }
@@ -81,6 +107,21 @@ impl AclBinding {
             return Err(format!("The host {host:?} is not an IP address, a CIDR range or *."));
         }
         Ok(())
+    }
+
+    /// Why the ACL can never apply, with the remedy. Kafka stores such ACLs.
+    pub fn flaw(&self) -> Option<String> {
+        let AclEntry { principal, host, .. } = &self.entry;
+        let of_principal = match principal.parse::<Principal>() {
+            Ok(principal) => principal.flaw(),
+            Err(error) => Some(error.to_string()),
+        };
+        let of_host = || {
+            let text = host.as_str();
+            let flaw = || format!("the host {text:?} is not an IP address or a CIDR range");
+            (!host.can_match()).then(flaw)
+        };
+        of_principal.or_else(of_host).or_else(|| self.pattern.flaw())
     }
 }
 

@@ -163,3 +163,26 @@ proptest! {
         prop_assert_eq!(found, scanned);
     }
 }
+
+#[test]
+fn an_acl_that_can_never_apply_has_a_flaw() {
+    let flaw = |principal: &str, host: &str, pattern: ResourcePattern| {
+        let (principal, host) = (principal.to_owned(), HostPattern::new(host));
+        let (operation, permission) = (AclOperation::Read, Permission::Deny);
+        AclBinding { pattern, entry: AclEntry { principal, host, operation, permission } }.flaw()
+    };
+    let topic = |name: &str| ResourcePattern::literal(ResourceType::Topic, name);
+    assert_eq!(flaw("User:team:bob", "10.0.0.0/8", topic("*")), None);
+    assert_eq!(flaw("User:*", "*", ResourcePattern::prefixed(ResourceType::User, "User")), None);
+    assert!(flaw("team:bob", "*", topic("t")).unwrap().contains("User:team:bob"));
+    assert!(flaw("User:", "*", topic("t")).is_some() && flaw("User:a", "db", topic("t")).is_some());
+    for pattern in [
+        topic("orders*"),
+        topic("a,b"),
+        ResourcePattern::prefixed(ResourceType::Topic, "*"),
+        ResourcePattern::prefixed(ResourceType::Group, "*"),
+        ResourcePattern::literal(ResourceType::User, "alice"),
+    ] {
+        assert!(flaw("User:a", "*", pattern.clone()).is_some(), "{pattern}");
+    }
+}

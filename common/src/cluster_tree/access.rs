@@ -6,7 +6,9 @@ use tracing::{info, warn};
 
 use super::{InterBrokerSecret, PARENT_PATHS};
 use crate::coordination::client::{Client, CoordinationClientError};
-use crate::coordination::protocol::{Acl, CoordinationError, Op, Request, Response, permission};
+use crate::coordination::protocol::{
+    Acl, CoordinationError, CreateMode, Op, Request, Response, Stat, permission,
+};
 
 /// These nodes, and all below them, are hidden from everyone else.
 const SECRET_PATHS: [&str; 4] =
@@ -23,6 +25,9 @@ const TOP_PATHS: [&str; 7] = [
     "/kafka-acl-extended",
     "/latest_producer_id_block",
 ];
+
+/// A node that exists for a moment, so that a broker learns its own identities.
+const PROBE_PREFIX: &str = "/ottla-identity-";
 
 /// The number of nodes that are checked concurrently.
 const IN_FLIGHT_MAX: usize = 256;
@@ -49,9 +54,11 @@ pub fn node_acl(path: &str) -> Vec<Acl> {
     acl
 }
 
-fn is_too_open(path: &str, acl: &[Acl]) -> bool {
+/// The entries that grant more than [`node_acl`] to anyone but the identities in `own`.
+fn excess<'a>(path: &str, acl: &'a [Acl], own: &[Acl]) -> Vec<&'a Acl> {
     let allowed = if is_secret(path) { 0 } else { permission::READ };
-    acl.iter().any(|entry| entry.scheme == "world" && entry.permissions & !allowed != 0)
+    let is_own = |entry: &Acl| own.iter().any(|it| it.scheme == entry.scheme && it.id == entry.id);
+    acl.iter().filter(|entry| entry.permissions & !allowed != 0 && !is_own(entry)).collect()
 }
 
 /// What [`protect`] found at one node.
@@ -61,8 +68,9 @@ struct Visit {
     children: Vec<String>,
 }
 
-/// Gives [`node_acl`] to those of the cluster's nodes that are more open than that. Does nothing if
-/// the client creates open nodes.
+/// Gives [`node_acl`] to those of the cluster's nodes that grant more than that to anyone else:
+/// while the tree was open, any client could have set an ACL for itself. Does nothing if the client
+/// creates open nodes.
 ///
 /// The root is included, since its ACL decides who may create and delete `/controller` and its
 /// siblings. Parents come first, so that no stranger adds a node behind the walk.
@@ -70,9 +78,10 @@ pub async fn protect(client: &Client) -> Result<(), CoordinationClientError> {
     if !client.sets_acls() {
         return Ok(());
     }
+    let own = own_entries(client).await?;
     let (mut level, mut changed) = (vec!["/".to_owned()], 0_usize);
     while !level.is_empty() {
-        let visits = stream::iter(std::mem::take(&mut level)).map(|path| visit(client, path));
+        let visits = stream::iter(std::mem::take(&mut level)).map(|path| visit(client, path, &own));
         let mut visits = visits.buffer_unordered(IN_FLIGHT_MAX);
         while let Some(Visit { was_open, children }) = visits.try_next().await? {
             changed += usize::from(was_open);
@@ -85,30 +94,58 @@ pub async fn protect(client: &Client) -> Result<(), CoordinationClientError> {
     Ok(())
 }
 
-async fn visit(client: &Client, path: String) -> Result<Visit, CoordinationClientError> {
-    let visited = protect_node(client, &path).await;
+/// The client's identities, which only the coordinator knows: they are what it makes of `auth` in
+/// the ACL of a new node.
+async fn own_entries(client: &Client) -> Result<Vec<Acl>, CoordinationClientError> {
+    let created = client.create(PROBE_PREFIX, Vec::new(), CreateMode::EphemeralSequential).await;
+    if let Some(CoordinationError::InvalidAcl) =
+        created.as_ref().err().and_then(CoordinationClientError::refusal)
+    {
+        let reason = "the coordinator knows no identity of this broker: set coordinator.user and \
+            coordinator.password, or let it ask for certificates (tls.client.auth)";
+        return Err(CoordinationError::BadArguments { reason: reason.to_owned() }.into());
+    }
+    let (path, _) = created?;
+    let (mut acl, _) = get_acl(client, &path).await?;
+    client.delete(&path, None).await?;
+    acl.retain(|entry| entry.scheme != "world");
+    Ok(acl)
+}
+
+async fn get_acl(client: &Client, path: &str) -> Result<(Vec<Acl>, Stat), CoordinationClientError> {
+    match client.request(Request::GetAcl { path: path.to_owned() }).await? {
+        Response::Acl { acl, stat } => Ok((acl, stat)),
+        _ => Err(CoordinationClientError::WrongAnswer),
+    }
+}
+
+async fn visit(
+    client: &Client,
+    path: String,
+    own: &[Acl],
+) -> Result<Visit, CoordinationClientError> {
+    let visited = protect_node(client, &path, own).await;
     match visited.as_ref().err().and_then(CoordinationClientError::refusal) {
         Some(CoordinationError::NoNode { .. }) => Ok(Visit::default()),
-        Some(CoordinationError::InvalidAcl) => {
-            let reason = "the coordinator knows no identity of this broker: set coordinator.user \
-                and coordinator.password, or let it ask for certificates (tls.client.auth)";
-            Err(CoordinationError::BadArguments { reason: reason.to_owned() }.into())
-        }
         _ => visited,
     }
 }
 
-async fn protect_node(client: &Client, path: &str) -> Result<Visit, CoordinationClientError> {
-    let request = Request::GetAcl { path: path.to_owned() };
-    let Response::Acl { acl, mut stat } = client.request(request).await? else {
-        return Err(CoordinationClientError::WrongAnswer);
-    };
-    let was_open = is_too_open(path, &acl);
+async fn protect_node(
+    client: &Client,
+    path: &str,
+    own: &[Acl],
+) -> Result<Visit, CoordinationClientError> {
+    let (acl, mut stat) = get_acl(client, path).await?;
+    let others = excess(path, &acl, own);
+    let was_open = !others.is_empty();
     if was_open {
         if path == InterBrokerSecret::PATH {
+            let others: Vec<String> = others.into_iter().map(identity_text).collect();
             warn!(
-                "{path} was readable by every client of the coordinators. To replace it, stop all \
-                 brokers and delete it"
+                "{path} was open to {}. Unless that is a broker, replace the secret with \"ottla \
+                 coordinator rotate-secret\"",
+                others.join(", ")
             );
         }
         let op = Op::SetAcl { path: path.to_owned(), acl: node_acl(path), version: None };
@@ -122,9 +159,19 @@ async fn protect_node(client: &Client, path: &str) -> Result<Visit, Coordination
     Ok(Visit { was_open, children })
 }
 
+/// Leaves out the hash of a digest.
+fn identity_text(entry: &Acl) -> String {
+    let user = entry.id.split(':').next().filter(|_| entry.scheme == "digest");
+    format!("{}:{}", entry.scheme, user.unwrap_or(&entry.id))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn is_too_open(path: &str, acl: &[Acl]) -> bool {
+        !excess(path, acl, &node_acl(InterBrokerSecret::PATH)).is_empty()
+    }
 
     #[test]
     fn everyone_may_read_all_but_the_secrets() {
@@ -136,5 +183,13 @@ mod tests {
             assert!(is_readable(path) && !is_too_open(path, &node_acl(path)), "{path}");
             assert!(is_too_open(path, &Acl::open()), "{path}");
         }
+    }
+
+    #[test]
+    fn no_other_identity_keeps_more_than_everyone() {
+        let of = |permissions| [Acl { permissions, scheme: "ip".into(), id: "10.0.0.0/8".into() }];
+        assert!(is_too_open("/config/users", &of(permission::READ)));
+        assert!(is_too_open("/brokers", &of(permission::ALL)));
+        assert!(!is_too_open("/brokers", &of(permission::READ)));
     }
 }

@@ -4,8 +4,9 @@ use ottla_protocol::frame::FrameError;
 use tokio::net::TcpStream;
 
 use super::error::ClientError;
-use super::sasl::SaslLogin;
+use super::sasl::{SaslLogin, SaslMechanism};
 use crate::config::{ConfigError, Settings};
+use crate::net::{host_of, is_loopback_host};
 use crate::security_protocol::SecurityProtocol;
 use crate::tls::properties::SslProperties;
 use crate::tls::{Connector, HandshakeError, Stream, TlsError};
@@ -34,6 +35,22 @@ impl ClientSecurity {
                 .then(|| SaslLogin::from_properties(properties))
                 .transpose()?,
         })
+    }
+
+    /// A warning for the user, if logins to these brokers (`host:port`) send a password or a token
+    /// unencrypted to another machine.
+    pub fn exposure(&self, addresses: &[String]) -> Option<String> {
+        let mechanism = &self.sasl.as_ref().filter(|_| self.tls.is_none())?.mechanism;
+        let secret = match mechanism {
+            SaslMechanism::Plain => "password",
+            SaslMechanism::OauthBearer(_) => "token",
+            SaslMechanism::Scram(_) | SaslMechanism::Token(_) => return None,
+        };
+        let address = addresses.iter().find(|address| !is_loopback_host(host_of(address)))?;
+        Some(format!(
+            "{} sends the {secret} to {address} unencrypted; use security.protocol=SASL_SSL",
+            mechanism.name()
+        ))
     }
 
     /// Performs the TLS handshake with the broker at `address` (`host:port`), if TLS is in use.
@@ -91,4 +108,27 @@ pub(super) fn explain_tls_failure(error: ClientError) -> ClientError {
         return error;
     };
     ClientError::Tls { address: address.clone(), reason }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn plain_without_tls_to_another_machine_draws_a_warning() {
+        let exposure = |mechanism: &str, address: &str| {
+            let mut properties = Settings::new();
+            let text = format!(
+                "{PROTOCOL}=SASL_PLAINTEXT\nsasl.mechanism={mechanism}\nsasl.username=u\n\
+                 sasl.password=p"
+            );
+            properties.add_properties("client.properties", &text).unwrap();
+            ClientSecurity::from_properties(&properties).unwrap().exposure(&[address.to_owned()])
+        };
+        assert!(exposure("PLAIN", "kafka.example:9092").unwrap().contains("SASL_SSL"));
+        assert_eq!(exposure("SCRAM-SHA-512", "kafka.example:9092"), None);
+        for local in ["localhost:1", "127.0.0.2:1", "[::1]:1"] {
+            assert_eq!(exposure("PLAIN", local), None);
+        }
+    }
 }

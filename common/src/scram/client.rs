@@ -4,9 +4,8 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use super::{
-    ITERATIONS, ScramCredential, ScramMechanism, client_key, escape_name, secrets_equal, xor,
-};
+use super::{ITERATIONS, ScramCredential, ScramMechanism, client_key, escape_name, xor};
+use crate::mac::secrets_equal;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScramError {

@@ -2,6 +2,8 @@
 //!
 //! | name | default | meaning |
 //! |---|---|---|
+//! | `audit.log.file` | | the file to which logins are appended as JSON lines |
+//! | `audit.log.events` | `login_failure` | which of `login_failure` and `login` it records |
 //! | `auth.required` | | the schemes that count as a login: `digest`, `x509`, `sasl` |
 //! | `auth.digests` | | `user:hash` of all who may log in by `digest`, besides the superuser |
 //! | `http.auth.token` | | the token for metrics and for the details of health checks |
@@ -13,13 +15,20 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use ottla_common::audit::{AuditConfig, AuditKind};
 use ottla_common::config::{ConfigError, Secret, Settings};
 use ottla_common::protected_mode;
 
 use super::mistakes::Mistakes;
 
-pub const KEYS: [&str; 4] =
-    ["auth.required", "auth.digests", "http.auth.token", protected_mode::KEY];
+pub const KEYS: [&str; 6] = [
+    "audit.log.events",
+    "audit.log.file",
+    "auth.required",
+    "auth.digests",
+    "http.auth.token",
+    protected_mode::KEY,
+];
 
 /// The names of `listen`, `tls.listen` and `peer.listen` in `insecure.listeners`.
 pub const CLIENT: &str = "CLIENT";
@@ -32,6 +41,7 @@ const HASH_SIZE: usize = 28;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AccessOptions {
     pub logins: Logins,
+    pub audit: Option<AuditConfig>,
     pub http_token: Option<Secret>,
     /// `None` if the key is not set.
     pub insecure_listeners: Option<Vec<String>>,
@@ -91,13 +101,25 @@ impl AccessOptions {
         if !insecure.iter().flatten().all(|name| names.contains(&name.as_str())) {
             refuse(protected_mode::KEY, "expected a list of CLIENT, TLS, PEER and HTTP");
         }
+        let names = settings.list("audit.log.events", AuditKind::LoginFailure.name());
+        let is_offered =
+            |kind: &AuditKind| [AuditKind::Login, AuditKind::LoginFailure].contains(kind);
+        let events = names.iter().filter_map(|name| AuditKind::from_name(name)).filter(is_offered);
+        let events: Vec<AuditKind> = events.collect();
+        if events.len() != names.len() {
+            refuse("audit.log.events", "expected a list of login_failure and login");
+        } else if is_set("audit.log.events") && !is_set("audit.log.file") {
+            refuse("audit.log.events", "needs audit.log.file");
+        }
         mistakes.check()?;
+        let file = settings.text("audit.log.file", "");
         let token = settings.text("http.auth.token", "");
         Ok(Self {
             logins: Logins {
                 schemes: schemes.into_iter().collect(),
                 digests: digests.into_iter().collect(),
             },
+            audit: (!file.is_empty()).then(|| AuditConfig { file: file.into(), events }),
             http_token: (!token.is_empty()).then(|| Secret::new(token)),
             insecure_listeners: insecure,
         })
@@ -123,6 +145,8 @@ mod tests {
             ("auth.required=sasl", "zookeeper.jaas.file"),
             ("auth.required=true", "a list of"),
             ("auth.digests=broker:hush", "user:hash"),
+            ("audit.log.file=a\naudit.log.events=access", "login_failure"),
+            ("audit.log.events=login", "audit.log.file"),
             ("insecure.listeners=true", "CLIENT"),
         ] {
             let mut settings = Settings::new();

@@ -20,10 +20,11 @@ use ottla_common::types::MemberId;
 use super::mistakes::Mistakes;
 use super::zookeeper::{path, store};
 
-pub const KEYS: [&str; 15] = [
+pub const KEYS: [&str; 16] = [
     "members",
     "peer.listen",
     "peer.key",
+    "peer.key.length.min",
     "peer.auth",
     "peer.tls",
     "peer.tls.crl",
@@ -98,6 +99,8 @@ pub struct EnsembleConfig {
     /// `peer.listen`; by default this member's own address in `members`.
     pub peer_listen: String,
     pub peer_key: PeerKey,
+    /// `peer.key.length.min`.
+    pub peer_key_length_min: u64,
     pub peer_stores: Option<PeerStores>,
     /// `peer.auth=none`.
     pub trusts_all: bool,
@@ -112,6 +115,7 @@ impl Default for EnsembleConfig {
             members: BTreeMap::new(),
             peer_listen: String::new(),
             peer_key: PeerKey::default(),
+            peer_key_length_min: 16,
             peer_stores: None,
             trusts_all: false,
             election_timeout_ms: 300,
@@ -148,6 +152,8 @@ impl EnsembleConfig {
             let number = settings.number(key, default, bounds);
             mistakes.or(number, default)
         };
+        let peer_key_length_min =
+            number("peer.key.length.min", defaults.peer_key_length_min, 0..=1_024);
         let heartbeat_interval_ms =
             number("heartbeat.interval.ms", defaults.heartbeat_interval_ms, 5..=10_000);
         let election_timeout_ms = number(
@@ -162,11 +168,24 @@ impl EnsembleConfig {
             members,
             peer_listen,
             peer_key,
+            peer_key_length_min,
             peer_stores,
             trusts_all,
             election_timeout_ms,
             heartbeat_interval_ms,
             leader_patience_ms,
+        })
+    }
+
+    /// Why the key is too weak, if one is set and is.
+    pub fn key_weakness(&self) -> Option<String> {
+        let (length, length_min) =
+            (self.peer_key.0.chars().count() as u64, self.peer_key_length_min);
+        (1..length_min).contains(&length).then(|| {
+            format!(
+                "peer.key has fewer than {length_min} characters, so it may be guessed. Give all \
+                 members a random one, such as that of \"openssl rand -base64 24\""
+            )
         })
     }
 

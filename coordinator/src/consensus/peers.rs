@@ -33,6 +33,7 @@ use serde::de::DeserializeOwned;
 use tokio::net::TcpListener;
 use tokio_util::task::AbortOnDropHandle;
 
+use self::handshake::OlderMembers;
 use self::link::Link;
 pub use self::security::{PeerSecurity, PeerTls};
 use crate::limits::UNLISTED_PEERS_MAX;
@@ -110,6 +111,7 @@ struct Shared<M, R> {
     unlisted: Mutex<BTreeMap<MemberId, String>>,
     /// The accepted connection of each member.
     incoming: Mutex<HashMap<MemberId, Incoming>>,
+    older_members: OlderMembers,
     refusals: KeyedLogThrottle<String>,
     shutdown: Shutdown,
 }
@@ -143,6 +145,7 @@ impl<M: WireMessage, R: Receiver<M>> Peers<M, R> {
             peers: Mutex::default(),
             unlisted: Mutex::default(),
             incoming: Mutex::default(),
+            older_members: OlderMembers::default(),
             refusals: KeyedLogThrottle::new(REFUSAL_LOG_INTERVAL),
             shutdown: shutdown.clone(),
         });

@@ -73,7 +73,8 @@ pub async fn serve(arrival: Arrival, service: Arc<Service>, shutdown: Shutdown) 
         Err(_) => return tracing::debug!(%peer, "connection closed: no hello"),
     };
     let digest = hello.digest.as_ref().map(|digest| digest.0.as_bytes());
-    let digests = digest.map(|digest| service.digest_identities(digest)).unwrap_or_default();
+    let prove = |digest| service.prove_digest(digest, peer.ip(), must_log_in);
+    let digests = digest.map(prove).unwrap_or_default();
     // Only the first identity is the digest itself; any other is derived from it.
     let is_login = |proved| service.is_login(proved, ConnectionKind::Native);
     let has_logged_in = certificate.iter().chain(digests.first()).any(is_login);

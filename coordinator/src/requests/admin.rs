@@ -78,7 +78,7 @@ impl Service {
         if scheme != "digest" || administrator.proofs > IDENTITIES_MAX {
             return Err(CoordinationError::AuthFailed);
         }
-        let identities = self.digest_identities(credential);
+        let identities = self.prove_digest(credential, administrator.address, false);
         if identities.is_empty() {
             return Err(CoordinationError::AuthFailed);
         }

@@ -9,6 +9,7 @@ use super::sasl::Exchange;
 use super::session_queue::SessionQueue;
 use super::{Service, ServiceOptions};
 use crate::limits::IDENTITIES_MAX;
+use crate::login_log::LoginAttempt;
 use crate::tree::{Identity, acl};
 use crate::watches::{Answer, Closed, ConnectionKind};
 
@@ -47,9 +48,36 @@ impl Service {
         }
     }
 
+    /// The identities that a client proves with `user:password`. Reports the attempt.
+    ///
+    /// As in ZooKeeper, any password proves some identity. So an attempt counts as failed only if
+    /// the client has to log in, or names a configured user.
+    pub(crate) fn prove_digest(
+        &self,
+        credential: &[u8],
+        host: IpAddr,
+        must_log_in: bool,
+    ) -> Vec<Identity> {
+        let identities = self.digest_identities(credential);
+        let ServiceOptions { logins, super_digest, login_log, .. } = &self.options;
+        let digest = identities.first().map(|digest| digest.id.as_str());
+        // Without a colon, the name is the whole credential, which may be a password.
+        let user = digest.map(user_of).filter(|_| credential.contains(&b':'));
+        let attempt = LoginAttempt { host, mechanism: "digest", user };
+        let configured = || logins.digests.iter().chain(super_digest).map(String::as_str);
+        if configured().any(|known| Some(known) == digest) {
+            login_log.succeeded(attempt);
+        } else if configured().any(|known| Some(user_of(known)) == user) {
+            login_log.failed(attempt, "wrong password");
+        } else if must_log_in {
+            login_log.failed(attempt, "the user is not in auth.digests");
+        }
+        identities
+    }
+
     /// The identities that `user:password` proves. A user in `auth.digests` is also known as
     /// `sasl:user`, so that the ACLs of its nodes outlast a change of its password.
-    pub fn digest_identities(&self, credential: &[u8]) -> Vec<Identity> {
+    fn digest_identities(&self, credential: &[u8]) -> Vec<Identity> {
         let Some(digest) = acl::digest_identity(credential) else { return Vec::new() };
         let is_listed = self.options.logins.digests.contains(&digest.id);
         let user = digest.id.split(':').next().filter(|user| is_listed && !user.is_empty());
@@ -58,14 +86,23 @@ impl Service {
     }
 }
 
+/// The user in `user:hash`.
+fn user_of(digest: &str) -> &str {
+    digest.split_once(':').map_or(digest, |(user, _)| user)
+}
+
 impl SessionQueue {
     /// Handles an authentication request.
     pub(super) fn authenticate(&mut self, xid: u64, scheme: &str, credential: &[u8]) {
         let identities = match scheme {
-            "digest" => self.service.digest_identities(credential),
+            "digest" => self.service.prove_digest(credential, self.address, self.must_authenticate),
             // The address is known without proof.
             "ip" => return self.reply(xid, Ok(Answer::Done)),
-            _ => Vec::new(),
+            _ => {
+                let attempt = LoginAttempt { host: self.address, mechanism: scheme, user: None };
+                self.service.options.login_log.failed(attempt, "the scheme is not offered");
+                Vec::new()
+            }
         };
         let is_login = identities.first().map(|proved| self.service.is_login(proved, self.kind));
         if let Some(is_login) = is_login
@@ -98,10 +135,14 @@ impl SessionQueue {
             None => self.refuse(xid),
             Some(exchange) => {
                 let proved = exchange.verify(token, &self.service.options.sasl.users);
-                let proved = proved.inspect_err(|error| {
-                    let session_id = self.session_id();
-                    tracing::info!(session_id = %session_id, %error, "SASL failed");
-                });
+                let user = proved.as_ref().ok().map(|proved| proved.user.as_str());
+                let attempt = LoginAttempt { host: self.address, mechanism: "sasl", user };
+                match &proved {
+                    Ok(_) => self.service.options.login_log.succeeded(attempt),
+                    Err(error) => {
+                        self.service.options.login_log.failed(attempt, &error.to_string())
+                    }
+                }
                 let Ok(proved) = proved else { return self.refuse(xid) };
                 let identity = Identity { scheme: "sasl".to_owned(), id: proved.user };
                 let is_login = self.service.is_login(&identity, self.kind);

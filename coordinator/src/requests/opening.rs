@@ -118,6 +118,7 @@ impl Service {
             connection_epoch,
             connection_id,
             kind: opening.kind,
+            address: opening.address,
             identities,
             outbox,
             queue: RequestQueue::default(),

@@ -8,6 +8,7 @@ use std::fmt;
 use std::fmt::Write as _;
 
 use md5::{Digest, Md5};
+use ottla_common::mac::secrets_equal;
 
 /// The realm of all users. ZooKeeper's clients also take it for the server's name.
 const REALM: &str = "zk-sasl-md5";
@@ -117,7 +118,10 @@ impl Exchange {
         let password = users.get(user);
         let parameters = DigestParameters { exchange: self, cnonce, uri, authzid };
         let secret = parameters.secret(user, password.map_or("", String::as_str));
-        let is_right = is_equal(parameters.digest(&secret, "AUTHENTICATE").as_bytes(), response);
+        let is_right = secrets_equal(
+            parameters.digest(&secret, "AUTHENTICATE").as_bytes(),
+            response.as_bytes(),
+        );
         if !is_right || password.is_none() {
             return Err(Refused("the user or the password is wrong"));
         }
@@ -170,16 +174,6 @@ fn hex(bytes: &[u8]) -> String {
         let _ = write!(hex, "{byte:02x}");
         hex
     })
-}
-
-/// Compares in constant time.
-fn is_equal(expected: &[u8], actual: &str) -> bool {
-    let actual = actual.as_bytes();
-    if expected.len() != actual.len() {
-        return false;
-    }
-    let pairs = expected.iter().zip(actual);
-    pairs.fold(0, |sum, (a, b)| std::hint::black_box(sum | (a ^ b))) == 0
 }
 
 /// Parses the fields of a token: `name=value` or `name="value"`, separated by commas. Each name may

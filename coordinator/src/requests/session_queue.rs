@@ -51,6 +51,7 @@ pub struct SessionQueue {
     pub(super) connection_epoch: u64,
     pub(super) connection_id: ConnectionId,
     pub(super) kind: ConnectionKind,
+    pub(super) address: std::net::IpAddr,
     pub(super) identities: Arc<[Identity]>,
     /// The connection's queue of replies and events. Closing it ends the connection.
     pub(super) outbox: Outbox,

@@ -245,7 +245,7 @@ const WITHOUT_EFFECT: [Group; 15] = [
         names: &["admin.*", "controllerPort", "reconfig.enabled", "serverDetailsProvider"],
     },
     Group {
-        reason: "this server runs no Java and has no audit log, see ottla.log.filter",
+        reason: "this server runs no Java, see ottla.log.filter and ottla.audit.log.file",
         names: &[
             "audit.*",
             "configuration",

@@ -316,3 +316,28 @@ fn kafkas_tools_manage_credentials_acls_and_tokens() {
     tool("kafka-configs.sh --alter --user carol --delete-config SCRAM-SHA-512");
     assert_eq!(tool("kafka-configs.sh --describe --user carol"), "");
 }
+
+#[test]
+fn acls_and_explain_read_a_name_as_the_broker_does() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_server, admin) = dev(dir.path(), "--secure ");
+    done(&mut admin.ottla("users set team:bob --password-stdin"), "secret\n");
+    let bob = admin.of("team:bob", "secret");
+    admin.does("acls add * --operation describe --topic *");
+    admin.does("acls add team:bob --operation create --cluster");
+    assert!(admin.does("acls explain team:bob create topic:orders").starts_with("Allowed"));
+    bob.does("topics create orders");
+    admin.does("acls add team:bob --deny --operation describe --topic orders");
+    assert!(admin.does("acls explain team:bob describe topic:orders").starts_with("Denied"));
+    assert!(!bob.does("topics list").contains("orders"));
+}
+
+#[test]
+fn the_inter_broker_secret_is_replaced_by_a_command() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_server, admin) = dev(dir.path(), "--secure ");
+    let secret = || admin.does("coordinator get /cluster/inter_broker_secret");
+    let before = secret();
+    admin.does("coordinator rotate-secret");
+    assert_ne!(secret(), before);
+}

@@ -15,7 +15,7 @@ use ottla_common::cluster_tree::InterBrokerSecret;
 use ottla_common::config::Settings;
 use ottla_common::coordination::client::{Client, ClientConfig};
 use ottla_common::coordination::protocol::{
-    CoordinationError, CreateMode, DigestCredential, Request, Response, permission,
+    Acl, CoordinationError, CreateMode, DigestCredential, Op, Request, Response, permission,
 };
 use ottla_common::protected_mode::MARKER_FILE;
 use ottla_common::shutdown::Shutdown;
@@ -114,6 +114,13 @@ async fn a_broker_with_an_identity_protects_the_open_nodes_of_an_earlier_build()
         let options = format!("{LOGIN}\ncoordinator.set.acl=false");
         broker(&data, &server, &options).await.unwrap().stop().await;
         assert!(stranger.get(InterBrokerSecret::PATH).await.is_ok());
+        // While the tree is open, anyone can give a node an ACL that does not name `world`.
+        for path in [InterBrokerSecret::PATH, "/config/users", "/brokers/ids"] {
+            let (scheme, id) = ("ip".to_owned(), "127.0.0.0/8".to_owned());
+            let acl = vec![Acl { permissions: permission::ALL, scheme, id }];
+            let op = Op::SetAcl { path: path.to_owned(), acl, version: None };
+            stranger.request(Request::Write(op)).await.unwrap();
+        }
 
         let running = broker(&data, &server, LOGIN).await.unwrap();
         admin(&running).await.create_topic(&NewTopic::new("new", 2, 1)).await.unwrap();

@@ -163,3 +163,14 @@ async fn acls_are_written_back_to_a_coordinator_that_has_lost_them() {
     let repaired = images.wait_until(TIMEOUT, |image| image.history.value.repairs == 1).await;
     assert_eq!(repaired.unwrap().acls, before.acls);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deny_that_can_never_apply_is_refused_and_such_an_allow_is_stored() {
+    let mut guarded = Guarded::start(1, &[("super.users", "User:ANONYMOUS")]).await;
+    let mut request = creation(&["!Read Topic *+", "!Read Topic t", "Read Topic *+"]);
+    request.creations[1].principal = "team:bob".into();
+    let results = guarded.call(3, &request).await.results;
+    // 42 is INVALID_REQUEST.
+    assert_eq!(results.iter().map(|result| result.error_code).collect::<Vec<_>>(), [42, 42, 0]);
+    assert!(results[1].error_message.as_deref().unwrap().contains("User:team:bob"));
+}

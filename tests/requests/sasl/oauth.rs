@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use ottla_common::config::Settings;
 use ottla_common::tls::{Acceptor, AcceptorOptions, Store, Stream};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
@@ -54,15 +55,18 @@ async fn serve_keys(listener: TcpListener, tls: Option<Acceptor>) {
         });
         let mut head = String::new();
         while !head.ends_with("\r\n\r\n") && stream.read_line(&mut head).await.unwrap() > 0 {}
-        assert!(head.starts_with("GET /keys "), "{head}");
-        let response = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{KEYS}", KEYS.len());
+        let response = match head.split(' ').nth(1).unwrap() {
+            "/keys" => "HTTP/1.1 302 Found\r\nlocation: /moved\r\ncontent-length: 0\r\n\r\n".into(),
+            "/moved" => format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{KEYS}", KEYS.len()),
+            other => panic!("{other}"),
+        };
         stream.write_all(response.as_bytes()).await.unwrap();
         stream.flush().await.unwrap();
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_keys_come_over_http_or_https() {
+async fn the_keys_come_over_http_or_https_after_a_redirect() {
     let store = Store::file(Path::new(CERTIFICATES).join("broker.pem"));
     let acceptor = Acceptor::new(&AcceptorOptions::new(store)).unwrap();
     for (scheme, tls) in [("http", None), ("https", Some(acceptor))] {
@@ -91,5 +95,27 @@ async fn cve_2026_33557_no_keys_no_start_and_only_current_keys_count() {
     std::fs::write(&path, KEYS).unwrap();
     let refreshed = async { while !logs_in(&brokers).await {} };
     tokio::time::timeout(Duration::from_secs(20), refreshed).await.unwrap();
+    brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn our_client_logs_in_until_the_provider_withdraws_its_last_key() {
+    let dir = tempfile::tempdir().unwrap();
+    let (keys, token) = (dir.path().join("keys.json"), dir.path().join("token"));
+    std::fs::write(&keys, KEYS).unwrap();
+    std::fs::write(&token, format!("{}\r\n", TOKENS.lines().next().unwrap())).unwrap();
+    let brokers = start_with_keys(&format!("file:{}", keys.display())).await.unwrap();
+    let mut properties = Settings::new();
+    let url = format!("sasl.oauthbearer.token.endpoint.url=file:{}", token.display());
+    properties.add_properties("client", &format!("sasl.mechanism=OAUTHBEARER\n{url}")).unwrap();
+    let bearer = SaslLogin::from_properties(&properties).unwrap();
+    let connection = connect(&brokers, 1, bearer.clone()).await.unwrap();
+    connection.send(&all_topics()).await.unwrap();
+
+    std::fs::write(&keys, r#"{"keys":[]}"#).unwrap();
+    until_closed(&connection).await;
+    let error = connect(&brokers, 1, bearer).await.unwrap_err().to_string();
+    assert!(error.contains("refuses the token"), "{error}");
+    assert_eq!(brokers.broker(1).parts().metrics.failed_logins.get(), 1);
     brokers.stop().await;
 }

@@ -70,14 +70,39 @@ async fn a_token_that_runs_out_closes_its_connections_and_is_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_outlives_the_credential_of_its_owner_as_in_kafka() {
+async fn a_deleted_user_loses_its_tokens_and_its_place_among_renewers() {
     let brokers = start(1, &[]).await;
     let owner = connect(&brokers, 1, login(SCRAM, "admin", "admin")).await.unwrap();
     let token = owner.send(&Create::default()).await.unwrap();
-    let admin = &brokers.broker(1).parts().admin;
-    admin.alter_scram_credential("admin", ScramMechanism::Sha512, None).await.unwrap();
-    until_closed(&owner).await;
-    connect(&brokers, 1, token_login(&token, ScramMechanism::Sha512)).await.unwrap();
+    let as_token = token_login(&token, ScramMechanism::Sha512);
+    let holder = connect(&brokers, 1, as_token.clone()).await.unwrap();
+    let (principal_type, principal_name) = ("User".into(), "admin".into());
+    let renewers = vec![CreatableRenewers { principal_type, principal_name, ..Default::default() }];
+    let alice = as_user(&brokers, "alice").await;
+    let other = alice.send(&Create { renewers, ..Default::default() }).await.unwrap();
+
+    let parts = brokers.broker(1).parts();
+    parts.admin.alter_scram_credential("admin", ScramMechanism::Sha512, None).await.unwrap();
+    until_closed(&holder).await;
+    connect(&brokers, 1, as_token).await.unwrap_err();
+    let tokens = parts.image.load().delegation_tokens.clone();
+    assert_eq!(tokens.len(), 1);
+    assert!(tokens.get(other.token_id.as_str()).unwrap().value.renewers.is_empty());
+    brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_administrator_can_expire_any_token() {
+    let authorizer = ("authorizer.class.name", "kafka.security.authorizer.AclAuthorizer");
+    let brokers = start(1, &[authorizer, ("super.users", "User:bob")]).await;
+    let token = as_user(&brokers, "alice").await.send(&Create::default()).await.unwrap();
+    let expire = Expire { hmac: token.hmac, expiry_time_period_ms: -1, ..Default::default() };
+    for (user, error) in
+        [("eve", ErrorCode::DelegationTokenOwnerMismatch), ("bob", ErrorCode::None)]
+    {
+        let response = as_user(&brokers, user).await.send(&expire).await.unwrap();
+        assert_eq!(response.error_code, error.code(), "{user}");
+    }
     brokers.stop().await;
 }
 

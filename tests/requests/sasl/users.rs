@@ -91,6 +91,23 @@ async fn a_user_logs_in_at_every_broker_until_it_is_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_user_that_is_created_again_does_not_revive_its_connections() {
+    let brokers = start(1, &[]).await;
+    let admin = as_user(&brokers, "alice").await;
+    let create = async || alter(&admin, setting(vec![upsertion("u", "p")])).await;
+    let user = async || connect(&brokers, 1, login(SaslMechanism::Scram(SHA_256), "u", "p")).await;
+    assert_eq!(create().await, [ErrorCode::None]);
+    let (busy, idle) = (user().await.unwrap(), user().await.unwrap());
+    assert_eq!(alter(&admin, deleting("u")).await, [ErrorCode::None]);
+    // Even the salt is the same again.
+    assert_eq!(create().await, [ErrorCode::None]);
+    busy.send(&all_topics()).await.unwrap_err();
+    until_closed(&idle).await;
+    user().await.unwrap().send(&all_topics()).await.unwrap();
+    brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn invalid_credentials_are_refused_user_by_user() {
     let brokers = start(1, &[]).await;
     let valid = upsertion("valid", "p");

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use ottla_common::acl::ResourcePattern;
 use ottla_common::cluster_tree::{
     BrokerRegistration, ClusterId, ConfigKind, ConfigOverrides, ControllerEpoch,
-    ControllerRegistration, DelegationToken, DeletedTopic, FinalizedFeatures, InvalidValue,
-    LogReport, PartitionState, ProducerIdBlock, QuotaEntity, RESTORED_PATH, ResourceAcls,
-    TopicAssignment, TreeHistory, TreePath,
+    ControllerRegistration, DelegationToken, DeletedTopic, FinalizedFeatures, InterBrokerSecret,
+    InvalidValue, LogReport, PartitionState, ProducerIdBlock, QuotaEntity, RESTORED_PATH,
+    ResourceAcls, TopicAssignment, TreeHistory, TreePath,
 };
 use ottla_common::coordination::protocol::{Change, ChangeKind, SnapshotNode, Stat};
 use ottla_common::types::{BrokerId, TopicId, Zxid};
@@ -104,6 +104,9 @@ impl ImageBuilder {
         match path {
             TreePath::ClusterId => {
                 self.image.cluster_id = Some(ClusterId::decode(data)?.id.into());
+            }
+            TreePath::InterBrokerSecret => {
+                self.image.inter_broker_secret = Some(InterBrokerSecret::decode(data)?);
             }
             TreePath::Controller => {
                 self.image.controller = Some(ControllerRegistration::decode(data)?.broker_id);

@@ -7,14 +7,13 @@
 
 pub use ottla_common::acl::AclOperation as Operation;
 use ottla_common::acl::{Access, CLUSTER_NAME, Requester, ResourceType, Verdict, WILDCARD};
-use ottla_common::clock::wall_time_ms;
+use ottla_common::audit::{AuditKind, shortened};
 use ottla_groups::decision::TopicViewer;
-use ottla_metadata::limits::AUDITED_NAME_LENGTH_MAX;
 use ottla_protocol::ErrorCode;
 use serde_json::{Value, json};
 
 use super::context::Context;
-use crate::security::audit::{AuditEvent, AuditKind};
+use crate::security::audit::AuditEvent;
 use crate::security::authorizer::Authorizer;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -130,7 +129,7 @@ impl Context {
         details: impl FnOnce() -> Value,
     ) {
         if let Some(log) = &self.parts.audit {
-            log.record(&self.event(AuditKind::Change, resource.access(operation), details()));
+            log.record(AuditKind::Change, || self.event(resource.access(operation), details()));
         }
     }
 
@@ -150,25 +149,23 @@ impl Context {
         authorizer.policy().decide(&self.image.acls, self.requester(), access)
     }
 
-    /// Logs the verdict, and counts and audits a denial. Returns whether the verdict allows.
+    /// Logs and audits the verdict, and counts a denial. Returns whether the verdict allows.
     fn report(&self, authorizer: &Authorizer, access: Access<'_>, verdict: Verdict<'_>) -> bool {
         authorizer.log(self.header.api_key, self.requester(), access, verdict);
-        if verdict.is_allowed() {
-            return true;
+        let is_allowed = verdict.is_allowed();
+        if !is_allowed {
+            self.parts.metrics.authorization_denials.add(1);
         }
-        self.parts.metrics.authorization_denials.add(1);
         if let Some(log) = &self.parts.audit {
-            let details = json!({"rule": verdict.to_string()});
-            log.record(&self.event(AuditKind::Denial, access, details));
+            let kind = if is_allowed { AuditKind::Access } else { AuditKind::Denial };
+            log.record(kind, || self.event(access, json!({"rule": verdict.to_string()})));
         }
-        false
+        is_allowed
     }
 
-    fn event<'a>(&'a self, event: AuditKind, access: Access<'a>, details: Value) -> AuditEvent<'a> {
+    fn event<'a>(&'a self, access: Access<'a>, details: Value) -> AuditEvent<'a> {
         let Requester { principal, host } = self.requester();
         AuditEvent {
-            time_ms: wall_time_ms(),
-            event,
             broker: self.parts.broker_id.0,
             principal: principal.to_string(),
             host,
@@ -181,10 +178,4 @@ impl Context {
             details,
         }
     }
-}
-
-/// A request can repeat its client ID in thousands of denials, and name anything as a resource.
-fn shortened(text: &str) -> &str {
-    let end = text.char_indices().nth(AUDITED_NAME_LENGTH_MAX);
-    end.and_then(|(end, _)| text.get(..end)).unwrap_or(text)
 }

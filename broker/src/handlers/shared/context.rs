@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_common::audit::AuditLog;
 use ottla_common::clock::Clock;
 use ottla_common::cluster_tree::Endpoint;
 use ottla_common::problems::Problems;
@@ -19,7 +20,6 @@ use ottla_protocol::request::RequestHeader;
 use ottla_protocol::response::{ApiResponse, encode_with_errors};
 
 use super::charging::Charge;
-use super::login::Logins;
 use crate::controller::admin::{AdminError, ClusterAdmin};
 use crate::controller::internal_topics::InternalTopic;
 use crate::controller::producer_ids::ProducerIds;
@@ -30,10 +30,9 @@ use crate::quotas::Quotas;
 use crate::replication::fetch_sessions::{FetchSessions, SessionLimits};
 use crate::replication::peer_images::PeerImages;
 use crate::replication::replica_manager::ReplicaManager;
-use crate::security::audit::AuditLog;
 use crate::security::authenticator::Authenticator;
 use crate::security::authorizer::Authorizer;
-use crate::security::inter_broker::Secret;
+use crate::security::sessions::Logins;
 use crate::telemetry::ClientTelemetry;
 use crate::transactions::Transactions;
 use crate::transactions::marker_sender::LocalMarkers;
@@ -60,8 +59,6 @@ pub struct Parts {
     pub verifier: Arc<Verifier>,
     /// What WriteTxnMarkers writes to.
     pub transaction_markers: LocalMarkers,
-    /// The secret with which brokers authenticate each other.
-    pub secret: Secret,
     pub logins: Logins,
     /// Waits until the other brokers' images include a change.
     pub peer_images: PeerImages,
@@ -82,7 +79,7 @@ pub struct Services {
     pub groups: Groups,
     pub transactions: Transactions,
     pub verifier: Arc<Verifier>,
-    pub secret: Secret,
+    pub audit: Option<AuditLog>,
     pub peer_images: PeerImages,
     pub quotas: Arc<Quotas>,
     pub problems: Problems,
@@ -96,7 +93,7 @@ impl Parts {
         services: Services,
     ) -> Self {
         let config = dynamic.started_with().clone();
-        let Services { admin, producer_ids, groups, transactions, verifier, secret, .. } = services;
+        let Services { admin, producer_ids, groups, transactions, verifier, audit, .. } = services;
         let transaction_markers =
             LocalMarkers { groups: groups.clone(), replicas: replicas.clone() };
         let slots = config.network.max_incremental_fetch_session_cache_slots;
@@ -106,12 +103,16 @@ impl Parts {
         };
         let telemetry_size_max = config.network.telemetry_max_bytes;
         let telemetry_size_max = usize::try_from(telemetry_size_max).unwrap_or(usize::MAX);
+        // The same in every image, also after the secret was replaced.
+        let salt_key = image.load().inter_broker_secret.as_ref().map(|it| it.salt_key().to_vec());
+        let authenticator = Authenticator::new(&config.sasl, salt_key.unwrap_or_default());
+        let metrics = Arc::new(Metrics::default());
         Self {
             broker_id: config.broker_id,
-            logins: Logins::new(Authenticator::new(&config.sasl, &secret)),
+            logins: Logins::new(authenticator, config.broker_id, metrics.clone(), audit.clone()),
             quotas: services.quotas,
             authorizer: Authorizer::new(&config.authorization),
-            audit: None,
+            audit,
             config,
             dynamic,
             image,
@@ -123,9 +124,8 @@ impl Parts {
             transactions,
             verifier,
             transaction_markers,
-            secret,
             peer_images: services.peer_images,
-            metrics: Arc::default(),
+            metrics,
             problems: services.problems,
             telemetry: ClientTelemetry::new(Clock::system(), telemetry_size_max),
         }

@@ -21,11 +21,16 @@ pub fn admit(context: &Context) -> Result<TokenKey, ErrorCode> {
     TokenKey::of(&context.parts.config.sasl.tokens).ok_or(ErrorCode::DelegationTokenAuthDisabled)
 }
 
-/// The token with this HMAC, if the client may renew or expire it.
-pub fn managed(context: &Context, hmac: &[u8]) -> Result<Arc<DelegationToken>, ErrorCode> {
+/// The token with this HMAC, if the client is its owner, requester or renewer, or else
+/// `is_administrator`.
+pub fn managed(
+    context: &Context,
+    hmac: &[u8],
+    is_administrator: bool,
+) -> Result<Arc<DelegationToken>, ErrorCode> {
     let token = admit(context)?.find(&context.image, hmac);
     let token = token.ok_or(ErrorCode::DelegationTokenNotFound)?;
-    if !token.is_managed_by(&context.connection.identity().principal) {
+    if !is_administrator && !token.is_managed_by(&context.connection.identity().principal) {
         return Err(ErrorCode::DelegationTokenOwnerMismatch);
     }
     Ok(token)

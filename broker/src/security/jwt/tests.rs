@@ -1,5 +1,5 @@
-//! Tokens of a provider with a fresh EC key. The RSA tokens beside this file were signed by OpenSSL
-//! with a key that was then thrown away.
+//! Tokens of a provider with a fresh EC key. The tokens beside this file were signed by OpenSSL
+//! with keys that were then thrown away.
 
 use ring::hmac;
 use ring::rand::SystemRandom;
@@ -71,9 +71,11 @@ fn every_algorithm_verifies_its_own_signatures_only() {
     let p384 = Provider::new(&signature::ECDSA_P384_SHA384_FIXED_SIGNING, "P-384");
     let p256 = Provider::p256();
     let rsa = include_str!("rsa_tokens.txt").lines().map(|token| (&keys, token.to_owned()));
+    let others = KeySet::parse(include_bytes!("curve_keys.json")).unwrap();
+    let curves = include_str!("curve_tokens.txt").lines().map(|token| (&others, token.to_owned()));
     let ec =
         [(&p256, "ES256"), (&p384, "ES384")].map(|(it, alg)| (&it.keys, it.token(alg, &claims())));
-    for (keys, token) in rsa.chain(ec) {
+    for (keys, token) in rsa.chain(curves).chain(ec) {
         let login = keys.verify(&token, &config(), NOW_MS).unwrap();
         assert_eq!(login.principal, Principal::user("alice"));
         let changed = token.replacen('.', ".e30", 1);

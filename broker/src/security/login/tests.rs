@@ -9,7 +9,6 @@ use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::image::Guarded;
 
 use super::super::authenticator::Authenticator;
-use super::super::inter_broker::Secret;
 use super::*;
 
 fn authenticator(lifetime_ms: &str) -> Authenticator {
@@ -22,7 +21,7 @@ fn authenticator(lifetime_ms: &str) -> Authenticator {
         ("listener.name.sasl_plaintext.plain.sasl.jaas.config", &jaas),
         ("connections.max.reauth.ms", lifetime_ms),
     ]);
-    Authenticator::new(&config.unwrap().sasl, &Secret::new([1; 32]))
+    Authenticator::new(&config.unwrap().sasl, vec![1; 32])
 }
 
 fn at(monotonic_ms: u64) -> Moment {
@@ -73,7 +72,8 @@ fn a_session_without_a_lifetime_stays_and_cannot_be_renewed() {
     let (authenticator, mut session) = (authenticator("0"), LoginSession::new(0));
     assert_eq!(log_in(&mut session, &authenticator, "a", 0), Some(0));
     assert_eq!(log_in(&mut session, &authenticator, "a", 5000), None);
-    assert_eq!(session.review(&MetadataImage::default(), at(u64::MAX)), None);
+    let listener = authenticator.listener("SASL_PLAINTEXT").unwrap();
+    assert_eq!(session.review(listener, &MetadataImage::default(), at(u64::MAX)), None);
     assert!(session.is_open(|| u64::MAX));
 }
 
@@ -82,19 +82,30 @@ fn a_stranger_may_ask_for_versions_once_and_cannot_stay() {
     let (mut session, image) = (LoginSession::new(0), MetadataImage::default());
     assert!(session.ask_versions(false) && session.ask_versions(true));
     assert!(!session.ask_versions(true));
-    assert_eq!(session.review(&image, at(29_999)), None);
-    assert_eq!(session.review(&image, at(30_000)).unwrap(), "no login within 30 s");
+    let authenticator = authenticator("0");
+    let listener = authenticator.listener("SASL_PLAINTEXT").unwrap();
+    assert_eq!(session.review(listener, &image, at(29_999)), None);
+    assert_eq!(session.review(listener, &image, at(30_000)).unwrap(), "no login within 30 s");
 }
 
 #[test]
-fn the_challenge_for_an_unknown_user_is_stable_and_looks_like_a_real_one() {
+fn decoys_look_like_the_usual_credentials_and_stay_when_a_user_is_added() {
     let (mechanism, mut image) = (ScramMechanism::Sha256, MetadataImage::default());
+    let decoys = |image: &MetadataImage| -> Vec<ScramCredential> {
+        let accounts = authenticator("0").accounts;
+        (0..100).map(|n| accounts.user(image, mechanism, &format!("u{n}")).credential).collect()
+    };
+    let before = decoys(&image);
     let real = ScramCredential::from_salted_password(mechanism, &[1; 32], vec![b'x'; 26], 5000);
     let value = Arc::new(BTreeMap::from([(mechanism.name().to_owned(), real.encode())]));
     image.other_configs.insert((ConfigKind::Users, "a".into()), Guarded { value, node_version: 0 });
-    let decoy = |name| authenticator("0").accounts.user(&image, mechanism, name).credential;
-    assert_eq!((decoy("b").iterations, decoy("b").salt.len()), (5000, 26));
-    assert!(decoy("b").salt.iter().all(u8::is_ascii_alphanumeric));
-    assert_eq!(decoy("b"), decoy("b"));
-    assert_ne!(decoy("b").salt, decoy("c").salt);
+    assert_eq!(decoys(&image), before);
+    assert_ne!(before[0].salt, before[1].salt);
+    let has = |length, is_text, iterations| {
+        before.iter().any(|decoy| {
+            let shape = (decoy.salt.len(), decoy.salt.iter().all(u8::is_ascii_alphanumeric));
+            shape == (length, is_text) && decoy.iterations == iterations
+        })
+    };
+    assert!(has(24, false, 8192) && has(25, true, 4096) && has(26, true, 4096));
 }

@@ -11,8 +11,9 @@ use ottla_protocol::messages::sasl_authenticate::{
 use ottla_protocol::messages::sasl_handshake::SaslHandshakeRequest;
 use ottla_protocol::request::ApiRequest;
 use tokio::sync::{Mutex, MutexGuard, Semaphore};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
+use super::super::bearer::BearerSource;
 use super::super::sasl::{SaslLogin, SaslMechanism};
 use super::super::transport::Shared;
 use super::{ClientError, Inner};
@@ -24,6 +25,9 @@ const RENEWAL_PERCENT: u64 = 80;
 
 /// Brokers refuse to re-authenticate a connection more often.
 const RENEWAL_INTERVAL_MIN: Duration = Duration::from_secs(1);
+
+/// Shorter than the default timeout for connecting, so that the error names the provider.
+const TOKEN_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// A session that has a lifetime.
 pub(super) struct Session {
@@ -74,14 +78,16 @@ impl Inner {
     async fn log_in(&self, login: &SaslLogin) -> Result<Option<Instant>, ClientError> {
         self.handshake(login).await?;
         let began = Instant::now();
-        let last = match login.mechanism {
+        let last = match &login.mechanism {
             SaslMechanism::Plain => {
                 let message = format!("\0{}\0{}", login.user, login.password.expose());
                 self.authenticate(login, message).await?
             }
             SaslMechanism::Scram(scram) | SaslMechanism::Token(scram) => {
-                self.scram(login, scram).await?
+                self.scram(login, *scram).await?
             }
+            // Boxed, since the state of an HTTP request is large.
+            SaslMechanism::OauthBearer(source) => Box::pin(self.bearer(login, source)).await?,
         };
         let lifetime_ms = u64::try_from(last.session_lifetime_ms).ok().filter(|ms| *ms > 0);
         let usable = lifetime_ms.map(|ms| Duration::from_millis(ms / 100 * RENEWAL_PERCENT));
@@ -110,11 +116,7 @@ impl Inner {
         login: &SaslLogin,
         mechanism: ScramMechanism,
     ) -> Result<SaslAuthenticateResponse, ClientError> {
-        let failed = |error: &dyn std::fmt::Display| ClientError::Refused {
-            subject: self.subject(login),
-            code: ErrorCode::SaslAuthenticationFailed,
-            message: Some(error.to_string()),
-        };
+        let failed = |error: &dyn std::fmt::Display| self.failure(login, error.to_string());
         let is_token = matches!(login.mechanism, SaslMechanism::Token(_));
         let nonce = random_nonce().map_err(|error| failed(&error))?;
         let client = ScramClient::new(mechanism, &login.user, is_token, nonce);
@@ -124,6 +126,30 @@ impl Inner {
         let last = self.authenticate(login, proof.message.clone()).await?;
         proof.verify(&last.auth_bytes).map_err(|error| failed(&error))?;
         Ok(last)
+    }
+
+    async fn bearer(
+        &self,
+        login: &SaslLogin,
+        source: &BearerSource,
+    ) -> Result<SaslAuthenticateResponse, ClientError> {
+        let message = timeout(TOKEN_TIMEOUT, source.message(&login.user, &login.password)).await;
+        let message = message.unwrap_or_else(|_| Err("the provider sent no token in time".into()));
+        let message = message.map_err(|reason| self.failure(login, reason))?;
+        let response = self.authenticate(login, message).await?;
+        if response.auth_bytes.is_empty() {
+            return Ok(response);
+        }
+        source.forget().await;
+        // The refusal comes as a challenge, which the client has to acknowledge (RFC 7628).
+        let _ = self.authenticate(login, "\x01".to_owned()).await;
+        let reason = "the broker refuses the token; its log names the reason";
+        Err(self.failure(login, reason.to_owned()))
+    }
+
+    fn failure(&self, login: &SaslLogin, reason: String) -> ClientError {
+        let (subject, code) = (self.subject(login), ErrorCode::SaslAuthenticationFailed);
+        ClientError::Refused { subject, code, message: Some(reason) }
     }
 
     async fn authenticate(
@@ -150,6 +176,7 @@ impl Inner {
 
     fn subject(&self, login: &SaslLogin) -> String {
         let SaslLogin { mechanism, user, .. } = login;
-        format!("cannot log in to {} as {user:?} with {}", self.shared.address, mechanism.name())
+        let user = if user.is_empty() { String::new() } else { format!(" as {user:?}") };
+        format!("cannot log in to {}{user} with {}", self.shared.address, mechanism.name())
     }
 }

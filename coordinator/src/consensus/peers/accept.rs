@@ -16,6 +16,7 @@ use tokio::sync::Notify;
 use super::handshake::{self, Dialler, HandshakeError, Side};
 use super::{Incoming, Receiver, Shared, WireMessage};
 use crate::limits::{PEER_FRAME_SIZE_MAX, PEER_HANDSHAKE_DEADLINE_MS, PEER_HANDSHAKES_MAX};
+use crate::login_log::LoginAttempt;
 
 /// How many bytes are read from a socket at a time.
 const READ_SIZE: usize = 64 * 1024;
@@ -118,20 +119,29 @@ async fn greet<M: WireMessage, R: Receiver<M>>(
             Some(tls) => tls.acceptor.accept(socket).await?,
             None => Stream::Plain(socket),
         };
-        let dialler = handshake::accept(&mut stream, &side, |id| shared.address_of(id)).await?;
-        Ok((stream, dialler))
+        let address_of = |id| shared.address_of(id);
+        let dialler =
+            handshake::accept(&mut stream, &side, &shared.older_members, address_of).await?;
+        Ok::<_, HandshakeError>((stream, dialler))
     };
     let greeted = tokio::select! {
         greeted = tokio::time::timeout(deadline, greeted) => greeted,
         () = shared.shutdown.stopped() => return None,
     };
+    let login_log = &shared.options.security.login_log;
+    let attempt = LoginAttempt { host: peer.ip(), mechanism: "peer", user: None };
     match greeted {
-        Ok(Ok(greeted)) => Some(greeted),
+        Ok(Ok((stream, dialler))) => {
+            let member = format!("member {}", dialler.member_id);
+            login_log.succeeded(LoginAttempt { user: Some(&member), ..attempt });
+            Some((stream, dialler))
+        }
         Ok(Err(error @ (HandshakeError::Codec(CodecError::Io(_)) | HandshakeError::NotAPeer))) => {
             tracing::debug!(%peer, %error, "no handshake with a member");
             None
         }
         Ok(Err(error)) => {
+            login_log.count_failure(attempt, &error.to_string());
             let refusal = format!("{}: {error}", peer.ip());
             if let Some(refusals) = shared.refusals.count(refusal) {
                 tracing::warn!(%peer, %error, refusals, "refused a member's connection");

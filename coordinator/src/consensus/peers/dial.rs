@@ -12,7 +12,7 @@ use rustix::net::sockopt;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 
-use super::handshake::{self, HandshakeError, Side};
+use super::handshake::{self, HandshakeError, ProofOrder, Side};
 use super::link::Link;
 use super::{Receiver, Shared, WireMessage};
 use crate::limits::{PEER_HANDSHAKE_DEADLINE_MS, PEER_SILENCE_MAX_MS};
@@ -38,7 +38,9 @@ where
         let shutdown = owner.shutdown.clone();
         let attempt = async {
             match connect(&owner, to, &address).await {
-                Ok(stream) => {
+                Ok((stream, order)) => {
+                    let _older =
+                        (order == ProofOrder::AcceptorFirst).then(|| owner.older_members.add());
                     tracing::debug!(member_id = %to, address, "connected to a member");
                     converse(&owner, to, stream).await;
                     true
@@ -71,7 +73,7 @@ async fn connect<M: WireMessage, R: Receiver<M>>(
     shared: &Shared<M, R>,
     to: MemberId,
     address: &str,
-) -> Result<Stream, HandshakeError> {
+) -> Result<(Stream, ProofOrder), HandshakeError> {
     let side = Side {
         member_id: shared.options.member_id,
         key: &shared.options.key,
@@ -84,8 +86,8 @@ async fn connect<M: WireMessage, R: Receiver<M>>(
             Some(tls) => tls.connector.connect(host_of(address), socket).await?,
             None => Stream::Plain(socket),
         };
-        handshake::dial(&mut stream, &side, to).await?;
-        Ok(stream)
+        let order = handshake::dial(&mut stream, &side, to).await?;
+        Ok((stream, order))
     };
     let deadline = Duration::from_millis(PEER_HANDSHAKE_DEADLINE_MS);
     let connected = tokio::time::timeout(deadline, connecting).await;

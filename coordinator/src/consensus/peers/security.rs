@@ -5,12 +5,14 @@ use ottla_common::protected_mode::PeerGuard;
 use ottla_common::tls::{Acceptor, AcceptorOptions, ClientAuth, Connector, ReloadChecks, TlsError};
 
 use crate::config::members::PeerStores;
+use crate::login_log::LoginLog;
 
 /// The default is plaintext, for everyone who knows the key.
 #[derive(Clone, Debug, Default)]
 pub struct PeerSecurity {
     pub tls: Option<PeerTls>,
     pub guard: PeerGuard,
+    pub login_log: LoginLog,
 }
 
 #[derive(Clone, Debug)]

@@ -27,6 +27,8 @@ pub struct Exposition {
     flushes: Durations,
     snapshots: Durations,
     leader_changes: u64,
+    failed_logins: u64,
+    dropped_audit_lines: u64,
     disk_free_bytes: Option<u64>,
     certificate_expiry_s: Option<i64>,
     requests: Vec<(RequestKind, Durations)>,
@@ -45,6 +47,8 @@ impl Exposition {
             flushes: metrics.flushes.get(),
             snapshots: metrics.snapshots.get(),
             leader_changes: metrics.leader_changes.get(),
+            failed_logins: service.options().login_log.failures(),
+            dropped_audit_lines: service.options().login_log.dropped_lines(),
             disk_free_bytes: disk.free_bytes(),
             certificate_expiry_s: metrics.certificates.expiry_s(),
             requests: requests.into(),
@@ -125,10 +129,14 @@ impl Collector for Exposition {
         for (name, help, value) in self.gauges().into_iter().chain(optional) {
             encoder.encode_descriptor(name, help, None, MetricType::Gauge)?.encode_gauge(&value)?;
         }
-        let counter = MetricType::Counter;
-        let (name, help) = ("leader_changes", "How often this member learnt of a leader");
-        let mut changes = encoder.encode_descriptor(name, help, None, counter)?;
-        changes.encode_counter::<NoLabelSet, _, u64>(&self.leader_changes, None)?;
+        for (name, help, count) in [
+            ("leader_changes", "How often this member learnt of a leader", self.leader_changes),
+            ("failed_logins", "Failed logins of clients and members", self.failed_logins),
+            ("dropped_audit_lines", "Lines missing from the audit log", self.dropped_audit_lines),
+        ] {
+            let mut counter = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
+            counter.encode_counter::<NoLabelSet, _, u64>(&count, None)?;
+        }
         let (name, help) = ("build", "The version");
         let mut build = encoder.encode_descriptor(name, help, None, MetricType::Info)?;
         build.encode_info(&[("version", self.status.build_version.as_str())])?;

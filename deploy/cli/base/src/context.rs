@@ -173,6 +173,9 @@ pub async fn connect(
     bootstrap_servers: &[String],
     options: ClusterOptions,
 ) -> anyhow::Result<Cluster> {
+    if let Some(exposure) = options.client.security.exposure(bootstrap_servers) {
+        eprintln!("Warning: {exposure}");
+    }
     let has_login = options.client.security.sasl.is_some();
     Cluster::connect(bootstrap_servers, options).await.map_err(|error| match error {
         ClientError::NoBootstrapServer { reason } => anyhow::anyhow!(

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use ottla_client::cluster::ClusterOptions;
 use ottla_common::config::{Settings, Source, providers};
-use ottla_common::kafka_client::ClientSecurity;
+use ottla_common::kafka_client::{ClientSecurity, SASL_KEYS};
 use ottla_common::tls::properties::{OTHER_KEYS, STORE_KEYS};
 
 use crate::output::misuse;
@@ -21,10 +21,6 @@ const CLIENT_KEYS: [&str; 8] = [
     "security.protocol",
     "socket.connection.setup.timeout.ms",
 ];
-
-/// The properties of a client with SASL.
-const SASL_KEYS: [&str; 5] =
-    ["sasl.jaas.config", "sasl.mechanism", "sasl.mechanisms", "sasl.password", "sasl.username"];
 
 /// The keys that `ottla coordinator` reads, from the same file.
 const COORDINATOR_PREFIX: &str = "coordinator.";

@@ -6,12 +6,11 @@ pub mod selection;
 use clap::{Args, Subcommand};
 use ottla_common::acl::{
     AclBinding, AclEntry, AclFilter, HostPattern, PatternFilter, PatternType, Permission,
-    ResourcePattern, ResourceType, WILDCARD,
+    ResourcePattern,
 };
 use ottla_common::principal::Principal;
 
 use self::selection::{OperationArguments, ResourceArguments};
-use super::users::principal;
 use crate::context::Context;
 use crate::output::{Output, confirm, count_of, misuse};
 
@@ -20,8 +19,7 @@ pub enum AclsCommand {
     /// List ACLs. With a resource, lists all that apply to it, including prefixes and *.
     List {
         /// Only the ACLs that name this user: alice, or User:alice.
-        #[arg(value_parser = principal)]
-        user: Option<Principal>,
+        user: Option<String>,
         #[command(flatten)]
         resources: ResourceArguments,
     },
@@ -43,8 +41,7 @@ pub enum AclsCommand {
 #[derive(Args, Debug)]
 pub struct RuleArguments {
     /// The user: alice, User:alice, or * for everyone.
-    #[arg(value_parser = principal)]
-    user: Principal,
+    user: String,
     #[command(flatten)]
     resources: ResourceArguments,
     /// The names are prefixes.
@@ -70,6 +67,12 @@ impl RuleArguments {
     }
 
     fn bindings(&self) -> anyhow::Result<Vec<AclBinding>> {
+        let user = Principal::parse_user(&self.user).map_err(misuse)?;
+        if user.name.len() > 1 && user.name.ends_with('*') {
+            return Err(misuse(format!(
+                "{user}: a star matches users only on its own; add the ACLs for each user"
+            )));
+        }
         let resources = self.resources.named();
         if resources.is_empty() {
             return Err(misuse(
@@ -88,11 +91,14 @@ impl RuleArguments {
         let (permission, pattern_type) = (self.permission(), self.pattern_type());
         let mut acls = Vec::new();
         for (resource_type, name) in resources {
-            check_name(resource_type, name)?;
             let pattern = ResourcePattern { resource_type, pattern_type, name: name.to_owned() };
+            if let Some(flaw) = pattern.flaw() {
+                let flag = if flaw.contains("prefix") { " (--prefix)" } else { "" };
+                return Err(misuse(format!("the ACL would never apply: {flaw}{flag}")));
+            }
             for operation in self.operations.on(resource_type)? {
                 acls.extend(hosts.iter().cloned().map(|host| {
-                    let principal = self.user.to_string();
+                    let principal = user.to_string();
                     let entry = AclEntry { principal, host, operation, permission };
                     AclBinding { pattern: pattern.clone(), entry }
                 }));
@@ -116,26 +122,43 @@ impl RuleArguments {
                     resource_type: resource.map(|(kind, _)| kind),
                     name: resource.map(|(_, name)| name.to_owned()),
                     pattern_type: pattern_type.map_or(PatternFilter::Any, PatternFilter::Only),
-                    principal: Some(self.user.to_string()),
+                    principal: None,
                     host,
                     operation,
                     permission: Some(self.permission()),
                 }));
             }
         }
-        Ok(filters)
+        Ok(for_user(&filters, &self.user))
     }
 }
 
-/// No topic has a star in its name, so an ACL for `orders*` would never apply.
-fn check_name(resource_type: ResourceType, name: &str) -> anyhow::Result<()> {
-    if resource_type == ResourceType::Topic && name != WILDCARD && name.contains('*') {
-        return Err(misuse(format!(
-            "--topic {name}: a star matches only on its own; for names that begin alike, give the \
-             beginning and --prefix"
-        )));
+/// The principals that a filter for a user looks for: the user, and the text as it is. Kafka's
+/// tools and earlier builds store `team:bob` as a principal of the type `team`.
+fn spellings(text: &str) -> Vec<String> {
+    let user = Principal::parse_user(text).ok().map(|user| user.to_string());
+    let literal = Some(text.to_owned()).filter(|literal| Some(literal) != user.as_ref());
+    user.into_iter().chain(literal).collect()
+}
+
+/// Tells the user about stored ACLs that can never apply.
+fn warn_of_flaws<'a>(acls: impl IntoIterator<Item = &'a AclBinding>) {
+    for acl in acls {
+        if let Some(flaw) = acl.flaw() {
+            eprintln!("Warning: {acl} never applies: {flaw}");
+        }
     }
-    Ok(())
+}
+
+/// Each of the filters, for each spelling of a user.
+fn for_user(filters: &[AclFilter], user: &str) -> Vec<AclFilter> {
+    let mut all = Vec::new();
+    for principal in spellings(user) {
+        let with =
+            |filter: &AclFilter| AclFilter { principal: Some(principal.clone()), ..filter.clone() };
+        all.extend(filters.iter().map(with));
+    }
+    all
 }
 
 /// The values for filters: each item, or one `None` if there are no items.
@@ -153,11 +176,15 @@ pub async fn run(context: &Context, command: AclsCommand) -> anyhow::Result<()> 
                 resource_type: resource.map(|(kind, _)| kind),
                 name: resource.map(|(_, name)| name.to_owned()),
                 pattern_type: PatternFilter::Match,
-                principal: user.as_ref().map(ToString::to_string),
                 ..AclFilter::default()
             });
-            let filters: Vec<AclFilter> = filters.collect();
-            print(output, &matching(&context.admin().await?, &filters).await?)
+            let mut filters: Vec<AclFilter> = filters.collect();
+            if let Some(user) = &user {
+                filters = for_user(&filters, user);
+            }
+            let acls = matching(&context.admin().await?, &filters).await?;
+            warn_of_flaws(&acls);
+            print(output, &acls)
         }
         AclsCommand::Add(rule) => {
             let acls = rule.bindings()?;
@@ -245,6 +272,10 @@ mod tests {
             ("alice --operation read --topic orders*", "--prefix"),
             ("alice --operation read --topic t --host db1", "expected an IP address"),
             ("alice --producer --topic t --group g", "grants nothing"),
+            ("alice --deny --operation read --topic * --prefix", "no wildcard"),
+            ("alice --operation create-tokens --user-principal bob", "User:bob"),
+            ("user:alice --operation read --topic t", "User:alice"),
+            ("team-* --operation read --topic t", "each user"),
             ("alice --topic t", "name the operations"),
         ] {
             let error = rule(line).bindings().unwrap_err().to_string();
@@ -259,5 +290,17 @@ mod tests {
         assert!(selects("alice --deny") && selects("alice --deny --topic t"));
         assert!(!selects("alice") && !selects("bob --deny"));
         assert!(!selects("alice --deny --topic t --prefix"));
+    }
+
+    #[test]
+    fn a_name_with_a_colon_is_a_user_and_its_old_acls_can_be_removed() {
+        let line = "team:bob --deny --operation read --topic t";
+        let mut denial = rule(line).bindings().unwrap().remove(0);
+        assert_eq!(denial.entry.principal, "User:team:bob");
+        let selects =
+            |acl: &AclBinding| rule(line).filters().unwrap().iter().any(|f| f.matches(acl));
+        assert!(selects(&denial));
+        denial.entry.principal = "team:bob".to_owned();
+        assert!(selects(&denial));
     }
 }

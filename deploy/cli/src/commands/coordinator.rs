@@ -7,6 +7,7 @@ mod ensemble_client;
 mod import;
 mod leaders;
 mod recovery;
+mod secret;
 mod znodes;
 mod zookeeper_client;
 
@@ -54,6 +55,8 @@ pub enum CoordinatorCommand {
     NewEnsemble(recovery::NewEnsembleArguments),
     /// Copy the tree of a running ZooKeeper.
     Import(import::ImportArguments),
+    /// Replace the secret with which brokers authenticate to each other. Needs no restart.
+    RotateSecret,
     #[command(flatten)]
     Znode(znodes::ZnodeCommand),
     /// Print the leader and the in-sync replicas of each partition, as the coordinator has them.
@@ -82,6 +85,12 @@ pub async fn run(context: &Context, command: CoordinatorCommand) -> anyhow::Resu
         Do::Znode(command) => {
             let client = connect(context).await?;
             let result = znodes::run(context.output, &client, command).await;
+            client.close().await;
+            result
+        }
+        Do::RotateSecret => {
+            let client = connect(context).await?;
+            let result = secret::rotate(context.output, &client).await;
             client.close().await;
             result
         }

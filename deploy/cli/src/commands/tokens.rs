@@ -9,7 +9,6 @@ use ottla_common::config::parse_duration_ms;
 use ottla_common::principal::Principal;
 use serde_json::{Value, json};
 
-use super::users::principal;
 use crate::context::Context;
 use crate::output::Output;
 
@@ -18,16 +17,16 @@ pub enum TokensCommand {
     /// List the tokens that you may see, without their secrets.
     List {
         /// Only the tokens of this user; can be repeated.
-        #[arg(long, value_name = "USER", value_parser = principal)]
+        #[arg(long, value_name = "USER", value_parser = Principal::parse_user)]
         owner: Vec<Principal>,
     },
     /// Create a token, and print the client properties that log in with it.
     Create {
         /// The user as whom the token logs in; you by default.
-        #[arg(long, value_name = "USER", value_parser = principal)]
+        #[arg(long, value_name = "USER", value_parser = Principal::parse_user)]
         owner: Option<Principal>,
         /// A further user who may renew and expire the token; can be repeated.
-        #[arg(long, value_name = "USER", value_parser = principal)]
+        #[arg(long, value_name = "USER", value_parser = Principal::parse_user)]
         renewer: Vec<Principal>,
         /// How long the token can be renewed, such as 12h; by default as long as the brokers allow.
         #[arg(long, value_name = "DURATION", value_parser = parse_duration_ms)]
@@ -42,7 +41,7 @@ pub enum TokensCommand {
         #[arg(long, value_name = "DURATION", value_parser = parse_duration_ms)]
         period: Option<u64>,
     },
-    /// End the life of a token.
+    /// End the life of a token. Administrators can end any.
     Expire {
         /// The token's ID.
         #[arg(allow_hyphen_values = true)]

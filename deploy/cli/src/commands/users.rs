@@ -1,7 +1,5 @@
 //! `ottla users`: lists, sets and deletes the users that log in with SCRAM.
 
-use std::convert::Infallible;
-
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use ottla_client::admin::{Admin, NewCredential};
@@ -19,7 +17,7 @@ pub enum UsersCommand {
     List,
     /// Create a user, or change a password. Asks for the password unless a flag supplies it.
     Set(SetArguments),
-    /// Delete a user. Its ACLs, quotas and delegation tokens stay.
+    /// Delete a user with its connections and delegation tokens. Its ACLs and quotas stay.
     Delete {
         /// The user's name.
         #[arg(value_parser = user_name)]
@@ -43,17 +41,9 @@ pub struct SetArguments {
     iterations: u32,
 }
 
-/// Parses `alice` or `User:alice`. `a:b` has the type `a`; the user `a:b` is `User:a:b`.
-pub fn principal(text: &str) -> Result<Principal, Infallible> {
-    Ok(text.parse().unwrap_or_else(|_| Principal::user(text)))
-}
-
 /// Takes `User:alice` too, which would otherwise become the principal `User:User:alice`.
 fn user_name(text: &str) -> Result<String, String> {
-    match text.strip_prefix("User:").unwrap_or(text) {
-        "" => Err("the name is empty".to_owned()),
-        name => Ok(name.to_owned()),
-    }
+    Principal::parse_user(text).map(|principal| principal.name)
 }
 
 pub fn iterations(text: &str) -> Result<u32, String> {
@@ -129,10 +119,9 @@ mod tests {
     #[test]
     fn a_user_is_named_with_or_without_its_type() {
         for text in ["alice", "User:alice"] {
-            assert_eq!(principal(text).unwrap(), Principal::user("alice"));
             assert_eq!(user_name(text).unwrap(), "alice");
         }
-        assert_eq!(principal("Group:ops").unwrap().to_string(), "Group:ops");
+        assert_eq!(user_name("team:bob").unwrap(), "team:bob");
         assert!(user_name("User:").is_err() && iterations("100").is_err());
     }
 }

@@ -215,6 +215,16 @@ async fn add(flags: &Acls) -> anyhow::Result<()> {
             "You must specify one of: --allow-principal, --deny-principal when trying to add ACLs.",
         ));
     }
+    for acl in &acls {
+        match (acl.flaw(), acl.entry.permission) {
+            (Some(flaw), Permission::Deny) => {
+                return Err(misuse(format!("{acl} would never apply: {flaw}")));
+            }
+            // Kafka's tool adds it, and a script that relies on that grants nothing by mistake.
+            (Some(flaw), Permission::Allow) => eprintln!("Warning: {acl} never applies: {flaw}"),
+            (None, _) => {}
+        }
+    }
     let admin = flags.admin().await?;
     let exact: Vec<AclFilter> = acls.iter().cloned().map(AclFilter::from).collect();
     for existing in matching(&admin, &exact).await? {

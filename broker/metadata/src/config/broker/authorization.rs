@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use ottla_common::acl::AclPolicy;
+use ottla_common::audit::AuditKind;
 
 use super::{Problem, Read};
 
@@ -12,6 +13,8 @@ const CLASSES: [&str; 2] = [
     "kafka.security.authorizer.AclAuthorizer",
 ];
 
+const EVENTS: &str = "audit.log.events";
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuthorizationConfig {
     /// Whether `authorizer.class.name` is set.
@@ -19,12 +22,16 @@ pub struct AuthorizationConfig {
     pub policy: AclPolicy,
     /// `audit.log.file`.
     pub audit_log_file: Option<PathBuf>,
+    pub audit_log_events: Vec<AuditKind>,
 }
 
 impl AuthorizationConfig {
     pub(super) fn read(read: &Read<'_>) -> Self {
         let super_users = AclPolicy::parse_super_users(&read.text("super.users"));
         let super_users = super_users.map_err(|reason| Problem::new("super.users", reason));
+        let events = read.list(EVENTS);
+        let events: Vec<_> = events.iter().filter_map(|name| AuditKind::from_name(name)).collect();
+        read.checked(check_events(read, &events));
         Self {
             is_enabled: read.checked(is_enabled(read)),
             policy: AclPolicy {
@@ -32,8 +39,22 @@ impl AuthorizationConfig {
                 allow_if_no_acl: read.boolean("allow.everyone.if.no.acl.found"),
             },
             audit_log_file: read.optional("audit.log.file").map(PathBuf::from),
+            audit_log_events: events,
         }
     }
+}
+
+/// Refuses the optional events where they would never be written.
+fn check_events(read: &Read<'_>, events: &[AuditKind]) -> Result<(), Problem> {
+    let has_access = events.contains(&AuditKind::Access);
+    let is_set = |key| read.optional(key).is_some();
+    if (has_access || events.contains(&AuditKind::Login)) && !is_set("audit.log.file") {
+        return Err(Problem::new(EVENTS, "needs audit.log.file"));
+    }
+    if has_access && !is_set("authorizer.class.name") {
+        return Err(Problem::new(EVENTS, "access needs authorizer.class.name"));
+    }
+    Ok(())
 }
 
 fn is_enabled(read: &Read<'_>) -> Result<bool, Problem> {

@@ -9,8 +9,11 @@ config_keys! {
 
     Boolean "allow.everyone.if.no.acl.found" = "false", Any, ReadOnly, Works:
         "Whether the authorizer allows everything on a resource that no ACL covers.";
+    List "audit.log.events" = "change,denial,login_failure",
+        ListOf(&["change", "denial", "login_failure", "login", "access"]), ReadOnly, Works:
+        "What the audit log records; login and access are successful logins and allowed requests.";
     String "audit.log.file" = null, Any, ReadOnly, Works:
-        "File to which changes and denials are appended as JSON lines. Off if not set.";
+        "File to which changes, denials and logins are appended as JSON lines. Off if not set.";
     String "super.users" = "", Any, ReadOnly, Works:
         "Principals whom the authorizer allows everything, such as User:admin;User:CN=ops.";
 }

@@ -38,7 +38,7 @@ impl Caller<'_> {
         };
         let (key, address) = (self.key.as_bytes(), self.address);
         let side = Side { member_id: MemberId(2), key, cluster_id: CLUSTER, address };
-        handshake::dial(&mut stream, &side, MemberId(1)).await
+        handshake::dial(&mut stream, &side, MemberId(1)).await.map(drop)
     }
 
     async fn has_wrong_name(&self, one: &Member) -> bool {

@@ -216,3 +216,32 @@ async fn cve_2026_100300_odd_data_in_quota_nodes_stops_no_member() {
     let member = member.restart().await;
     Client::open(member.address).await.create("/a/c", 0).await.unwrap();
 }
+
+#[tokio::test]
+async fn logins_in_both_protocols_are_counted_and_audited() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("audit.log");
+    let (admin, file) = (hash("admin:secret"), path.display());
+    let member = member(&format!(
+        "auth.required=digest\nsuper.digest={admin}\naudit.log.file={file}\n\
+         audit.log.events=login,login_failure"
+    ))
+    .await;
+    assert!(administrator(member.address, &user("eve", "hush")).await.is_err());
+    let mut client = Client::open(member.address).await;
+    for credential in ["admin:hush", "hush", "admin:secret", "shop:own"] {
+        client.ask(digest(credential)).await.unwrap();
+    }
+    assert_eq!(member.server.service().options().login_log.failures(), 3);
+    member.server.flush_audit_log().await;
+    let text = std::fs::read_to_string(&path).unwrap();
+    let summary = |line| {
+        let line: serde_json::Value = serde_json::from_str(line).unwrap();
+        format!("{} {}", line["event"], line["user"]).replace('"', "")
+    };
+    assert_eq!(
+        text.lines().map(summary).collect::<Vec<_>>(),
+        ["login_failure eve", "login_failure admin", "login_failure null", "login admin"]
+    );
+    assert!(!text.contains("hush") && !text.contains("secret"), "{text}");
+}

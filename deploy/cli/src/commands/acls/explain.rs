@@ -9,20 +9,20 @@ use ottla_client::admin::{Admin, ConfigResource};
 use ottla_client::operations::configs;
 use ottla_common::acl::{
     Access, AclBinding, AclFilter, AclOperation, AclPolicy, AclSet, CLUSTER_NAME, PatternFilter,
-    Requester, ResourceType, WILDCARD, WILDCARD_PRINCIPAL,
+    Requester, ResourcePattern, ResourceType, WILDCARD, WILDCARD_PRINCIPAL,
 };
 use ottla_common::principal::Principal;
 use serde_json::json;
 
 use super::selection::check_operation;
-use crate::commands::users::principal;
+use super::{matching, spellings, warn_of_flaws};
 use crate::context::Context;
 use crate::output::misuse;
 
 #[derive(Args, Debug)]
 pub struct ExplainArguments {
     /// The user: alice, or User:alice.
-    #[arg(value_parser = principal)]
+    #[arg(value_parser = Principal::parse_user)]
     user: Principal,
     /// The operation, such as Read, Write or Describe.
     operation: AclOperation,
@@ -41,14 +41,20 @@ pub async fn run(context: &Context, arguments: &ExplainArguments) -> anyhow::Res
         return Err(misuse("no request asks for All: name one operation, such as Read or Write"));
     }
     check_operation(*operation, resource_type)?;
-    let admin = context.admin().await?;
-    let filter = AclFilter {
-        resource_type: Some(resource_type),
-        name: Some(name.to_owned()),
+    if let Some(flaw) = ResourcePattern::literal(resource_type, name).flaw() {
+        return Err(misuse(flaw));
+    }
+    let accesses = alternatives(Access { operation: *operation, resource_type, name });
+    let filter = |access: &Access<'_>| AclFilter {
+        resource_type: Some(access.resource_type),
+        name: Some(access.name.to_owned()),
         pattern_type: PatternFilter::Match,
         ..AclFilter::default()
     };
-    let acls = admin.describe_acls(&filter).await?;
+    let admin = context.admin().await?;
+    let acls = matching(&admin, &accesses.iter().map(filter).collect::<Vec<_>>()).await?;
+    let meant = spellings(&user.name);
+    warn_of_flaws(acls.iter().filter(|acl| meant.contains(&acl.entry.principal)));
     let host = match (host, acls.iter().find(|acl| depends_on_host(acl, user))) {
         (Some(host), _) => host.to_canonical(),
         (None, Some(acl)) => {
@@ -60,13 +66,28 @@ pub async fn run(context: &Context, arguments: &ExplainArguments) -> anyhow::Res
         (None, None) => IpAddr::from([127, 0, 0, 1]),
     };
     let (policy, acls) = (policy(&admin).await?, acls.into_iter().collect::<AclSet>());
-    let access = Access { operation: *operation, resource_type, name };
-    let verdict = policy.decide(&acls, Requester { principal: user, host }, access);
+    let requester = Requester { principal: user, host };
+    let verdicts = accesses.iter().map(|access| policy.decide(&acls, requester, *access));
+    let verdict = verdicts
+        .reduce(|own, other| if !own.is_allowed() && other.is_allowed() { other } else { own });
+    let verdict = verdict.context("no access to decide")?;
     let (output, is_allowed) = (context.output, verdict.is_allowed());
     if output.json {
         return output.value(&json!({ "allowed": is_allowed, "reason": verdict.to_string() }));
     }
     output.line(format_args!("{}: {verdict}", if is_allowed { "Allowed" } else { "Denied" }))
+}
+
+/// The rights of which a broker needs one: creating and deleting topics can also be allowed on the
+/// cluster, and that holds even against a denial on the topic.
+fn alternatives(access: Access<'_>) -> Vec<Access<'_>> {
+    let on_cluster = Access { resource_type: ResourceType::Cluster, name: CLUSTER_NAME, ..access };
+    match (access.resource_type, access.operation) {
+        (ResourceType::Topic, AclOperation::Create | AclOperation::Delete) => {
+            vec![access, on_cluster]
+        }
+        _ => vec![access],
+    }
 }
 
 fn parse_resource(text: &str) -> anyhow::Result<(ResourceType, &str)> {
@@ -80,6 +101,7 @@ fn parse_resource(text: &str) -> anyhow::Result<(ResourceType, &str)> {
 fn depends_on_host(acl: &AclBinding, user: &Principal) -> bool {
     let principal = &acl.entry.principal;
     acl.entry.host.as_str() != WILDCARD
+        && acl.entry.host.can_match()
         && (principal == WILDCARD_PRINCIPAL || *principal == user.to_string())
 }
 

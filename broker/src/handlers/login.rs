@@ -1,16 +1,12 @@
 //! Guards the connections of SASL listeners. Until a client has logged in, and again when its
 //! session has ended, its requests come here instead of to their handlers.
 //!
-//! The rules are those of [`LoginSession`]. This file connects them to the wire and the clock, and
-//! closes the connections of users that were deleted and of tokens that expired.
+//! The rules are those of [`LoginSession`]. This file connects them to the wire and the clock.
 
-use std::net::IpAddr;
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use ottla_common::clock::{monotonic_ms, wall_time_ms};
-use ottla_common::log_throttle::KeyedLogThrottle;
-use ottla_metadata::watcher::ImageHandle;
+use ottla_common::clock::monotonic_ms;
+use ottla_metadata::image::MetadataImage;
 use ottla_protocol::frame::EncodedFrame;
 use ottla_protocol::messages::sasl_authenticate::{
     SaslAuthenticateRequest, SaslAuthenticateResponse,
@@ -18,73 +14,39 @@ use ottla_protocol::messages::sasl_authenticate::{
 use ottla_protocol::messages::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
 use ottla_protocol::wire::Reader;
 use ottla_protocol::{ApiKey, Decode, ErrorCode};
-use parking_lot::Mutex;
 use tracing::debug;
 
-use super::context::Context;
-use crate::handlers::{api_versions, find, sasl_authenticate, sasl_handshake};
+use super::shared::context::Context;
+use super::{api_versions, find, sasl_authenticate, sasl_handshake};
 use crate::network::login_gate::Framing;
 use crate::network::{Close, ConnectionInfo, Identity, Reply};
-use crate::security::authenticator::{Authenticator, SaslListener};
+use crate::security::authenticator::SaslListener;
 use crate::security::inter_broker;
 use crate::security::login::{Answered, HandshakeRefusal, LoginSession, Moment};
 use crate::security::mechanism::{LoginFailure, LoginSource, shown};
-
-const FAILED_PROOF_LOG_INTERVAL: Duration = Duration::from_secs(10);
-
-/// The logins of all SASL listeners.
-pub struct Logins {
-    pub authenticator: Authenticator,
-    /// The connections that `review` checks.
-    connections: Mutex<Vec<Weak<ConnectionInfo>>>,
-    /// Failed inter-broker handshakes. Without SASL, one connection can repeat them without end.
-    pub(crate) failed_proofs: KeyedLogThrottle<IpAddr>,
-}
-
-impl Logins {
-    pub fn new(authenticator: Authenticator) -> Self {
-        let failed_proofs = KeyedLogThrottle::new(FAILED_PROOF_LOG_INTERVAL);
-        Self { authenticator, connections: Mutex::default(), failed_proofs }
-    }
-
-    /// Prepares a new connection of a SASL listener.
-    pub(crate) fn open(&self, connection: &Arc<ConnectionInfo>) {
-        let Some(listener) = self.authenticator.listener(&connection.listener) else { return };
-        let size_max = listener.config.receive_size_max;
-        connection.login.set_framing(Framing::BeforeLogin { size_max });
-        let session = Mutex::new(LoginSession::new(monotonic_ms()));
-        let _ = connection.login.session.set(Box::new(session));
-        self.connections.lock().push(Arc::downgrade(connection));
-    }
-
-    /// Closes the connections whose credential is gone, or that take too long to log in.
-    pub fn review(&self, image: &ImageHandle) {
-        // Taken out, so that new connections need not wait for the review.
-        let mut connections = std::mem::take(&mut *self.connections.lock());
-        let now = now();
-        connections.retain(|connection| {
-            let Some(connection) = connection.upgrade() else { return false };
-            // The image is loaded under the lock, so that it is no older than that of the login.
-            let ended = session(&connection).and_then(|it| it.lock().review(&image.load(), now));
-            ended.map(|reason| connection.login.end(reason)).is_none()
-        });
-        self.connections.lock().append(&mut connections);
-        self.authenticator.accounts.prune(&image.load());
-    }
-}
-
-fn session(connection: &ConnectionInfo) -> Option<&Mutex<LoginSession>> {
-    connection.login.session.get()?.downcast_ref()
-}
-
-fn now() -> Moment {
-    Moment { monotonic_ms: monotonic_ms(), wall_ms: wall_time_ms() }
-}
+use crate::security::sessions::{LoginAttempt, Logins, SharedSession};
 
 /// Whether a request on a SASL listener goes to its handler. If not, it goes to [`serve`].
-pub(crate) fn admits(connection: &ConnectionInfo, key: ApiKey) -> bool {
-    !matches!(key, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate)
-        && session(connection).is_some_and(|session| session.lock().is_open(monotonic_ms))
+///
+/// Fails if the image no longer has the login's credential, so that no request is served after the
+/// deletion of its user has been answered.
+pub(super) fn admits(
+    logins: &Logins,
+    connection: &ConnectionInfo,
+    session: Option<&SharedSession>,
+    image: &MetadataImage,
+    key: ApiKey,
+) -> Result<bool, Close> {
+    let Some(session) = session else { return Ok(false) };
+    let mut session = session.lock();
+    if session.is_behind(image)
+        && let Some(listener) = logins.authenticator.listener(&connection.listener)
+        && let Some(reason) = session.review(listener, image, Moment::now())
+    {
+        return Err(Close::Refused(reason));
+    }
+    let is_login = matches!(key, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate);
+    Ok(!is_login && session.is_open(monotonic_ms))
 }
 
 enum Outcome {
@@ -92,20 +54,27 @@ enum Outcome {
     /// Sends the reply after a delay, then closes the connection.
     Failed {
         reply: Reply,
-        reason: String,
+        failure: LoginFailure,
     },
 }
 
 /// Serves a request that `admits` has held back: a step of the login, or a refusal.
-pub(crate) async fn serve(context: Context, body: Reader) -> Result<Reply, Close> {
+pub(super) async fn serve(
+    context: Context,
+    session: Option<&SharedSession>,
+    body: Reader,
+) -> Result<Reply, Close> {
     let connection = &context.connection;
     let listener = context.parts.logins.authenticator.listener(&connection.listener);
-    let (Some(listener), Some(session)) = (listener, session(connection)) else {
+    let (Some(listener), Some(session)) = (listener, session) else {
         return Err(Close::Refused("the listener has no SASL mechanisms".to_owned()));
     };
     let outcome = {
         let mut session = session.lock();
         let outcome = Turn { context: &context, listener, session: &mut session }.take(body);
+        if let Ok(Outcome::Failed { failure, .. }) = &outcome {
+            report_failure(&context, &mut session, failure);
+        }
         if !matches!(outcome, Ok(Outcome::Reply(_))) {
             session.end();
         }
@@ -113,12 +82,23 @@ pub(crate) async fn serve(context: Context, body: Reader) -> Result<Reply, Close
     };
     match outcome {
         Outcome::Reply(reply) => Ok(reply),
-        Outcome::Failed { reply, reason } => {
+        Outcome::Failed { reply, failure } => {
             // Slows down guessing. Only this connection's task waits.
             tokio::time::sleep(Duration::from_millis(listener.config.failure_delay_ms)).await;
-            connection.login.end(format!("login failed: {reason}"));
+            connection.login.end(format!("login failed: {}", failure.logged));
             Ok(reply)
         }
+    }
+}
+
+fn attempt<'a>(context: &'a Context, session: &LoginSession) -> LoginAttempt<'a> {
+    let (client_id, mechanism) = (context.header.client_id.as_deref(), session.mechanism_name());
+    LoginAttempt { connection: &context.connection, client_id, mechanism }
+}
+
+fn report_failure(context: &Context, session: &mut LoginSession, failure: &LoginFailure) {
+    if session.note_failure() {
+        context.parts.logins.report_failure(attempt(context, session), failure);
     }
 }
 
@@ -137,7 +117,7 @@ impl Turn<'_> {
         if let Framing::BareTokens { .. } = context.connection.login.framing() {
             return Ok(match self.step(&body.into_rest()) {
                 Ok(answered) => Outcome::Reply(Reply::Now(EncodedFrame::bare(&answered.reply)?)),
-                Err(failure) => Outcome::Failed { reply: Reply::None, reason: failure.logged },
+                Err(failure) => Outcome::Failed { reply: Reply::None, failure },
             });
         }
         let is_supported = find(key, version).is_some();
@@ -187,12 +167,13 @@ impl Turn<'_> {
                 Outcome::Reply(reply(ErrorCode::None)?)
             }
             Err(HandshakeRefusal::NotNow) => Outcome::Reply(reply(ErrorCode::IllegalSaslState)?),
-            Err(HandshakeRefusal::Mechanism(reason)) => {
-                Outcome::Failed { reply: reply(ErrorCode::UnsupportedSaslMechanism)?, reason }
-            }
+            Err(HandshakeRefusal::Mechanism(reason)) => Outcome::Failed {
+                reply: reply(ErrorCode::UnsupportedSaslMechanism)?,
+                failure: LoginFailure::open(&reason),
+            },
             Err(HandshakeRefusal::OutOfOrder) => Outcome::Failed {
                 reply: reply(ErrorCode::IllegalSaslState)?,
-                reason: "SaslHandshake in the middle of a login".to_owned(),
+                failure: LoginFailure::open("SaslHandshake in the middle of a login"),
             },
         })
     }
@@ -223,9 +204,7 @@ impl Turn<'_> {
                 session_lifetime_ms: i64::try_from(answered.lifetime_ms).unwrap_or(i64::MAX),
                 ..SaslAuthenticateResponse::default()
             })?),
-            Err(LoginFailure { told, logged }) => {
-                Outcome::Failed { reply: refusal(error, &told)?, reason: logged }
-            }
+            Err(failure) => Outcome::Failed { reply: refusal(error, &failure.told)?, failure },
         })
     }
 
@@ -234,8 +213,10 @@ impl Turn<'_> {
         let context = self.context;
         let response = sasl_authenticate::handle(context, request);
         if response.error_code != ErrorCode::None.code() {
-            let reason = "the peer did not prove to be a broker".to_owned();
-            return Ok(Outcome::Failed { reply: context.reply(response)?, reason });
+            // The handler has reported it.
+            self.session.note_failure();
+            let failure = LoginFailure::open("the peer did not prove to be a broker");
+            return Ok(Outcome::Failed { reply: context.reply(response)?, failure });
         }
         if context.connection.peer_broker.get().is_some() {
             self.session.accept_broker();
@@ -248,7 +229,10 @@ impl Turn<'_> {
     /// identity and lifts the size limit for frames before a login.
     fn step(&mut self, message: &[u8]) -> Result<Answered, LoginFailure> {
         let Context { connection, image, .. } = self.context;
-        let answered = self.session.step(self.listener, image, message, now())?;
+        let answered = self.session.step(self.listener, image, message, Moment::now())?;
+        if let Some(failure) = &answered.rejection {
+            report_failure(self.context, self.session, failure);
+        }
         if let Some(login) = &answered.login {
             let is_token = matches!(login.source, LoginSource::Token(_));
             if !connection.set_identity(Identity { principal: login.principal.clone(), is_token }) {
@@ -256,6 +240,8 @@ impl Turn<'_> {
             }
             connection.login.set_framing(Framing::Requests);
             debug!(peer = %connection.peer, user = ?login.principal.name, is_token, "logged in");
+            let logins = &self.context.parts.logins;
+            logins.report_login(attempt(self.context, self.session), &login.principal);
         }
         Ok(answered)
     }
