@@ -61,6 +61,7 @@ const COMMON: Order = &[
     ("topic_name", &[]),
     ("types", &[]),
     ("verification", &[]),
+    ("trash_requests", &["types"]),
     ("acl", &["principal"]),
     ("audit", &["clock", "log_throttle"]),
     ("config", &["text"]),

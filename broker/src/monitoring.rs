@@ -305,6 +305,9 @@ fn gauges(pages: &BrokerPages) -> Vec<GaugeFigure> {
         ("offline_log_dirs", "Log directories that have failed", offline_dirs as f64),
         ("full_log_dirs", "Log directories on full disks", full_dirs as f64),
         ("log_size_bytes", "Size of all logs", size as f64),
+        ("trash_size_bytes", "Size of the discarded records in the trash", {
+            dirs.iter().map(|dir| dir.trash().size_bytes()).sum::<u64>() as f64
+        }),
         ("connections", "Open client connections", pages.connections.counts().open as f64),
         ("unread_reply_bytes", "Memory held by replies that clients have not read", {
             pages.unread.size() as f64
@@ -335,11 +338,11 @@ fn partitions(parts: &Parts) -> Vec<PartitionFigures> {
 }
 
 fn lags(parts: &Parts) -> Vec<Lag> {
-    let mut lags = Vec::new();
+    let (image, mut lags) = (parts.image.load(), Vec::new());
     // A shard is a partition of `__consumer_offsets` that this broker leads; its state machine
     // holds the groups of that partition.
     for shard in parts.groups.partitions() {
-        let committed = parts.groups.read(shard, |machine| machine.committed_offsets());
+        let committed = parts.groups.read(shard, |machine| machine.committed_offsets(&image));
         let Ok(committed) = committed else { continue };
         // A busy shard nearly always has records that wait for replicas, and a metric may be early.
         for (group, partition, committed_offset) in committed.skip_commit() {

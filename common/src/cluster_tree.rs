@@ -27,6 +27,7 @@
 //! | `/kafka-acl-extended/prefixed/<type>/<prefix>` | [`ResourceAcls`] |
 //! | `/delegation_token/tokens/<token id>` | [`DelegationToken`] |
 //! | `/deleted_topics/<topic id>` | [`DeletedTopic`] |
+//! | `/trashed_topics/<topic id>` | [`TrashedTopic`] |
 //! | `/latest_producer_id_block` | [`ProducerIdBlock`] |
 //! | `/features` | [`FinalizedFeatures`] |
 //!
@@ -40,6 +41,7 @@ mod logs;
 mod quotas;
 mod secret;
 mod tokens;
+mod trash;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -56,10 +58,11 @@ pub use logs::{AwaitedLog, LogHistory, LogPosition, LogReport, ReportedLog};
 pub use quotas::QuotaEntity;
 pub use secret::InterBrokerSecret;
 pub use tokens::DelegationToken;
+pub use trash::{TrashedPartition, TrashedTopic};
 
 /// The persistent nodes without values that all others stand below, parents first. Brokers create
 /// those that are missing when they start.
-pub const PARENT_PATHS: [&str; 16] = [
+pub const PARENT_PATHS: [&str; 17] = [
     "/cluster",
     "/brokers",
     "/brokers/directories",
@@ -76,6 +79,7 @@ pub const PARENT_PATHS: [&str; 16] = [
     "/delegation_token",
     "/delegation_token/tokens",
     "/deleted_topics",
+    "/trashed_topics",
 ];
 
 /// An empty node that a starting broker creates if the tree is older than its logs, and no running
@@ -400,6 +404,9 @@ pub struct DeletedTopic {
     pub name: String,
     /// The brokers that still have to delete their logs of the topic.
     pub pending: BTreeSet<BrokerId>,
+    /// They are to keep nothing of the topic in their trash.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub purge: bool,
 }
 
 impl DeletedTopic {
@@ -407,7 +414,7 @@ impl DeletedTopic {
     pub const PARENT: &str = "/deleted_topics";
 
     pub fn new(name: impl Into<String>, pending: BTreeSet<BrokerId>) -> Self {
-        Self { version: 1, name: name.into(), pending }
+        Self { version: 1, name: name.into(), pending, purge: false }
     }
 
     pub fn path(topic_id: TopicId) -> String {
@@ -531,6 +538,7 @@ pub enum TreePath {
     /// By token ID.
     DelegationToken(String),
     DeletedTopic(TopicId),
+    TrashedTopic(TopicId),
     ProducerIdBlock,
     Features,
 }
@@ -591,6 +599,7 @@ impl TreePath {
                 entity_from_segment(id).map(Self::DelegationToken)
             }
             ["deleted_topics", id, "", ..] => id.parse().ok().map(Self::DeletedTopic),
+            ["trashed_topics", id, "", ..] => id.parse().ok().map(Self::TrashedTopic),
             ["latest_producer_id_block", "", ..] => Some(Self::ProducerIdBlock),
             ["features", "", ..] => Some(Self::Features),
             _ => None,

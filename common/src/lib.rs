@@ -31,5 +31,6 @@ pub mod tasks;
 pub mod text;
 pub mod tls;
 pub mod topic_name;
+pub mod trash_requests;
 pub mod types;
 pub mod verification;

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_common::types::TopicId;
+use ottla_metadata::image::MetadataImage;
 use ottla_protocol::messages::records::offset_commit::{OffsetCommitKey, OffsetCommitValue};
 
 use crate::machine::{LogPosition, Producer};
@@ -45,6 +46,15 @@ impl CommittedOffset {
     /// Whether the offset belongs to an earlier topic of the same name.
     pub fn is_of_another(&self, topic_id: TopicId) -> bool {
         !self.topic_id.is_zero() && self.topic_id != topic_id
+    }
+
+    /// Whether the offset belongs to a deleted topic: one in the trash, or one whose name was taken
+    /// before the shard has removed the offset.
+    pub fn is_hidden(&self, topic: &str, image: &MetadataImage) -> bool {
+        match image.topic(topic) {
+            Some(present) => self.is_of_another(present.id),
+            None => image.trash.contains_key(&self.topic_id),
+        }
     }
 }
 

@@ -23,7 +23,7 @@ use imbl::OrdMap;
 use ottla_common::acl::{AclSet, ResourcePattern};
 use ottla_common::cluster_tree::{
     ConfigKind, DEFAULT_ENTITY, DelegationToken, DeletedTopic, Endpoint, InterBrokerSecret,
-    ProducerIdBlock, QuotaEntity, TreeHistory, TreePath,
+    ProducerIdBlock, QuotaEntity, TrashedTopic, TreeHistory, TreePath,
 };
 use ottla_common::scram::{ScramCredential, ScramMechanism, credential_id};
 use ottla_common::types::{BrokerId, TopicId, Zxid, is_internal_name};
@@ -69,6 +69,8 @@ pub struct MetadataImage {
     pub delegation_tokens: OrdMap<String, Guarded<Arc<DelegationToken>>>,
     /// Tombstones of deleted topics whose logs some brokers have not deleted yet.
     pub deleted_topics: OrdMap<TopicId, Guarded<Arc<DeletedTopic>>>,
+    /// Deleted topics that can be restored.
+    pub trash: OrdMap<TopicId, Guarded<Arc<TrashedTopic>>>,
     pub features: FinalizedLevels,
     /// Topic names with which a new name could collide.
     pub colliding_names: CollidingNames,

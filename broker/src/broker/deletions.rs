@@ -1,16 +1,47 @@
-//! Tells the cluster when this broker has deleted the logs of a deleted topic.
+//! Tells the cluster when this broker has deleted the logs of a deleted topic, and ends the time in
+//! which a deleted topic can be restored.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
+use ottla_common::clock::wall_time_ms;
 use ottla_common::shutdown::Shutdown;
 use ottla_metadata::image::MetadataImage;
 use tracing::warn;
 
 use crate::handlers::shared::context::Parts;
 
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
+
 pub fn start(parts: &Arc<Parts>, background: &Shutdown) {
     background.spawn(confirm_deletions(parts.clone(), background.clone()));
+    let (parts, shutdown) = (parts.clone(), background.clone());
+    background.spawn(async move {
+        tokio::select! {
+            () = shutdown.stopped() => {}
+            () = expire_trash(&parts) => {}
+        }
+    });
+}
+
+/// As controller, purges the topics that were deleted more than `log.trash.retention.ms` ago.
+async fn expire_trash(parts: &Parts) {
+    loop {
+        tokio::time::sleep(EXPIRY_INTERVAL).await;
+        let image = parts.image.load();
+        if image.controller != Some(parts.broker_id) || !parts.replicas.logs().clock().is_trusted() {
+            continue;
+        }
+        let latest_ms = wall_time_ms().saturating_sub(parts.admin.trash_retention_ms());
+        let expired = image.trash.iter().filter(|(_, it)| it.value.deleted_at_ms <= latest_ms);
+        for id in expired.map(|(id, _)| *id).collect::<Vec<_>>() {
+            // The failure is logged, and the next round tries again.
+            if parts.admin.purge_topic(id).await.is_err() {
+                break;
+            }
+        }
+    }
 }
 
 /// Removes this broker from the tombstones of deleted topics whose logs it has deleted. A tombstone

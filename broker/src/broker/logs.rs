@@ -33,6 +33,7 @@ pub async fn open_logs(config: &BrokerConfig, cluster_id: Uuid) -> Result<Arc<Lo
         recovery_threads_per_dir: recovery_threads.unwrap_or(1).max(1),
         flush_threads_per_dir: FLUSH_THREADS_PER_DIR,
         journal_bytes_max: config.logs.log_journal_bytes,
+        trash_retention_ms: config.logs.log_trash_retention_ms,
         producer_id_expiration_ms: config.logs.producer_id_expiration_ms,
         producer_id_expiration_check_interval_ms: interval(producer_check_ms),
         retention_check_interval_ms: interval(config.logs.log_retention_check_interval_ms),

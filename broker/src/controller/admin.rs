@@ -1,5 +1,4 @@
-//! Creates, deletes and grows topics for the handlers of CreateTopics, DeleteTopics,
-//! CreatePartitions and Metadata.
+//! Creates and grows topics for the handlers of CreateTopics, CreatePartitions and Metadata.
 //!
 //! Any broker writes to the tree itself; nothing is forwarded to the controller. Each request is
 //! one multi, so it applies completely or not at all. Each method returns once this broker's image
@@ -8,7 +7,7 @@
 //! The tree is the coordinator's znode tree; the image is this broker's snapshot of it, which may
 //! lag.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,6 +27,7 @@ use ottla_metadata::watcher::ImageHandle;
 use ottla_protocol::error_code::ErrorCode;
 use tracing::{info, warn};
 
+use super::deletion::kept_changing;
 use super::known_brokers::{KnownBrokers, Placed};
 use super::reassignment::target;
 use super::writes::topic_check;
@@ -210,66 +210,14 @@ impl ClusterAdmin {
         Ok(found.is_some())
     }
 
-    pub async fn delete_topic(&self, topic: &TopicImage) -> Result<(), AdminError> {
-        let mut topic = Arc::new(topic.clone());
-        while self.delete_as_shown(&topic).await? == Race::Lost {
-            topic = self.newer(&topic).await?;
-        }
-        Ok(())
-    }
-
     /// Waits for the version of a topic that made our last write lose the race.
     async fn newer(&self, topic: &TopicImage) -> Result<Arc<TopicImage>, AdminError> {
         let is_newer = |image: &MetadataImage| {
             let known = image.topic_by_id(topic.id);
             known.is_none_or(|known| known.node_version > topic.node_version)
         };
-        let image = self.image.wait_until(IMAGE_TIMEOUT, is_newer).await.ok_or_else(|| {
-            let text = "Another writer has changed the topic, and this broker has not received \
-                        the change yet. Try again.";
-            AdminError::new(ErrorCode::RequestTimedOut, text)
-        })?;
-        image.topic_by_id(topic.id).cloned().ok_or_else(|| {
-            let text = "This server does not host this topic-partition.";
-            AdminError::new(ErrorCode::UnknownTopicOrPartition, text)
-        })
-    }
-
-    /// Deletes the topic unless it has changed since `topic` was read. One multi removes its nodes
-    /// and leaves a tombstone, from which the brokers learn to delete their logs.
-    async fn delete_as_shown(&self, topic: &TopicImage) -> Result<Race, AdminError> {
-        let image = self.image.load();
-        let replicas = topic.partitions.iter().flat_map(|p| p.replicas.iter().copied());
-        let pending: BTreeSet<BrokerId> = replicas.collect();
-        let mut ops = vec![
-            topic_check(topic),
-            Op::DeleteRecursive {
-                path: TopicAssignment::path(&topic.name),
-                version: Some(topic.node_version),
-            },
-            create_node(
-                DeletedTopic::path(topic.id),
-                DeletedTopic::new(&*topic.name, pending).encode(),
-            ),
-        ];
-        if image.topic_configs.contains_key(&topic.name) {
-            let path = ConfigOverrides::path(ConfigKind::Topics, &topic.name);
-            ops.push(Op::DeleteRecursive { path, version: None });
-        }
-        match self.client.multi(ops).await {
-            Ok(_) => {}
-            Err(error) if is_refused_first(&error) => return Err(unknown_topic()),
-            Err(error) => match error.refusal_in_multi() {
-                Some(CoordinationError::NoNode { .. } | CoordinationError::NodeExists { .. }) => {
-                    return Err(unknown_topic());
-                }
-                Some(CoordinationError::BadVersion { .. }) => return Ok(Race::Lost),
-                _ => return Err(AdminError::from_client(&error)),
-            },
-        }
-        info!(topic = %topic.name, "deleted topic");
-        self.shown(|image| image.topic_by_id(topic.id).is_none()).await;
-        Ok(Race::Won)
+        let image = self.image.wait_until(IMAGE_TIMEOUT, is_newer).await.ok_or_else(kept_changing)?;
+        image.topic_by_id(topic.id).cloned().ok_or_else(unknown_topic)
     }
 
     /// Grows a topic to `total` partitions. `placed` has the replicas of the new ones, if the

@@ -4,8 +4,8 @@
 //! - Advances a partition's log start offset, at most to the high watermark, for which -1 stands.
 //!   Records that were acknowledged with `acks=1` count: if they are not on disk yet, waits briefly
 //!   for that.
-//! - Waits until the logs of all in-sync replicas start there, else REQUEST_TIMED_OUT. The low
-//!   watermark in the response is the lowest of their log start offsets.
+//! - Waits until the logs of all in-sync replicas start there, on disk, else REQUEST_TIMED_OUT.
+//!   The low watermark in the response is the lowest of their log start offsets.
 //! - Internal topics are INVALID_TOPIC_EXCEPTION; a compacted topic without the cleanup policy
 //!   `delete` is POLICY_VIOLATION.
 //!
@@ -14,6 +14,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_common::tasks;
 use ottla_metadata::limits::TAIL_COMMIT_TIMEOUT;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::delete_records::request::DeleteRecordsPartition;
@@ -51,6 +52,11 @@ pub async fn handle(context: Context, request: DeleteRecordsRequest) -> DeleteRe
             Err(error) => Err(error),
         });
     }
+    // Only now, so that one write serves all partitions of a log directory.
+    let write = |deleted: Result<(Arc<Partition>, i64), ErrorCode>| {
+        deleted.and_then(|(partition, start)| partition.write_start().map(|()| (partition, start)))
+    };
+    let deleted: Vec<_> = tasks::block_in_place(|| deleted.into_iter().map(write).collect());
     for (partition, start) in deleted.iter().flatten() {
         let name = partition.topic_partition();
         let details = || json!({"partition": name.partition, "log_start_offset": start});

@@ -2,21 +2,25 @@
 //!
 //! Behaviour:
 //! - Deletes each topic independently, and replies when this broker's image no longer contains
-//!   them. The brokers delete the logs later.
+//!   them. The brokers move the logs to their trash later.
 //! - INVALID_REQUEST for an entry with neither name nor ID, or with both, and for a topic that is
 //!   listed more than once; that topic is not deleted.
 //! - A name that the client may not describe is TOPIC_AUTHORIZATION_FAILED whether or not it
 //!   exists, and is not revealed for an ID.
 //! - TOPIC_DELETION_DISABLED if `delete.topic.enable` is false.
+//! - Tagged fields of Ottla skip the trash, or ask for something in it; see [`trash`].
 //!
 //! Version notes: 4 flexible; 5 error messages, quota violations are errors (KIP-599); 6 topics by
 //! ID (KIP-516).
 //!
 //! Missing: the request's timeout is ignored, as in CreateTopics.
 
+mod trash;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ottla_common::trash_requests::{TrashRequest, is_purge};
 use ottla_common::types::TopicId;
 use ottla_metadata::image::TopicImage;
 use ottla_protocol::ErrorCode;
@@ -37,6 +41,14 @@ const TOPIC_IDS_FROM: i16 = 6;
 const STRICT_FROM: i16 = 5;
 
 pub async fn handle(context: Context, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
+    if let Some(asked) = TrashRequest::of(&request) {
+        let reply = match asked {
+            Ok(asked) => trash::serve(&context, asked).await,
+            Err(error) => Err(trash::invalid(&error)),
+        };
+        return reply.map_or_else(refusal, |reply| reply.wrap());
+    }
+    let purge = is_purge(&request);
     let asked = if context.version() >= TOPIC_IDS_FROM {
         request.topics
     } else {
@@ -54,7 +66,7 @@ pub async fn handle(context: Context, request: DeleteTopicsRequest) -> DeleteTop
         }
         let deleted = match is_duplicate {
             true => Err(invalid("Duplicate topic name.")),
-            false => delete(&context, &topic).await,
+            false => delete(&context, &topic, purge).await,
         };
         responses.push(match deleted {
             Ok(deleted) => DeletableTopicResult {
@@ -78,19 +90,38 @@ pub async fn handle(context: Context, request: DeleteTopicsRequest) -> DeleteTop
     DeleteTopicsResponse { responses, ..DeleteTopicsResponse::default() }
 }
 
+/// The response to a request for the trash that has failed.
+fn refusal(error: AdminError) -> DeleteTopicsResponse {
+    let result = DeletableTopicResult {
+        name: Some("".into()),
+        error_code: error.code.code(),
+        error_message: Some(error.message.into()),
+        ..DeletableTopicResult::default()
+    };
+    DeleteTopicsResponse { responses: vec![result], ..DeleteTopicsResponse::default() }
+}
+
+fn check_enabled(context: &Context) -> Result<(), AdminError> {
+    if context.parts.config.topics.delete_topic_enable {
+        return Ok(());
+    }
+    Err(AdminError::new(ErrorCode::TopicDeletionDisabled, "Topic deletion is disabled."))
+}
+
 async fn delete(
     context: &Context,
     asked: &DeleteTopicState,
+    purge: bool,
 ) -> Result<Arc<TopicImage>, AdminError> {
     let topic = find(context, asked)?;
     authorize(context, Operation::Delete, &topic.name)?;
-    if !context.parts.config.topics.delete_topic_enable {
-        let text = "Topic deletion is disabled.";
-        return Err(AdminError::new(ErrorCode::TopicDeletionDisabled, text));
-    }
+    check_enabled(context)?;
     context.charge_mutation(topic.partitions.len(), STRICT_FROM)?;
-    context.parts.admin.delete_topic(&topic).await?;
-    let details = || json!({"id": topic.id.to_string()});
+    context.parts.admin.remove_topic(&topic, purge).await?;
+    let details = || match purge {
+        true => json!({"id": topic.id.to_string(), "purge": true}),
+        false => json!({"id": topic.id.to_string()}),
+    };
     context.audit(Operation::Delete, Resource::Topic(&topic.name), details);
     Ok(topic)
 }
@@ -106,9 +137,12 @@ fn authorize(context: &Context, operation: Operation, name: &str) -> Result<(), 
 /// The name of a topic that is requested by ID, if the client may know it.
 fn visible_name(context: &Context, id: TopicId) -> Option<&Arc<str>> {
     let name = &context.image.topic_by_id(id)?.name;
-    let is_visible = context.is_authorized_unaudited(Operation::Delete, Resource::Cluster)
-        || context.is_authorized_unaudited(Operation::Describe, Resource::Topic(name));
-    is_visible.then_some(name)
+    may_see(context, name).then_some(name)
+}
+
+fn may_see(context: &Context, name: &str) -> bool {
+    context.is_authorized_unaudited(Operation::Delete, Resource::Cluster)
+        || context.is_authorized_unaudited(Operation::Describe, Resource::Topic(name))
 }
 
 fn find(context: &Context, asked: &DeleteTopicState) -> Result<Arc<TopicImage>, AdminError> {

@@ -182,16 +182,11 @@ impl Seen<'_> {
 
     /// `None` if the partition has no offset.
     fn partition(&self, topic: &str, number: i32) -> Option<OffsetFetchResponsePartitions> {
-        let present = self.context.image.topic(topic);
+        let image = &self.context.image;
         match self.shard.fetch_offset(self.group_id, topic, number, self.require_stable) {
             FetchedOffset::Missing => None,
             FetchedOffset::Unstable => Some(no_offset(number, ErrorCode::UnstableOffsetCommit)),
-            // The topic was created again, and the shard has not removed the old offset yet.
-            FetchedOffset::Committed(committed)
-                if present.is_some_and(|topic| committed.is_of_another(topic.id)) =>
-            {
-                None
-            }
+            FetchedOffset::Committed(committed) if committed.is_hidden(topic, image) => None,
             FetchedOffset::Committed(committed) => Some(OffsetFetchResponsePartitions {
                 partition_index: number,
                 committed_offset: committed.offset,

@@ -344,5 +344,6 @@ fn topic_changes(old: &MetadataImage, new: &MetadataImage) -> TopicChanges {
             TopicChange::Deleted(topic) => changes.deleted.push((topic.name.clone(), topic.id)),
         }
     }
+    changes.deleted.extend(new.purged_topics(old));
     changes
 }

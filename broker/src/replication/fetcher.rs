@@ -299,24 +299,44 @@ impl Fetcher {
         if session.id == NO_SESSION && response.session_id != NO_SESSION {
             (session.id, session.epoch) = (response.session_id, 1);
         }
+        let mut trimmed = Vec::new();
         for topic in response.responses {
             for data in topic.partitions {
-                self.take_partition((topic.topic_id, data.partition_index), number, data);
+                let key = (topic.topic_id, data.partition_index);
+                let followed = self.assignments.lock().answered(key, number);
+                let Some((partition, leader_epoch)) = followed else { continue };
+                self.take_partition(&partition, leader_epoch, data);
+                if partition.log().has_unwritten_start() {
+                    trimmed.push(partition);
+                }
             }
+        }
+        if !trimmed.is_empty() {
+            tasks::block_in_place(|| self.write_starts(&trimmed));
         }
         Ok(())
     }
 
-    fn take_partition(&self, key: Key, number: u64, data: PartitionData) {
-        let followed = self.assignments.lock().answered(key, number);
-        let Some((partition, leader_epoch)) = followed else { return };
+    /// Brings new log start offsets to disk, so that the next request can report them.
+    fn write_starts(&self, partitions: &[Arc<Partition>]) {
+        for partition in partitions {
+            let (key, backoff) = (key_of(partition), self.fetching.rules.backoff);
+            match partition.write_start() {
+                Ok(()) => self.assignments.lock().touch(key),
+                Err(_) => self.assignments.lock().failed(key, backoff, Instant::now()),
+            }
+        }
+    }
+
+    fn take_partition(&self, partition: &Partition, leader_epoch: i32, data: PartitionData) {
+        let key = key_of(partition);
         let name = partition.topic_partition().clone();
         let size = match &data.records {
             Some(records) => records.len() as u64,
             None => 0,
         };
         let high_watermark = data.high_watermark;
-        let taken = take_data(&partition, leader_epoch, data);
+        let taken = take_data(partition, leader_epoch, data);
         let mut assignments = self.assignments.lock();
         let Err(problem) = taken else {
             assignments.succeeded(key);

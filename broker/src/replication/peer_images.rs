@@ -17,6 +17,7 @@ use futures_util::future::join_all;
 use ottla_common::kafka_client::Connection;
 use ottla_common::types::{BrokerId, Zxid};
 use ottla_metadata::image::MetadataImage;
+use ottla_protocol::ApiRequest;
 use ottla_protocol::messages::describe_cluster::DescribeClusterRequest;
 use ottla_protocol::wire::UnknownTaggedField;
 use parking_lot::Mutex;
@@ -66,6 +67,16 @@ impl PeerImages {
     pub async fn catch_up_with(&self, image: &MetadataImage) {
         let peers = image.brokers.keys().filter(|peer| **peer != self.dialler.broker_id);
         join_all(peers.map(|peer| self.wait_for(*peer, image))).await;
+    }
+
+    /// Sends a rare request to another broker, over a connection of its own.
+    pub async fn call<R: ApiRequest + Sync>(
+        &self,
+        peer: BrokerId,
+        image: &MetadataImage,
+        request: &R,
+    ) -> Result<R::Response, PeerError> {
+        Ok(self.dialler.connect(image, peer).await?.send(request).await?)
     }
 
     async fn wait_for(&self, peer: BrokerId, image: &MetadataImage) {

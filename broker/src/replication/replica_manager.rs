@@ -18,6 +18,7 @@ use ottla_metadata::config::topic::TopicConfig;
 use ottla_metadata::image::{Delta, MetadataImage, Overrides, PartitionImage, TopicImage};
 use ottla_metadata::watcher::ImageHandle;
 use ottla_protocol::error_code::ErrorCode;
+use ottla_storage::disk::discard::Reason;
 use ottla_storage::error::StorageError;
 use ottla_storage::log::Log;
 use ottla_storage::log_config::LogConfig;
@@ -386,7 +387,7 @@ impl ReplicaManager {
             {
                 (Ownership::Assigned, _) => continue,
                 (Ownership::Moved, Some(placed)) => self.drop_reassigned(name, placed),
-                (Ownership::Deleted, _) => self.drop_log(&log),
+                (Ownership::Deleted, _) => self.drop_topic(image, log.topic_id().unwrap_or_default()),
                 (Ownership::Superseded, _) => self.set_stray(name),
                 (Ownership::Unknown, _) if is_placeholder() => self.set_stray(name),
                 (Ownership::Unknown, _) => is_unknown = true,
@@ -480,6 +481,7 @@ impl ReplicaManager {
         };
         let partitions = missing.map(|(number, _)| number).filter(is_free).collect();
         let new_logs = NewLogs { name: &topic.name, id: topic.id, config: &log_config, partitions };
+        let is_restored = known.is_none() && self.logs.has_trashed(topic.id);
         let mut opened = self.logs.get_or_create_all(&new_logs, wall_time_ms());
         let mut all_applied = true;
         let mut partitions = Vec::with_capacity(topic.partitions.len());
@@ -508,6 +510,9 @@ impl ReplicaManager {
                 configs.apply(partition, placed.replicas.len());
                 self.throttle(partition, &current.overrides);
                 all_applied &= self.apply_state(partition, placed, broker_epoch);
+                if is_restored {
+                    partition.abort_open_transactions();
+                }
             }
             partitions.push(held);
         }
@@ -559,8 +564,9 @@ impl ReplicaManager {
 
     /// Deletes the log of a replica that was reassigned to other brokers. The topic still exists.
     fn drop_reassigned(&self, name: &TopicPartition, placed: &PartitionImage) {
-        info!(partition = %name, replicas = ?placed.replicas, "reassigned to other brokers: dropping the log");
-        if let Err(error) = self.logs.delete(name) {
+        let holders = [&placed.replicas[..], &placed.isr, &placed.elr].concat();
+        let reason = Reason::ReplicaRemoved { broker_id: self.broker_id, holders };
+        if let Err(error) = self.logs.discard(std::slice::from_ref(name), &reason) {
             error!(partition = %name, %error, "drop a log that was reassigned");
         }
     }
@@ -652,19 +658,27 @@ impl ReplicaManager {
             {
                 continue;
             }
-            for log in self.logs.logs_of_topic(&tombstone.value.name) {
-                if log.topic_id() == Some(id) {
-                    self.drop_log(&log);
-                }
-            }
+            self.drop_topic(image, id);
         }
     }
 
-    fn drop_log(&self, log: &Log) {
-        let partition = log.topic_partition();
-        info!(%partition, "dropping the log of a deleted topic");
-        if let Err(error) = self.logs.delete(partition) {
-            error!(%partition, %error, "drop a deleted log");
+    /// Discards the logs of a topic that has a tombstone.
+    fn drop_topic(&self, image: &MetadataImage, topic_id: TopicId) {
+        let Some(tombstone) = image.deleted_topics.get(&topic_id) else { return };
+        let (name, purge) = (tombstone.value.name.as_str(), tombstone.value.purge);
+        // First, so that no request or fetcher finds a log closed.
+        if self.topics.get(name).is_some_and(|held| held.id == topic_id) {
+            self.retire_topic(name);
+            self.logs.forget_uncreated(name);
+        }
+        let logs = self.logs.logs_of_topic(name);
+        let own = logs.iter().filter(|log| log.topic_id() == Some(topic_id));
+        let own: Vec<TopicPartition> = own.map(|log| log.topic_partition().clone()).collect();
+        if let Err(error) = self.logs.discard(&own, &Reason::TopicDeleted { topic_id, purge }) {
+            error!(topic = name, %error, "cannot discard the logs of a deleted topic");
+        }
+        if purge {
+            self.logs.purge(topic_id);
         }
     }
 

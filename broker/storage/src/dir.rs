@@ -8,3 +8,4 @@ pub mod lock_files;
 pub mod log_dirs;
 pub mod open_options;
 pub mod ownership;
+mod room;

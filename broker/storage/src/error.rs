@@ -39,6 +39,9 @@ pub enum StorageError {
         /// What is wrong, and what to do.
         what: String,
     },
+    /// The reason for discarding records does not hold.
+    #[error("refusing to discard {what}, which this does not justify: {reason}")]
+    Kept { what: String, reason: String },
     /// The log was closed or is being deleted.
     #[error("the log in {} is closed", path.display())]
     Closed {
@@ -76,7 +79,7 @@ impl StorageError {
     }
 }
 
-fn is_shortage(error: &io::Error) -> bool {
+pub(super) fn is_shortage(error: &io::Error) -> bool {
     is_disk_full(error) || is_too_many_open(error)
 }
 

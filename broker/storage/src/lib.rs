@@ -21,9 +21,11 @@
 //! | `journal.pending` | batches of logs that a replay could not write to | `journal` |
 //! | `journal.damaged`, `journal.kept` | a damaged journal file, for operators | `journal` |
 //! | `adopted-from-kafka` | made by an operator: Kafka's logs may be opened | `ownership` |
+//! | `space-reserve` | empty; holds disk space for when the disk is full | [`disk::reserve`] |
+//! | `trash-0.ottla-delete/` | discarded logs and parts of logs, for a while | [`disk::trash`] |
 //! | `<topic>-<partition>/` | a log | |
 //! | `<topic>-<partition>.<id>-delete/` | a deleted log, perhaps still read | [`log_manager`] |
-//! | `<topic>-<partition>.<id>-stray/` | another topic's log, kept | [`log_manager`] |
+//! | `<topic>-<partition>.<id>-stray/` | set aside by another program, kept | [`log_manager`] |
 //! | `<topic>-<partition>.<id>-future/` | a copy that is to replace a log | [`log_manager`] |
 //!
 //! Only the folder of a log has a name that ends in `-<number>`, so no topic collides with a file.
@@ -40,7 +42,6 @@
 //! | `leader-epoch-checkpoint` | where each leader epoch begins | [`leader_epochs`] |
 //! | `partition.metadata` | the topic ID | [`checkpoints`] |
 //! | `missing-offsets` | records that the log has lost, or may have | [`checkpoints`] |
-//! | `*.damaged`, `*.kept` | what was taken out of a damaged log, for operators | `kept_files` |
 //! | `*.deleted`, `*.cleaned`, `*.swap`, `*.tmp` | temporary; see | [`temporary_files`] |
 //!
 //! Kafka reads all of this but the journal, and we read what Kafka left, after a clean stop or a
@@ -68,6 +69,8 @@
 //! are changed bytes that intact batches follow. Such a log keeps everything that is intact and
 //! never assigns an offset twice: an empty batch takes the place of missing records, and
 //! `missing-offsets` names them until they were fetched from another replica.
+//!
+//! Whatever makes records disappear goes through [`disk::discard`].
 //!
 //! # Modules
 //!

@@ -31,6 +31,7 @@ pub mod segments;
 pub mod sync;
 pub mod temporary_files;
 pub mod writer;
+mod written_start;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -65,6 +66,7 @@ pub use sync::FlushListener;
 use sync::LogSync;
 pub use writer::{AppendInfo, LeaderAppend};
 use writer::{LogWriter, RetentionLimits, follower_batches};
+use written_start::WrittenStart;
 
 /// What recovery found in a log's folder.
 #[derive(Debug)]
@@ -101,6 +103,7 @@ pub struct Log {
     producer_count: Arc<AtomicUsize>,
     sync: LogSync,
     cleaning: CleaningState,
+    written_start: WrittenStart,
     /// The leader decides what retention deletes.
     is_follower: AtomicBool,
     /// Records that recovery found to be lost, in order. Empty batches stand in for them.
@@ -139,6 +142,7 @@ impl Log {
             producer_count,
             sync,
             cleaning: CleaningState::default(),
+            written_start: WrittenStart::default(),
             is_follower: AtomicBool::new(false),
             missing: Mutex::new(loaded.missing),
         }
@@ -472,13 +476,50 @@ impl Log {
     /// Moves the log's start forward (DeleteRecords). Returns the log start offset, which is on
     /// disk then, or `None` if `offset` is above the high watermark.
     pub fn advance_log_start_offset(&self, offset: i64) -> Result<Option<i64>, StorageError> {
-        self.folder.check_usable()?;
-        // Committed records may not be on disk yet. The new start will be, and must not lie beyond
-        // the end of the log after a power cut.
-        if offset > self.offsets().synced && offset <= self.high_watermark() {
+        let start = self.move_start(offset)?;
+        self.write_start().map(|()| start)
+    }
+
+    /// [`Log::advance_log_start_offset`] for many logs: [`Log::write_start`] has to follow, and
+    /// writes once for all logs of a directory.
+    pub fn move_start(&self, offset: i64) -> Result<Option<i64>, StorageError> {
+        loop {
+            let mut writer = self.writer()?;
+            let offsets = self.offsets();
+            if offset > offsets.high_watermark {
+                return Ok(None);
+            }
+            if offset <= offsets.start {
+                return Ok(Some(offsets.start));
+            }
+            if offset <= offsets.synced {
+                return writer.delete_records(offset, &self.written_start).map(|()| Some(offset));
+            }
+            // Committed records may not be on disk yet. The new start will be, and must not lie
+            // beyond the end of the log after a power cut.
+            drop(writer);
             self.flush()?;
         }
-        self.writer()?.delete_records(offset)
+    }
+
+    /// Brings the log start offset to disk, unless it is there.
+    pub fn write_start(&self) -> Result<(), StorageError> {
+        if !self.has_unwritten_start() {
+            return Ok(());
+        }
+        // Waits for a move that is under way, which the write would miss.
+        drop(self.writer()?);
+        self.dir().checkpoints().write_log_starts().map_err(|error| self.folder.failed(error))
+    }
+
+    pub fn has_unwritten_start(&self) -> bool {
+        let start = self.log_start_offset();
+        self.written_start.get(start, self.dir().checkpoints()) < start
+    }
+
+    /// The log start offset that a restart would find.
+    pub fn written_start_offset(&self) -> i64 {
+        self.written_start.get(self.log_start_offset(), self.dir().checkpoints())
     }
 
     /// Whether this replica follows a leader, which then decides what retention deletes.
@@ -550,7 +591,7 @@ impl Log {
     }
 
     /// Truncates a log that lacks records, so that they are fetched from the leader again. The
-    /// records after them are kept beside the log.
+    /// records after them go to the trash.
     ///
     /// # Errors
     /// If the disk fails; the directory is offline then.

@@ -1,8 +1,10 @@
-//! All logs of a broker. The broker opens them at the start, replicas create and delete them
-//! ([`lifecycle`]), move them ([`movements`]), and a thread of the broker has them flushed, cut to
-//! their retention ([`housekeeping`]) and checkpointed ([`checkpointing`]).
+//! All logs of a broker. The broker opens them at the start, replicas create them
+//! ([`lifecycle`]), delete them ([`discarding`]) and move them ([`movements`]), and a thread of the
+//! broker has them flushed, cut to their retention ([`housekeeping`]) and checkpointed
+//! ([`checkpointing`]).
 
 mod checkpointing;
+mod discarding;
 mod duplicates;
 mod housekeeping;
 pub mod lifecycle;
@@ -154,6 +156,7 @@ impl LogManager {
         manager.keep_cleaner_running();
         // After another crash, recovery need not read all of this again.
         manager.checkpoint();
+        manager.keep_reserves(&manager.logs());
         Ok(manager)
     }
 

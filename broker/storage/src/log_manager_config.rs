@@ -26,6 +26,8 @@ pub struct LogManagerConfig {
     pub flush_threads_per_dir: usize,
     /// `log.journal.bytes`: the most that the journal of each directory takes; 0 for none.
     pub journal_bytes_max: u64,
+    /// `log.trash.retention.ms`.
+    pub trash_retention_ms: i64,
     /// `producer.id.expiration.ms`.
     pub producer_id_expiration_ms: i64,
     /// `producer.id.expiration.check.interval.ms`.
@@ -49,6 +51,7 @@ impl LogManagerConfig {
             recovery_threads_per_dir: 2,
             flush_threads_per_dir: 4,
             journal_bytes_max: 0,
+            trash_retention_ms: crate::disk::trash::DEFAULT_RETENTION_MS,
             producer_id_expiration_ms: 24 * 60 * 60 * 1000,
             producer_id_expiration_check_interval_ms: 10 * 60 * 1000,
             retention_check_interval_ms: 5 * 60 * 1000,

@@ -29,7 +29,9 @@ use super::offsets::LogOffsets;
 use super::segment::{Segment, segment_file};
 use crate::dir::log_dirs::LogDir;
 use crate::dir::open_options::OpenOptions;
+use crate::disk::discard::{Discard, Reason};
 use crate::disk::files::{FileSystem, Syncing};
+use crate::disk::trash::Trash;
 use crate::formats::checkpoints::{
     Content, MISSING_OFFSETS_FILE, OffsetRange, PARTITION_METADATA_FILE, read_epochs,
     read_missing_offsets, read_topic_id, write_missing_offsets, write_topic_id,
@@ -83,6 +85,8 @@ pub(super) fn open_in(
     let recover = |options| {
         let recovery = Recovery {
             file_system: file_system.clone(),
+            trash: dir.trash(),
+            name: &topic_partition,
             folder: &folder,
             config: &config,
             options,
@@ -119,6 +123,8 @@ struct Bounds {
 
 struct Recovery<'a> {
     file_system: FileSystem,
+    trash: &'a Trash,
+    name: &'a TopicPartition,
     folder: &'a Path,
     config: &'a LogConfig,
     options: OpenOptions,
@@ -133,7 +139,8 @@ struct Recovery<'a> {
 impl Recovery<'_> {
     fn run(&self, is_new: bool) -> Result<Recovered, StorageError> {
         self.missing.replace(self.known_missing()?);
-        let contents = temporary_files::resolve(&self.file_system, self.folder)?;
+        let discard = |reason| self.discard(reason);
+        let contents = temporary_files::resolve(&self.file_system, self.folder, &discard)?;
         let mut segments = self.open_segments(&contents)?;
         self.note_removed_start(&contents)?;
         let (file_system, folder) = (self.file_system.clone(), self.folder.to_owned());
@@ -175,6 +182,12 @@ impl Recovery<'_> {
             missing: self.forget_outdated_missing(start, end)?,
         };
         Ok(Recovered { topic_id: self.load_topic_id(start == end)?, has_new_files, log })
+    }
+
+    /// The only way to drop records of this log.
+    fn discard(&self, reason: Reason) -> Discard<'_> {
+        let topic_id = if let Content::Found(id) = self.stored_id { Some(*id) } else { None };
+        Discard::new(self.trash, self.name, topic_id, reason)
     }
 
     /// Decides where the log starts and ends. It never ends before an offset that it has reached

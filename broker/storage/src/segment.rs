@@ -8,7 +8,6 @@ pub mod aborted_index;
 pub mod batch_scan;
 mod fingerprint;
 pub mod index_file;
-pub mod kept_files;
 pub mod known_batches;
 pub mod offset_index;
 pub mod state;
@@ -29,15 +28,15 @@ use parking_lot::{Mutex, RwLock};
 use state::{SegmentIndexes, SegmentState};
 use time_index::TimeIndex;
 
-use super::error::{StorageError, is_too_many_open};
+use super::error::StorageError;
 use super::log_config::LogConfig;
-use crate::disk::files::{DataFile, FileSystem};
+use crate::disk::discard::Discard;
+use crate::disk::files::{AppendFailure, DataFile, FileSystem};
+pub use crate::disk::folder_names::DELETED_SUFFIX;
 
 /// The files of a segment, the batches first. Each is named for the base offset, in 20 digits.
 pub const SEGMENT_SUFFIXES: [&str; 4] = [".log", ".index", ".timeindex", ".txnindex"];
 
-/// Follows the usual name of a file that is about to be removed.
-pub const DELETED_SUFFIX: &str = ".deleted";
 /// Follows the usual names of a compacted segment that is not complete.
 pub const CLEANED_SUFFIX: &str = ".cleaned";
 /// Follows the usual names of a compacted segment that is complete and has not replaced its
@@ -46,14 +45,6 @@ pub const SWAP_SUFFIX: &str = ".swap";
 
 pub fn segment_file(folder: &Path, base_offset: i64, suffix: &str) -> PathBuf {
     folder.join(format!("{base_offset:020}{suffix}"))
-}
-
-/// Why batches were not appended.
-#[derive(Debug)]
-pub struct AppendFailure {
-    pub source: io::Error,
-    /// The segment is as it was before the append.
-    pub is_undone: bool,
 }
 
 /// The end of a run of batches.
@@ -127,7 +118,7 @@ impl Segment {
         })
     }
 
-    /// A new, empty segment. Overwrites files of the same names.
+    /// A new, empty segment. Overwrites indexes of the same names, but no records.
     pub fn create(
         file_system: &FileSystem,
         folder: &Path,
@@ -263,11 +254,7 @@ impl Segment {
             // The segment was closed, and the one that was to follow could not be created.
             self.activate().map_err(|source| AppendFailure { source, is_undone: true })?;
         }
-        if let Err(source) = self.file.write_all_vectored_at(buffers, position) {
-            // A file that could not be opened was not written to.
-            let is_undone = is_too_many_open(&source) || self.file.undo_write(position).is_ok();
-            return Err(AppendFailure { source, is_undone });
-        }
+        self.file.append_at(buffers, position)?;
         let mut state = self.state.write();
         if let Some(&header) = headers.first() {
             self.known.lock().note_append(ScannedBatch { position, header });
@@ -366,16 +353,17 @@ impl Segment {
 
     /// Cuts all batches with offsets from `offset` on, and makes the segment active. Returns the
     /// first batch that was cut.
-    pub fn truncate_to(
+    pub(crate) fn truncate_to(
         &self,
         offset: i64,
         index_interval_bytes: u32,
+        discard: &mut Discard<'_>,
     ) -> Result<Option<ScannedBatch>, StorageError> {
         let cut = self.find_batch(offset).map_err(|e| e.into_storage_error(&self.file))?;
         self.activate().map_err(self.error("load the indexes of"))?;
         let mut state = self.state.write();
         if let Some(cut) = &cut {
-            self.file.set_length(cut.position).map_err(self.error("truncate"))?;
+            discard.tail(&self.file, cut.position, cut.header.base_offset..state.end_offset)?;
             self.known.lock().clear();
             // Otherwise a crash could bring back the old end, partly overwritten by newer batches.
             self.file.sync_data().map_err(self.error("flush"))?;
@@ -401,6 +389,7 @@ impl Segment {
     pub fn seal(&self) -> io::Result<()> {
         let mut state = self.state.write();
         *self.fingerprint.lock() = None;
+        state.aborted.complete(&self.file_system)?;
         let max = state.max;
         state.time_index.entries_mut().load()?;
         // A restart takes the largest timestamp from the last entry, see `adopt`.
@@ -446,21 +435,24 @@ impl Segment {
         each(state.time_index.entries().file());
     }
 
-    /// Renames the files to `*.deleted`, and returns them, to be removed when no reader needs them.
-    pub fn rename_deleted(&self) -> io::Result<Vec<PathBuf>> {
-        // Fetches that have found a batch here can still read it.
-        self.for_each_file(DataFile::keep_open);
-        let mut renamed = Vec::new();
-        for suffix in SEGMENT_SUFFIXES {
-            let from = segment_file(&self.folder, self.base_offset, suffix);
-            if self.file_system.exists(&from) {
-                let to = segment_file(
-                    &self.folder,
-                    self.base_offset,
-                    &format!("{suffix}{DELETED_SUFFIX}"),
-                );
-                self.file_system.rename(&from, &to)?;
-                renamed.push(to);
+    /// Takes the files out of the log. Returns those that are now named `*.deleted`, to be removed
+    /// when no reader needs them.
+    pub(crate) fn discard(&self, discard: &mut Discard<'_>) -> Result<Vec<PathBuf>, StorageError> {
+        let offsets = self.base_offset..self.end_offset();
+        let mut renamed = Vec::from_iter(discard.segment(&self.file, offsets)?);
+        {
+            // Fetches that have found this segment can still use its indexes.
+            let state = self.state.read();
+            state.offset_index.entries().file().keep_open();
+            state.time_index.entries().file().keep_open();
+        }
+        let name = |suffix: &str| segment_file(&self.folder, self.base_offset, suffix);
+        for suffix in SEGMENT_SUFFIXES.into_iter().skip(1) {
+            let (from, to) = (name(suffix), name(&format!("{suffix}{DELETED_SUFFIX}")));
+            match self.file_system.rename(&from, &to) {
+                Ok(()) => renamed.push(to),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => return Err(StorageError::io("rename", &from)(error)),
             }
         }
         Ok(renamed)

@@ -6,8 +6,10 @@ mod compaction;
 mod compaction_races;
 mod costs;
 mod damage;
+mod discarding;
 mod faults;
 mod foreign;
+mod full_disk;
 mod journal;
 mod journal_power;
 mod manager;
@@ -73,6 +75,13 @@ impl Fixture {
         self.folder.path().join("t-0").join(name)
     }
 
+    /// The newest file of this name that was cut from the log.
+    fn trashed(&self, name: &str) -> PathBuf {
+        let mut found = trash_entries(self.folder.path()).into_iter().rev();
+        let found = found.find_map(|entry| entry.join("t-0").join(name).canonicalize().ok());
+        found.unwrap_or_default()
+    }
+
     fn try_open(&self, options: OpenOptions) -> Result<Log, StorageError> {
         let dir = Arc::new(LogDir::open(&self.file_system, self.folder.path()).unwrap());
         super::recovery::open(&dir, self.topic_partition(), Arc::new(self.config.clone()), options)
@@ -92,6 +101,13 @@ impl Fixture {
 /// In memory if possible: most tests sync a lot, and few depend on a disk.
 fn folder() -> tempfile::TempDir {
     tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap()
+}
+
+fn trash_entries(dir: &Path) -> Vec<PathBuf> {
+    let trash = std::fs::read_dir(dir.join(crate::disk::folder_names::TRASH_FOLDER));
+    let mut entries: Vec<_> = trash.into_iter().flatten().map(|it| it.unwrap().path()).collect();
+    entries.sort();
+    entries
 }
 
 /// For a log that was not closed.

@@ -14,6 +14,7 @@ mod replicas;
 mod tokens;
 mod topics;
 mod transactions;
+mod trash;
 mod users;
 
 use ottla_common::kafka_client::ClientError;

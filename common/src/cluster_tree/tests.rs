@@ -143,6 +143,7 @@ fn paths_survive_a_round_trip() {
         (ControllerRegistration::PATH.to_owned(), TreePath::Controller),
         (ControllerEpoch::PATH.to_owned(), TreePath::ControllerEpoch),
         (DeletedTopic::path(id), TreePath::DeletedTopic(id)),
+        (TrashedTopic::path(id), TreePath::TrashedTopic(id)),
         (ProducerIdBlock::PATH.to_owned(), TreePath::ProducerIdBlock),
         (FinalizedFeatures::PATH.to_owned(), TreePath::Features),
     ];

@@ -163,3 +163,22 @@ async fn removing_a_dead_broker_with_the_only_replica_fails_at_once() {
     until(&brokers, partition_of("only", |partition| partition.replicas == ids(&[2]))).await;
     brokers.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deleted_topic_is_listed_restored_and_purged() {
+    let operator = Operator::new().await;
+    let brokers = cluster(1, &[("orders", &[1]), ("__consumer_offsets", &[1])]).await;
+    let run = async |arguments: &str| {
+        operator.run(&brokers, &arguments.split(' ').collect::<Vec<_>>()).await
+    };
+    let deleted = run("topics delete orders").await;
+    assert_eq!((deleted.code, deleted.stderr.as_str()), (0, ""));
+    assert_eq!(operator.json(&brokers, &["topics", "deleted"]).await["topic"], "orders");
+    assert!(run("topics restore orders").await.stdout.starts_with("Restored topic orders"));
+    assert_eq!(run("topics delete orders").await.code, 0);
+    assert!(run("topics delete orders --purge").await.stdout.contains("from the trash"));
+    let missing = run("topics restore orders").await;
+    assert!(missing.code == 1 && missing.stderr.contains("no topic orders"), "{missing:?}");
+    let warned = run("topics delete __consumer_offsets").await;
+    assert!(warned.code == 0 && warned.stderr.contains("committed offsets"), "{warned:?}");
+}

@@ -132,6 +132,8 @@ impl GroupShard {
 /// Whether an offset is of a deleted topic, not of a later one of the same name.
 fn is_deleted(known: &CommittedOffset, topic: &str, image: &MetadataImage) -> bool {
     match image.topic(topic) {
+        // The offset comes back with its topic. Clients do not see it meanwhile.
+        _ if image.trash.contains_key(&known.topic_id) => false,
         // The ID in a node that was written again may be mistyped, and the old one may come back.
         Some(present) => {
             known.is_of_another(present.id)

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_common::types::TopicPartition;
+use ottla_metadata::image::MetadataImage;
 use ottla_protocol::error_code::ErrorCode;
 
 use super::{Group, GroupShard};
@@ -129,12 +130,15 @@ impl GroupShard {
         }
     }
 
-    /// The committed offsets of all groups.
-    pub fn committed_offsets(&self) -> Vec<(Arc<str>, TopicPartition, i64)> {
+    /// The committed offsets of all groups, without those of deleted topics.
+    pub fn committed_offsets(&self, image: &MetadataImage) -> Vec<(Arc<str>, TopicPartition, i64)> {
         let mut all = Vec::new();
         for group in self.offsets.groups() {
             for (topic, partitions) in self.offsets.of_group(group).into_iter().flatten() {
                 for (partition, committed) in partitions {
+                    if committed.is_hidden(topic, image) {
+                        continue;
+                    }
                     let name = TopicPartition::new(topic.clone(), *partition);
                     all.push((group.clone(), name, committed.offset));
                 }

@@ -391,6 +391,6 @@ fn committed_offsets_are_listed_once() {
     let mut world = World::new();
     world.commit(NOBODY, "t", 5);
     world.commit_in_transaction(NOBODY, "t", 7);
-    let listed = world.shard.committed_offsets();
+    let listed = world.shard.committed_offsets(&world.image);
     assert_eq!(listed.iter().map(|(_, _, offset)| *offset).collect::<Vec<_>>(), [5]);
 }

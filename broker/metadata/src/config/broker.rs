@@ -181,6 +181,8 @@ pub struct ThrottleRates {
 #[derive(Clone, Debug, PartialEq)]
 pub struct LogsConfig {
     pub log_journal_bytes: u64,
+    /// 0 for no trash.
+    pub log_trash_retention_ms: i64,
     pub log_retention_check_interval_ms: u64,
     /// The interval for recovery points.
     pub log_flush_offset_checkpoint_interval_ms: u64,
@@ -540,6 +542,7 @@ impl Read<'_> {
     fn logs(&self) -> LogsConfig {
         LogsConfig {
             log_journal_bytes: self.u64("log.journal.bytes"),
+            log_trash_retention_ms: self.i64("log.trash.retention.ms"),
             log_retention_check_interval_ms: self.u64("log.retention.check.interval.ms"),
             log_flush_offset_checkpoint_interval_ms: self
                 .u64("log.flush.offset.checkpoint.interval.ms"),

@@ -11,7 +11,7 @@ use ottla_common::cluster_tree::{
     BrokerRegistration, ClusterId, ConfigKind, ConfigOverrides, ControllerEpoch,
     ControllerRegistration, DelegationToken, DeletedTopic, FinalizedFeatures, InterBrokerSecret,
     InvalidValue, LogReport, PartitionState, ProducerIdBlock, QuotaEntity, RESTORED_PATH,
-    ResourceAcls, TopicAssignment, TreeHistory, TreePath,
+    ResourceAcls, TopicAssignment, TrashedTopic, TreeHistory, TreePath,
 };
 use ottla_common::coordination::protocol::{Change, ChangeKind, SnapshotNode, Stat};
 use ottla_common::types::{BrokerId, TopicId, Zxid};
@@ -153,6 +153,10 @@ impl ImageBuilder {
                 let deleted = Guarded { value, node_version: stat.version };
                 self.image.deleted_topics.insert(id, deleted);
                 self.delta.deleted_topics.insert(id);
+            }
+            TreePath::TrashedTopic(id) => {
+                let value = Arc::new(TrashedTopic::decode(data)?);
+                self.image.trash.insert(id, Guarded { value, node_version: stat.version });
             }
             TreePath::Features => {
                 self.image.features.set = FinalizedFeatures::decode(data)?.features;
@@ -356,6 +360,7 @@ impl ImageBuilder {
             Some(TreePath::DelegationToken(id)) => {
                 self.image.delegation_tokens.remove(&id);
             }
+            Some(TreePath::TrashedTopic(id)) => drop(self.image.trash.remove(&id)),
             Some(TreePath::DeletedTopic(id)) => {
                 self.image.deleted_topics.remove(&id);
                 self.delta.deleted_topics.insert(id);

@@ -41,6 +41,20 @@ impl MetadataImage {
         })
     }
 
+    /// The names and IDs of the deleted topics that have left the trash for good since an earlier
+    /// image.
+    pub fn purged_topics<'a>(
+        &'a self,
+        earlier: &'a Self,
+    ) -> impl Iterator<Item = (Arc<str>, TopicId)> {
+        earlier.trash.diff(&self.trash).filter_map(|difference| match difference {
+            DiffItem::Remove(id, topic) if self.topic_by_id(*id).is_none() => {
+                Some((topic.value.name.as_str().into(), *id))
+            }
+            _ => None,
+        })
+    }
+
     /// The deleted topics whose tombstones are new or changed since an earlier image.
     pub fn tombstone_changes<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = TopicId> {
         let there = earlier.deleted_topics.diff(&self.deleted_topics);

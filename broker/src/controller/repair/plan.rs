@@ -20,13 +20,14 @@ use std::sync::Arc;
 use ottla_common::cluster_tree::{
     ConfigKind, ConfigOverrides, DelegationToken, DeletedTopic, FinalizedFeatures,
     PartitionAssignment, PartitionState, ProducerIdBlock, QuotaEntity, ResourceAcls,
-    TopicAssignment, TreePath,
+    TopicAssignment, TrashedTopic, TreePath,
 };
 use ottla_common::coordination::protocol::Op;
 use ottla_common::types::Zxid;
 use ottla_metadata::image::{Guarded, MetadataImage, Overrides, PartitionImage, TopicImage};
 
 use crate::controller::admin::{create_node, partition_nodes};
+use crate::controller::deletion::forgetting;
 use crate::controller::writes::{TreeChange, topic_check};
 
 /// The writes that bring a tree up to date with an image.
@@ -43,13 +44,15 @@ impl Plan {
     pub fn of(known: &MetadataImage, tree: &MetadataImage) -> Self {
         let mut plan = Self::default();
         for topic in known.topics.values() {
+            // The topic was taken out of the trash after the copy was made.
+            forgetting(topic.id, tree).into_iter().for_each(|op| plan.add_node(op));
             match tree.topic(&topic.name) {
                 Some(held) if held.id == topic.id => plan.update_topic(topic, held),
                 held => plan.create_topic(topic, held.map(|held| &**held)),
             }
         }
         for held in tree.topics.values().filter(|held| known.topic(&held.name).is_none()) {
-            match known.deleted_topics.contains_key(&held.id) {
+            match known.deleted_topics.contains_key(&held.id) || known.trash.contains_key(&held.id) {
                 true => plan.add(held, Vec::new(), vec![topic_check(held), deletion(held)]),
                 false => plan.returned_topics.push(held.name.clone()),
             }
@@ -195,6 +198,9 @@ impl Plan {
             if !tree.deleted_topics.contains_key(id) {
                 self.add_node(create_node(DeletedTopic::path(*id), deleted.value.encode()));
             }
+        }
+        for (id, trashed) in known.trash.iter().filter(|(id, _)| !tree.trash.contains_key(*id)) {
+            self.add_node(create_node(TrashedTopic::path(*id), trashed.value.encode()));
         }
         let (path, data) = (FinalizedFeatures::PATH.to_owned(), known.features.set.clone());
         if known.features.set != tree.features.set {

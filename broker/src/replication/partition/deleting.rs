@@ -1,6 +1,7 @@
 //! DeleteRecords for one partition, and which replica applies retention.
 
 use ottla_protocol::error_code::ErrorCode;
+use ottla_storage::error::StorageError;
 use tokio::time::Instant;
 
 use super::{Partition, Role};
@@ -16,7 +17,7 @@ impl Partition {
     }
 
     /// Deletes the records before `offset`; -1 means all committed ones. Returns the new log start
-    /// offset.
+    /// offset, which counts after [`Partition::write_start`].
     pub fn delete_records_before(&self, offset: i64) -> Result<i64, ErrorCode> {
         if !self.leads_for_sure() {
             return Err(ErrorCode::NotLeaderOrFollower);
@@ -25,18 +26,28 @@ impl Partition {
         if target < 0 {
             return Err(ErrorCode::OffsetOutOfRange);
         }
-        match self.with_log(|log| log.advance_log_start_offset(target)) {
+        match self.with_log(|log| log.move_start(target)) {
             Ok(Some(log_start_offset)) => {
                 // Followers learn the new log start offset from a fetch response.
                 self.tell_followers(FollowerNews::MoreToSend);
                 Ok(log_start_offset)
             }
             Ok(None) => Err(ErrorCode::OffsetOutOfRange),
-            Err(error) => {
-                tracing::error!(partition = %self.topic_partition, %error, "delete records failed");
-                Err(ErrorCode::KafkaStorageError)
-            }
+            Err(error) => Err(self.deletion_failed(&error)),
         }
+    }
+
+    /// Brings the log start offset to disk, with those of all logs in the same directory.
+    pub fn write_start(&self) -> Result<(), ErrorCode> {
+        self.with_log(|log| log.write_start()).map_err(|error| self.deletion_failed(&error))
+    }
+
+    fn deletion_failed(&self, error: &StorageError) -> ErrorCode {
+        // A full disk is reported once for all partitions.
+        if !error.is_disk_full() {
+            tracing::error!(partition = %self.topic_partition, %error, "cannot delete records");
+        }
+        ErrorCode::KafkaStorageError
     }
 
     /// Waits until the logs of all in-sync replicas start at `offset` or later, so that the next
@@ -67,7 +78,7 @@ impl Partition {
         let role = self.role.read();
         let Role::Leader { leadership, .. } = &*role else { return None };
         let lowest = leadership.lock().lowest_follower_start();
-        let own = self.log().log_start_offset();
+        let own = self.log().written_start_offset();
         Some(lowest.map_or(own, |lowest| lowest.min(own)))
     }
 }

@@ -118,7 +118,8 @@ impl Partition {
         let offsets = self.log().offsets();
         FollowPosition {
             ends: Ends { log_end_offset: offsets.end, flushed_offset: offsets.flushed },
-            log_start_offset: offsets.start,
+            // The leader answers DeleteRecords by it.
+            log_start_offset: self.log().written_start_offset(),
             last_fetched_epoch: self.log().latest_leader_epoch().unwrap_or(-1),
             high_watermark: offsets.high_watermark,
             cleaned_offset: offsets.cleaned,
@@ -162,8 +163,8 @@ impl Partition {
                 self.waiters.advanced(high_watermark);
             }
             // A log start beyond this replica's high watermark is ignored; a later response repeats
-            // it.
-            self.log().advance_log_start_offset(log_start_offset)?;
+            // it. The fetcher brings the starts of all its partitions to disk together.
+            self.log().move_start(log_start_offset)?;
             Ok(())
         })
     }

@@ -67,6 +67,37 @@ impl Partition {
         marker: TransactionMarker,
         expected_leader_epoch: Option<i32>,
     ) -> Result<Appended, AppendRefused> {
+        self.write_marker(marker, expected_leader_epoch, ACKS_ALL)
+    }
+
+    /// As the first leader of a restored topic, aborts the transactions that were open at its
+    /// deletion. Their markers may have been dropped since, and the next commit of the same producer
+    /// would make their records visible.
+    pub fn abort_open_transactions(&self) {
+        let producers = self.log().active_producers().into_iter();
+        for open in producers.filter(|it| it.current_txn_start_offset >= 0 && self.is_leader()) {
+            let marker = TransactionMarker {
+                producer_id: open.producer_id,
+                producer_epoch: open.producer_epoch,
+                coordinator_epoch: open.coordinator_epoch.max(0),
+                is_committed: false,
+                transaction_version: 0,
+            };
+            // Not `acks=all`: the other replicas may have yet to join the ISR.
+            let is_aborted = self.write_marker(marker, None, 1).is_ok();
+            tracing::warn!(
+                partition = %self.topic_partition, producer_id = open.producer_id, is_aborted,
+                "aborting a transaction that was open when its topic was deleted"
+            );
+        }
+    }
+
+    fn write_marker(
+        &self,
+        marker: TransactionMarker,
+        expected_leader_epoch: Option<i32>,
+        acks: i16,
+    ) -> Result<Appended, AppendRefused> {
         let TransactionMarker { producer_id, producer_epoch, transaction_version, .. } = marker;
         let record = EndTransactionMarker {
             commit: marker.is_committed,
@@ -78,7 +109,7 @@ impl Partition {
             ..AppendRefused::new(ErrorCode::UnknownServerError, self.log_start_offset())
         })?;
         let verification = Verification::NotNeeded;
-        let request = AppendRequest { records, acks: ACKS_ALL, verification };
+        let request = AppendRequest { records, acks, verification };
         let origin = AppendOrigin::Marker { transaction_version };
         self.append_from(origin, expected_leader_epoch, request)
     }

@@ -8,10 +8,9 @@ use std::sync::Arc;
 use tracing::info;
 
 use super::log_dirs::LogDir;
+use crate::disk::discard;
 use crate::disk::files::{FileSystem, Syncing};
-use crate::disk::folder_names::{
-    DELETE_SUFFIX, FUTURE_SUFFIX, parse_folder, parse_unique, unique_folder,
-};
+use crate::disk::folder_names::{FUTURE_SUFFIX, parse_folder, parse_unique};
 use crate::error::StorageError;
 
 /// In the folder of a copy that replaces the log.
@@ -70,8 +69,8 @@ pub(crate) fn finish_all(
             for other in dirs.iter().filter(|other| other.path() != dir.path()) {
                 let old = other.path().join(&name);
                 if file_system.exists(&old) {
-                    let deleted = unique_folder(other.path(), &name, DELETE_SUFFIX)?;
-                    rename_folder(file_system, other.path(), &old, &deleted)?;
+                    let mark = copy.join(COMPLETE_FILE);
+                    discard::replaced_log(file_system, other.path(), &partition, &mark)?;
                 }
             }
             let place = dir.path().join(&name);

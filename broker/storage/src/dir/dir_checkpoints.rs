@@ -3,12 +3,15 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use ottla_common::types::TopicPartition;
 use parking_lot::Mutex;
 use tracing::warn;
 
 use crate::disk::files::FileSystem;
+use crate::disk::reserve::SpaceReserve;
 use crate::error::StorageError;
 use crate::formats::checkpoints::{
     CLEANER_FILE, CheckpointOffsets, Content, HIGH_WATERMARK_FILE, LOG_START_FILE,
@@ -49,12 +52,14 @@ impl DirCheckpoints {
 
 #[derive(Debug, Default)]
 struct State {
-    /// What the files say.
+    /// What the files say, apart from log start offsets that wait for their write.
     written: DirCheckpoints,
     /// Deleted logs that the files still name, by the renamed folders. The next write leaves them
     /// out: a file has a line for each log, so rewriting it for each deletion would cost more the
     /// more logs there are.
     deleted: BTreeMap<PathBuf, TopicPartition>,
+    /// Counts the calls of [`CheckpointFiles::note_log_start`].
+    noted_starts: u64,
 }
 
 /// The files, and their content in memory.
@@ -62,12 +67,16 @@ struct State {
 pub(crate) struct CheckpointFiles {
     file_system: FileSystem,
     dir: PathBuf,
+    reserve: Arc<SpaceReserve>,
     state: Mutex<State>,
+    /// How many of the noted log start offsets are on disk.
+    written_starts: AtomicU64,
 }
 
 impl CheckpointFiles {
-    pub fn new(file_system: FileSystem, dir: &Path) -> Self {
-        Self { file_system, dir: dir.to_owned(), state: Mutex::default() }
+    pub fn new(file_system: FileSystem, dir: &Path, reserve: Arc<SpaceReserve>) -> Self {
+        let (dir, written_starts) = (dir.to_owned(), AtomicU64::new(0));
+        Self { file_system, dir, reserve, state: Mutex::default(), written_starts }
     }
 
     /// Reads the files. A damaged one counts as missing: recovery then reads all logs from their
@@ -97,7 +106,11 @@ impl CheckpointFiles {
     }
 
     fn write(&self, name: &str, offsets: &CheckpointOffsets) -> Result<(), StorageError> {
-        write_offsets(&self.file_system, &self.dir.join(name), offsets)
+        let write = || write_offsets(&self.file_system, &self.dir.join(name), offsets);
+        match write() {
+            Err(error) if error.is_disk_full() && self.reserve.release() => write(),
+            written => written,
+        }
     }
 
     /// What the files say.
@@ -121,8 +134,10 @@ impl CheckpointFiles {
         state.deleted.values().for_each(|topic_partition| new.remove(topic_partition));
         change(&mut new);
         new.has_recovery_points = true;
-        if current.log_start_offsets != new.log_start_offsets {
+        let noted_starts = state.noted_starts;
+        if current.log_start_offsets != new.log_start_offsets || !self.has_written(noted_starts) {
             self.write(LOG_START_FILE, &new.log_start_offsets)?;
+            self.written_starts.store(noted_starts, Ordering::Release);
         }
         if current.high_watermarks != new.high_watermarks {
             self.write(HIGH_WATERMARK_FILE, &new.high_watermarks)?;
@@ -133,7 +148,7 @@ impl CheckpointFiles {
         if current.recovery_points != new.recovery_points || !current.has_recovery_points {
             self.write(RECOVERY_POINT_FILE, &new.recovery_points)?;
         }
-        *state = State { written: new, deleted: BTreeMap::new() };
+        *state = State { written: new, deleted: BTreeMap::new(), noted_starts };
         Ok(())
     }
 
@@ -159,14 +174,27 @@ impl CheckpointFiles {
         self.write(RECOVERY_POINT_FILE, &current.recovery_points)
     }
 
-    pub fn set_log_start_offset(
-        &self,
-        topic_partition: &TopicPartition,
-        offset: i64,
-    ) -> Result<(), StorageError> {
-        let current = &mut self.state.lock().written;
-        current.log_start_offsets.insert(topic_partition.clone(), offset);
-        self.write(LOG_START_FILE, &current.log_start_offsets)
+    /// Changes a log start offset in memory: the file has a line for each log, so it is written once
+    /// for many changes. Returns the ticket for [`CheckpointFiles::has_written`].
+    pub fn note_log_start(&self, topic_partition: &TopicPartition, offset: i64) -> u64 {
+        let mut state = self.state.lock();
+        state.written.log_start_offsets.insert(topic_partition.clone(), offset);
+        state.noted_starts += 1;
+        state.noted_starts
+    }
+
+    pub fn has_written(&self, ticket: u64) -> bool {
+        self.written_starts.load(Ordering::Acquire) >= ticket
+    }
+
+    /// Writes the log start offsets that were noted.
+    pub fn write_log_starts(&self) -> Result<(), StorageError> {
+        let state = self.state.lock();
+        if !self.has_written(state.noted_starts) {
+            self.write(LOG_START_FILE, &state.written.log_start_offsets)?;
+            self.written_starts.store(state.noted_starts, Ordering::Release);
+        }
+        Ok(())
     }
 
     /// To be called before a new log of this name is created: it must not inherit the offsets of an

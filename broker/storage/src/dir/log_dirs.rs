@@ -19,6 +19,8 @@ use super::inventory::Inventory;
 use super::open_options::OpenOptions;
 use crate::disk::disk_space::DiskSpace;
 use crate::disk::files::{FileSystem, Syncing};
+use crate::disk::reserve::SpaceReserve;
+use crate::disk::trash::Trash;
 use crate::disk::volume::Volume;
 use crate::error::StorageError;
 use crate::formats::meta_properties::MetaProperties;
@@ -53,6 +55,8 @@ pub struct LogDir {
     /// Brings the new batches of many logs to disk with one sync.
     journal: Journal,
     space: DiskSpace,
+    reserve: Arc<SpaceReserve>,
+    trash: Trash,
 }
 
 impl LogDir {
@@ -74,6 +78,7 @@ impl LogDir {
         }
         let properties = MetaProperties::read(file_system, path)?.unwrap_or_default();
         let volume = Volume::of(file_system, path).map(Arc::new);
+        let reserve = Arc::new(SpaceReserve::new(file_system, path));
         Ok(Self {
             path: path.to_owned(),
             file_system: file_system.clone(),
@@ -81,7 +86,7 @@ impl LogDir {
             offline: AtomicBool::new(false),
             offline_reason: Mutex::new(None),
             on_failure: OnceLock::new(),
-            checkpoints: CheckpointFiles::new(file_system.clone(), path),
+            checkpoints: CheckpointFiles::new(file_system.clone(), path, reserve.clone()),
             generation: Generation::read(file_system, path)?,
             inventory: Inventory::new(file_system.clone(), path),
             has_unclean: AtomicBool::new(false),
@@ -90,6 +95,8 @@ impl LogDir {
             journal: Journal::new(file_system, path, volume.clone()),
             volume,
             space: DiskSpace::default(),
+            reserve,
+            trash: Trash::open(file_system, path),
         })
     }
 
@@ -178,9 +185,10 @@ impl LogDir {
     }
 
     /// Takes the directory offline for a disk failure. A shortage of space or file handles is
-    /// temporary, so the directory stays online; a full disk is only reported to operators.
+    /// temporary, so the directory stays online; a full disk releases the reserve.
     pub fn fail_unless_shortage(self: &std::sync::Arc<Self>, error: &StorageError) {
         if error.is_disk_full() {
+            self.reserve.release();
             self.space.refused(&self.path, self.free_bytes(), error);
         } else if matches!(error, StorageError::Io { .. }) && !error.is_shortage() {
             self.fail(error);
@@ -190,6 +198,14 @@ impl LogDir {
     /// Whether the disk is full.
     pub fn space(&self) -> &DiskSpace {
         &self.space
+    }
+
+    pub(crate) fn reserve(&self) -> &SpaceReserve {
+        &self.reserve
+    }
+
+    pub fn trash(&self) -> &Trash {
+        &self.trash
     }
 
     /// Checks whether a disk that was full has room again.

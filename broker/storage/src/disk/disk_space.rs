@@ -28,6 +28,8 @@ const REGAINED_BYTES: u64 = 16 * 1024 * 1024;
 pub struct DiskSpace {
     /// Whether there is a shortage; lets writers skip the lock.
     is_short: AtomicBool,
+    /// A write was refused since [`DiskSpace::take_refusal`].
+    has_refused: AtomicBool,
     shortage: Mutex<Option<Shortage>>,
     warnings: LogThrottle,
 }
@@ -45,6 +47,7 @@ impl Default for DiskSpace {
     fn default() -> Self {
         Self {
             is_short: AtomicBool::new(false),
+            has_refused: AtomicBool::new(false),
             shortage: Mutex::default(),
             warnings: LogThrottle::new(WARNED_EVERY),
         }
@@ -57,6 +60,7 @@ impl DiskSpace {
         let shortage = Shortage { refused_at: Instant::now(), free_bytes, has_written: false };
         *self.shortage.lock() = Some(shortage);
         self.is_short.store(true, Ordering::Release);
+        self.has_refused.store(true, Ordering::Relaxed);
         if let Some(refused) = self.warnings.count() {
             let directory = dir.display();
             tracing::warn!(
@@ -64,6 +68,11 @@ impl DiskSpace {
                 "the disk of a log directory is full; records are refused until there is room"
             );
         }
+    }
+
+    /// Whether a write was refused since the last call.
+    pub(crate) fn take_refusal(&self) -> bool {
+        self.has_refused.swap(false, Ordering::Relaxed)
     }
 
     /// A write succeeded.

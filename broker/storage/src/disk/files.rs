@@ -1,9 +1,13 @@
 //! The only access to the file system: storage reads and writes files and folders through a
 //! [`FileSystem`]. Tests give it a [`FaultHook`] that fails, shortens or records calls.
+//!
+//! The calls that other modules can make refuse to destroy records. Those that do are for
+//! [`discard`](super::discard) and its trash.
 
 use std::fmt;
 use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,13 +17,18 @@ use parking_lot::Mutex;
 use rustix::fs::{Advice, FallocateFlags, OFlags};
 use rustix::io::Errno;
 
+use super::folder_names::parse_folder;
 use super::open_files::{OpenFiles, Slot};
+use crate::error::is_too_many_open;
 
 /// Linux's `IOV_MAX`: one `pwritev` call takes no more buffers.
 const BUFFERS_PER_WRITE_MAX: usize = 1024;
 
 /// A disk writes this much as a whole or not at all.
 pub(crate) const SECTOR_BYTES: usize = 512;
+
+/// How much [`copy`] reads at once.
+const COPY_PIECE_BYTES: usize = 256 * 1024;
 
 /// When written files are synced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -76,6 +85,10 @@ pub trait FaultHook: Send + Sync + fmt::Debug {
     fn before(&self, operation: FileOperation, path: &Path, length: usize) -> Verdict;
     /// A file of `length` bytes was synced.
     fn synced(&self, _path: &Path, _length: u64) {}
+    /// Total and usable bytes of a simulated volume.
+    fn volume_bytes(&self) -> Option<(u64, u64)> {
+        None
+    }
 }
 
 /// Cheap to clone.
@@ -229,14 +242,21 @@ impl FileSystem {
         std::fs::create_dir_all(path)
     }
 
-    /// Renames a file or folder. Replaces an existing file.
+    /// Renames a file or folder. Replaces an existing file. Refuses to move or replace records.
     pub fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        refuse_records(from)?;
+        refuse_records(to)?;
+        self.move_records(from, to)
+    }
+
+    pub(super) fn move_records(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.before(FileOperation::Rename, from)?;
         std::fs::rename(from, to)
     }
 
-    /// Removes a file, if it exists.
+    /// Removes a file, if it exists. Refuses to remove records.
     pub fn remove(&self, path: &Path) -> io::Result<()> {
+        refuse_records(path)?;
         self.before(FileOperation::Remove, path)?;
         match std::fs::remove_file(path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -245,7 +265,7 @@ impl FileSystem {
     }
 
     /// Removes a folder with its content, if it exists.
-    pub fn remove_folder(&self, path: &Path) -> io::Result<()> {
+    pub(super) fn remove_folder(&self, path: &Path) -> io::Result<()> {
         self.before(FileOperation::Remove, path)?;
         match std::fs::remove_dir_all(path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -282,10 +302,62 @@ impl FileSystem {
 
     /// Total and usable bytes of the volume of a folder.
     pub fn volume_bytes(&self, path: &Path) -> io::Result<(u64, u64)> {
+        if let Some(simulated) = self.hook.as_ref().and_then(|hook| hook.volume_bytes()) {
+            return Ok(simulated);
+        }
         let volume = rustix::fs::statvfs(path)?;
         let total = volume.f_blocks.saturating_mul(volume.f_frsize);
         Ok((total, volume.f_bavail.saturating_mul(volume.f_frsize)))
     }
+}
+
+fn is_segment(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == "log")
+}
+
+/// Fails for a segment that is not empty, and for the folder of a log.
+fn refuse_records(path: &Path) -> io::Result<()> {
+    let is_log = || path.file_name().and_then(|name| parse_folder(name.to_str()?)).is_some();
+    if !is_segment(path) && !is_log() {
+        return Ok(());
+    }
+    match std::fs::metadata(path) {
+        Ok(found) if found.is_dir() || (is_segment(path) && found.len() > 0) => Err(protected()),
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    }
+}
+
+fn protected() -> io::Error {
+    io::Error::other("it holds records, and no reason was given to discard them")
+}
+
+/// Copies a part of a file to position `at` of another one.
+pub(crate) fn copy(
+    from: &DataFile,
+    range: Range<u64>,
+    to: &DataFile,
+    mut at: u64,
+) -> io::Result<()> {
+    let mut position = range.start;
+    let mut piece = vec![0; COPY_PIECE_BYTES];
+    while position < range.end {
+        let left = usize::try_from(range.end - position).unwrap_or(usize::MAX);
+        let piece = piece.get_mut(..left.min(COPY_PIECE_BYTES)).unwrap_or_default();
+        from.read_exact_at(piece, position)?;
+        to.write_all_at(piece, at)?;
+        position += piece.len() as u64;
+        at += piece.len() as u64;
+    }
+    Ok(())
+}
+
+/// A write at the end of a file that failed.
+#[derive(Debug)]
+pub struct AppendFailure {
+    pub source: io::Error,
+    /// The file is as it was before.
+    pub is_undone: bool,
 }
 
 /// What had been written to a file when a sync of its volume began.
@@ -420,8 +492,15 @@ impl DataFile {
         Ok(())
     }
 
-    /// Truncates the file, or extends it with zeros.
+    /// Truncates the file, or extends it with zeros. Refuses to shorten a segment.
     pub fn set_length(&self, length: u64) -> io::Result<()> {
+        if is_segment(&self.path) && length < self.length()? {
+            return Err(protected());
+        }
+        self.cut_records(length)
+    }
+
+    pub(super) fn cut_records(&self, length: u64) -> io::Result<()> {
         self.file_system.before(FileOperation::SetLength, &self.path)?;
         let file = self.handle()?;
         // After a truncation to length 0, even of an empty file, ext4 starts writeback when the
@@ -432,9 +511,15 @@ impl DataFile {
         file.set_len(length)
     }
 
-    /// Cuts off what a failed write has left. Counts as a write that has to be synced.
-    pub fn undo_write(&self, position: u64) -> io::Result<()> {
-        self.slot.note_write(|| self.set_length(position))
+    /// Writes at `end`, the end of the file, and cuts off what a failed write has left. That counts
+    /// as a write that has to be synced.
+    pub fn append_at(&self, buffers: &mut [IoSlice<'_>], end: u64) -> Result<(), AppendFailure> {
+        self.write_all_vectored_at(buffers, end).map_err(|source| {
+            // A file that could not be opened was not written to.
+            let is_undone = is_too_many_open(&source)
+                || self.slot.note_write(|| self.cut_records(end)).is_ok();
+            AppendFailure { source, is_undone }
+        })
     }
 
     pub fn has_unsynced_writes(&self) -> bool {

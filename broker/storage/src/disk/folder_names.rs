@@ -11,11 +11,19 @@ use crate::error::StorageError;
 
 /// A deleted log, which waits for its removal.
 pub(crate) const DELETE_SUFFIX: &str = "-delete";
-/// A log that belongs to no replica of this broker, such as that of an earlier topic of the same
-/// name. Kept until somebody decides.
+/// The log of an earlier topic of the same name, as Kafka and versions without a trash set it
+/// aside. Kept until somebody decides.
 pub(crate) const STRAY_SUFFIX: &str = "-stray";
 /// A copy that is to replace a log; see [`movements`](crate::log_manager::movements).
 pub(crate) const FUTURE_SUFFIX: &str = "-future";
+
+/// The trash of a log directory. No partition has this name, since it does not end in a number. A
+/// broker that knows no trash takes it for a deleted log and removes it, instead of keeping it for
+/// ever.
+pub(crate) const TRASH_FOLDER: &str = "trash-0.ottla-delete";
+
+/// Follows the usual name of a file that is about to be removed.
+pub const DELETED_SUFFIX: &str = ".deleted";
 
 /// The longest name that file systems accept.
 const NAME_BYTES_MAX: usize = 255;

@@ -12,6 +12,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::journal_guard::JournalGuard;
 use crate::dir::log_dirs::LogDir;
+use crate::disk::discard::{Discard, Reason};
 use crate::disk::files::FileSystem;
 use crate::error::StorageError;
 use crate::formats::checkpoints::{PARTITION_METADATA_FILE, write_topic_id};
@@ -89,6 +90,11 @@ impl LogFolder {
         self.unsynced.topic_id.store(true, Ordering::Release);
         self.note_changed_names();
         Ok(())
+    }
+
+    /// The only way to drop records of this log.
+    pub fn discard(&self, reason: Reason) -> Discard<'_> {
+        Discard::new(self.dir.trash(), &self.topic_partition, self.topic_id(), reason)
     }
 
     /// Whether the log may be read and written.

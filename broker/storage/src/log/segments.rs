@@ -3,13 +3,13 @@
 //! Readers take the whole list at once ([`SegmentList`]) and never wait. Only the log's writer
 //! changes it, through its [`SegmentWriter`], which keeps files and list in step.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 
 use super::deleted_files::DeletedFiles;
 use super::folder::LogFolder;
+use crate::disk::discard::Discard;
 use crate::error::StorageError;
 use crate::log_config::LogConfig;
 use crate::segment::batch_scan::ScannedBatch;
@@ -130,6 +130,7 @@ impl SegmentWriter {
         &mut self,
         offset: i64,
         index_interval_bytes: u32,
+        discard: &mut Discard<'_>,
     ) -> Result<Option<ScannedBatch>, StorageError> {
         let segments = self.list.load_full();
         let kept = segments.partition_point(|segment| segment.base_offset() <= offset).max(1);
@@ -137,15 +138,15 @@ impl SegmentWriter {
         self.store(kept.to_vec());
         // Newest first, so that a crash in between leaves no hole.
         for segment in removed.iter().rev() {
-            self.delete(segment, 0)?;
+            self.delete(segment, 0, discard)?;
         }
-        self.list.active().truncate_to(offset, index_interval_bytes)
+        self.list.active().truncate_to(offset, index_interval_bytes, discard)
     }
 
     /// Deletes the files of all segments. [`SegmentWriter::restart_at`] has to follow.
-    pub fn delete_all(&mut self) -> Result<(), StorageError> {
+    pub fn delete_all(&mut self, discard: &mut Discard<'_>) -> Result<(), StorageError> {
         let segments = self.list.load_full();
-        segments.iter().rev().try_for_each(|segment| self.delete(segment, 0))
+        segments.iter().rev().try_for_each(|segment| self.delete(segment, 0, discard))
     }
 
     /// Replaces all segments by an empty one.
@@ -191,9 +192,13 @@ impl SegmentWriter {
 
     /// Renames the files of a segment, and has them removed at `due_ms`. Readers that have
     /// them open can continue.
-    pub fn delete(&self, segment: &Segment, due_ms: i64) -> Result<(), StorageError> {
-        let renamed: Vec<PathBuf> = segment.rename_deleted().map_err(segment.error("rename"))?;
-        self.list.deleted.add(renamed, due_ms);
+    pub fn delete(
+        &self,
+        segment: &Segment,
+        due_ms: i64,
+        discard: &mut Discard<'_>,
+    ) -> Result<(), StorageError> {
+        self.list.deleted.add(segment.discard(discard)?, due_ms);
         Ok(())
     }
 }

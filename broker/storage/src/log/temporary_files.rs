@@ -19,6 +19,7 @@ use std::path::Path;
 use tracing::info;
 
 use super::producers::snapshot::SNAPSHOT_SUFFIX;
+use crate::disk::discard::{Discard, Reason};
 use crate::disk::files::{FileSystem, FolderEntry};
 use crate::error::StorageError;
 use crate::segment::batch_scan::{
@@ -50,12 +51,16 @@ fn offset_of(name: &str, suffix: &str) -> Option<i64> {
 
 /// Cleans up a log's folder as the table above says, also removes indexes without a segment, and
 /// lists what remains.
-pub fn resolve(file_system: &FileSystem, folder: &Path) -> Result<FolderContents, StorageError> {
+pub(crate) fn resolve<'a>(
+    file_system: &FileSystem,
+    folder: &Path,
+    discard: &dyn Fn(Reason) -> Discard<'a>,
+) -> Result<FolderContents, StorageError> {
     let mut files = list_files(file_system, folder)?;
     let removed = find_removed(&files);
     let is_temporary = |name: &str| TEMPORARY_SUFFIXES.iter().any(|suffix| name.ends_with(suffix));
     if files.iter().any(|file| is_temporary(&file.name)) {
-        resolve_temporary(file_system, folder, &names_of(&files))?;
+        resolve_temporary(file_system, folder, &names_of(&files), discard)?;
         files = list_files(file_system, folder)?;
     }
     let remove = |name: &str| remove_file(file_system, folder, name);
@@ -91,10 +96,11 @@ fn find_removed(files: &[FolderEntry]) -> BTreeSet<i64> {
     indexed.filter(|&base| base < first && has(base, ".timeindex") && !has(base, ".log")).collect()
 }
 
-fn resolve_temporary(
+fn resolve_temporary<'a>(
     file_system: &FileSystem,
     folder: &Path,
     names: &[String],
+    discard: &dyn Fn(Reason) -> Discard<'a>,
 ) -> Result<(), StorageError> {
     let swaps = complete_swaps(names);
     for name in names {
@@ -112,7 +118,7 @@ fn resolve_temporary(
         }
     }
     for base_offset in swaps {
-        finish_swap(file_system, folder, base_offset)?;
+        finish_swap(file_system, folder, base_offset, discard)?;
     }
     finish_renames(file_system, folder, &names_of(&list_files(file_system, folder)?))
 }
@@ -208,10 +214,11 @@ fn complete_swaps(names: &[String]) -> BTreeSet<i64> {
 /// Replaces the segments whose offsets a complete `.swap` segment covers. `.log.swap` is renamed
 /// last: while it exists, another crash repeats all of this; after that, only the indexes remain to
 /// be renamed.
-fn finish_swap(
+fn finish_swap<'a>(
     file_system: &FileSystem,
     folder: &Path,
     base_offset: i64,
+    discard: &dyn Fn(Reason) -> Discard<'a>,
 ) -> Result<(), StorageError> {
     let swap = segment_file(folder, base_offset, &format!(".log{SWAP_SUFFIX}"));
     let end_offset = {
@@ -238,12 +245,18 @@ fn finish_swap(
         }
     }
     let entries = file_system.list(folder).map_err(StorageError::io("list", folder))?;
+    let mut discard = discard(Reason::Compaction { replacement: swap.clone() });
     for entry in entries {
         let replaced = SEGMENT_SUFFIXES.iter().find_map(|suffix| offset_of(&entry.name, suffix));
-        if replaced.is_some_and(|base| base >= base_offset && base < end_offset) {
-            let path = folder.join(&entry.name);
-            file_system.remove(&path).map_err(StorageError::io("remove", &path))?;
+        let Some(base) = replaced.filter(|base| (base_offset..end_offset).contains(base)) else {
+            continue;
+        };
+        let mut path = folder.join(&entry.name);
+        if entry.name.ends_with(".log") {
+            let file = file_system.open(&path).map_err(StorageError::io("open", &path))?;
+            path = discard.segment(&file, base..end_offset)?.unwrap_or(path);
         }
+        file_system.remove(&path).map_err(StorageError::io("remove", &path))?;
     }
     sync()?;
     rename(&swap, &named(".log", ""))?;

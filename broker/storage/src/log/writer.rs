@@ -16,6 +16,8 @@ use super::folder::LogFolder;
 use super::leader_epoch_cache::LeaderEpochCache;
 use super::producers::ProducerStateManager;
 use super::segments::{SegmentList, SegmentWriter};
+use super::written_start::WrittenStart;
+use crate::disk::discard::Reason;
 use crate::error::StorageError;
 use crate::log_config::LogConfig;
 use crate::offsets::OffsetTracker;
@@ -60,28 +62,29 @@ impl LogWriter {
         self.epochs.truncate_from_start(offset);
     }
 
-    /// Moves the log's start forward (DeleteRecords), and writes that down. Returns the log start
-    /// offset, or `None` if `offset` is above the high watermark.
-    pub fn delete_records(&mut self, offset: i64) -> Result<Option<i64>, StorageError> {
-        let offsets = self.offsets.get();
-        if offset > offsets.high_watermark {
-            return Ok(None);
-        }
-        if offset > offsets.start {
+    /// Moves the log's start forward (DeleteRecords), to an offset that is committed and synced.
+    /// The next write of the directory's log start offsets includes it.
+    pub fn delete_records(
+        &mut self,
+        offset: i64,
+        written: &WrittenStart,
+    ) -> Result<(), StorageError> {
+        let (folder, offsets) = (self.folder.clone(), self.offsets.get());
+        let reason = Reason::DeleteRecords { high_watermark: offsets.high_watermark };
+        folder.discard(reason).start(offsets.start..offset)?;
+        let checkpoints = folder.dir().checkpoints();
+        written.moving(offsets.start, checkpoints, || {
             // In this order, so that a concurrent checkpoint does not write the old start.
             self.advance_start(offset);
-            self.write_start(offset)?;
-        }
-        Ok(Some(self.offsets.get().start))
+            checkpoints.note_log_start(folder.topic_partition(), offset)
+        });
+        Ok(())
     }
 
     fn write_start(&self, offset: i64) -> Result<(), StorageError> {
-        let written = self
-            .folder
-            .dir()
-            .checkpoints()
-            .set_log_start_offset(self.folder.topic_partition(), offset);
-        written.map_err(|error| self.folder.failed(error))
+        let checkpoints = self.folder.dir().checkpoints();
+        checkpoints.note_log_start(self.folder.topic_partition(), offset);
+        checkpoints.write_log_starts().map_err(|error| self.folder.failed(error))
     }
 
     /// Closes the active segment and creates a new one.

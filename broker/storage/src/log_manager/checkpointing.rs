@@ -102,6 +102,7 @@ impl LogManager {
 
     fn close_logs(&self, broker_epoch: i64) {
         for dir in self.dirs.iter().filter(|dir| dir.check_online().is_ok()) {
+            dir.reserve().release_if_needed();
             if let Err(error) = dir.journal().close() {
                 dir.fail(&error);
                 continue;
@@ -136,6 +137,7 @@ impl LogManager {
             if let Err(error) = marked {
                 warn!(directory = %dir.path().display(), %error, "cannot close the log directory");
             }
+            dir.settle_trash();
         }
     }
 }

@@ -1,14 +1,17 @@
-//! Periodic work on all logs: retention, `flush.ms`, the expiry of producers, and the removal of
-//! deleted files.
+//! Periodic work on all logs: retention, `flush.ms`, the expiry of producers, the removal of
+//! deleted files, and the trash.
 
 use std::collections::HashSet;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use tracing::warn;
 
 use super::super::log::Log;
 use super::LogManager;
+use crate::dir::log_dirs::LogDir;
+use crate::disk::discard;
 use crate::error::StorageError;
 
 impl LogManager {
@@ -37,12 +40,20 @@ impl LogManager {
             let _ = dir.empty_journal();
         }
         let mut retention_failure = None;
+        // On a full disk nothing waits for its turn or its delay. Readers keep the files that they
+        // have open.
+        let removed_until = |dir: &LogDir| if dir.space().is_short() { i64::MAX } else { now_ms };
         for log in &logs {
+            let retention = retention || log.dir().reserve().is_released();
             let delete = match is_clock_trusted {
                 true => Log::delete_old_segments,
                 false => Log::delete_excess_segments,
             };
-            if retention && let Err(error) = delete(log, now_ms) {
+            // A full disk is reported by itself, and the next round tries again.
+            if retention
+                && let Err(error) = delete(log, now_ms)
+                && !error.is_disk_full()
+            {
                 warn!(log = %log.topic_partition(), %error, "retention failed");
                 if matches!(error, StorageError::Io { .. }) {
                     retention_failure = Some(format!("retention failed: {error}"));
@@ -57,7 +68,7 @@ impl LogManager {
             if log.is_flush_due(now_ms) || (is_crowded && log.unflushed_records() > 0) {
                 self.flusher.request(log);
             }
-            log.remove_deleted_files(now_ms);
+            log.remove_deleted_files(removed_until(log.dir()));
         }
         match retention_failure {
             Some(sentence) => _ = self.background.set("retention", sentence),
@@ -69,14 +80,37 @@ impl LogManager {
             log.remove_deleted_files(now_ms);
         }
         self.remove_deleted_folders(now_ms);
-        self.dirs().iter().for_each(|dir| dir.check_space());
+        self.tend_trash(now_ms, is_clock_trusted);
+        self.keep_reserves(&logs);
+    }
+
+    fn tend_trash(&self, now_ms: i64, is_clock_trusted: bool) {
+        for dir in self.dirs.iter().filter(|dir| dir.check_online().is_ok()) {
+            dir.trash().set_time(now_ms);
+            if let Some(_changing) = self.changing.try_lock() {
+                dir.settle_trash();
+            }
+            if is_clock_trusted {
+                dir.trash().expire(now_ms);
+            }
+            dir.free_trash();
+        }
+    }
+
+    pub(super) fn keep_reserves(&self, logs: &[Arc<Log>]) {
+        for dir in self.dirs.iter().filter(|dir| dir.check_online().is_ok()) {
+            dir.keep_reserve(logs.iter().filter(|log| Arc::ptr_eq(log.dir(), dir)).count());
+        }
     }
 
     fn remove_deleted_folders(&self, now_ms: i64) {
+        let is_full = |dir: &&Arc<LogDir>| dir.space().is_short() || dir.lacking_bytes() > 0;
+        let full: Vec<_> = self.dirs.iter().filter(is_full).map(|dir| dir.path()).collect();
         let mut due = Vec::new();
         for folder in &mut self.logs.write().deleted {
             let delay_ms = folder.delay_ms;
-            if *folder.due_ms.get_or_insert(now_ms.saturating_add(delay_ms)) <= now_ms {
+            let due_ms = *folder.due_ms.get_or_insert(now_ms.saturating_add(delay_ms));
+            if due_ms <= now_ms || folder.path.parent().is_some_and(|dir| full.contains(&dir)) {
                 due.push(folder.path.clone());
             }
         }
@@ -84,12 +118,17 @@ impl LogManager {
             // First drop the logs from the checkpoint files: after a crash, a log that they name
             // and that has no folder would seem to be lost.
             if let Err(error) = dir.checkpoints().write_deletions(&due) {
-                warn!(directory = %dir.path().display(), %error, "deleted logs are removed later");
-                return dir.fail_unless_shortage(&error);
+                dir.fail_unless_shortage(&error);
+                // Only the removal makes room. A crash before the next checkpoint costs no more
+                // than a false alarm.
+                if !error.is_disk_full() {
+                    let directory = dir.path().display();
+                    return warn!(%directory, %error, "deleted logs are removed later");
+                }
             }
         }
         // Keeps those that were removed. The others are tried again next time.
-        due.retain(|path| match self.config.file_system.remove_folder(path) {
+        due.retain(|path| match discard::remove_deleted(&self.config.file_system, path) {
             Ok(()) => true,
             Err(error) => {
                 warn!(folder = %path.display(), %error, "cannot remove a deleted log");

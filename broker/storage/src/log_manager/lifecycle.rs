@@ -1,4 +1,4 @@
-//! Which logs a broker has: creates them, deletes them, and sets aside those that no topic owns.
+//! Which logs a broker has: creates them, and sets aside those that no topic owns.
 //!
 //! A **stray** log is one that no topic owns: it is kept on disk and not served. A **future** log
 //! is the unfinished copy of a log that is moving to another directory.
@@ -17,9 +17,9 @@ use super::super::error::StorageError;
 use super::super::log::Log;
 use super::super::log_config::LogConfig;
 use super::super::recovery;
-use super::{DeletedFolder, LogManager};
+use super::LogManager;
 use crate::dir::log_dirs::LogDir;
-use crate::disk::folder_names::{DELETE_SUFFIX, STRAY_SUFFIX, unique_folder};
+use crate::disk::discard::Reason;
 use crate::disk::parallel;
 
 /// Fewer logs than this are created by one thread.
@@ -35,7 +35,8 @@ pub struct NewLogs<'a> {
 
 impl LogManager {
     /// Opens or creates the logs of partitions of one topic, on several threads if they are many.
-    /// A log of the same name with another topic ID is set aside as stray, never deleted.
+    /// Logs of the topic come back from the trash; one of the same name with another topic ID goes
+    /// there.
     ///
     /// The result has an entry for each partition number. It is an error if the log is damaged, no
     /// directory is online, or the disk fails; also if the log might be in a directory that could
@@ -50,6 +51,11 @@ impl LogManager {
             return BTreeMap::new();
         }
         let _changing = self.changing.lock();
+        if let Err(error) = self.bring_back(topic, now_ms) {
+            // Empty logs would hide those in the trash.
+            let refusal = || StorageError::NoDirectory { what: format!("{}: {error}", topic.name) };
+            return topic.partitions.iter().map(|number| (*number, Err(refusal()))).collect();
+        }
         // Concurrent threads may pick the same directory. A single thread keeps a small topic
         // evenly spread.
         let threads = match topic.partitions.len() {
@@ -76,7 +82,7 @@ impl LogManager {
     }
 
     /// Somebody holds `changing` for this call, and makes no other for the same partition.
-    fn open_or_create(
+    pub(super) fn open_or_create(
         &self,
         topic_partition: &TopicPartition,
         topic_id: TopicId,
@@ -88,8 +94,7 @@ impl LogManager {
             log.dir().check_online()?;
             match log.topic_id() {
                 Some(id) if id != topic_id => {
-                    warn!(log = %topic_partition, %id, "setting aside the log of another topic");
-                    self.set_aside(&log)?;
+                    self.discard_logs(&[log], &Reason::Stray { owner: topic_id })?;
                 }
                 Some(_) => {
                     log.set_config(config);
@@ -151,8 +156,8 @@ impl LogManager {
                 set.inspect_err(|error| dir.note_unopened(error))?;
             }
             Some(_) => {
-                let log = Arc::new(log);
-                self.set_aside(&log)?;
+                self.discard_in(&dir, &[&log], &Reason::Stray { owner: topic_id })?;
+                self.logs.write().stray.retain(|path| path != log.folder());
                 return self.create(topic_partition, topic_id, config, now_ms);
             }
         }
@@ -177,26 +182,6 @@ impl LogManager {
         best.cloned().ok_or(StorageError::NoDirectory { what: name })
     }
 
-    /// Takes the log out of service at once; [`LogManager::housekeeping`] removes its files later.
-    /// Returns whether there was a log.
-    pub fn delete(&self, topic_partition: &TopicPartition) -> Result<bool, StorageError> {
-        let _changing = self.changing.lock();
-        self.drop_future(topic_partition)?;
-        self.logs.write().uncreated.remove(topic_partition);
-        let Some(log) = self.logs.write().online.remove(topic_partition) else { return Ok(false) };
-        // Closes the log and waits for its flushes, so that nothing uses the old paths.
-        log.withdraw()?;
-        let renamed = self.rename_folder(&log, DELETE_SUFFIX)?;
-        info!(log = %topic_partition, folder = %renamed.display(), "deleted the log");
-        self.remove_later(renamed, log.config().file_delete_delay_ms);
-        Ok(true)
-    }
-
-    /// Has [`LogManager::housekeeping`] remove the renamed folder of a log.
-    pub(super) fn remove_later(&self, path: PathBuf, delay_ms: i64) {
-        self.logs.write().deleted.push(DeletedFolder { path, delay_ms, due_ms: None });
-    }
-
     /// Deletes the unfinished copy of a log. The caller holds `changing`.
     pub(super) fn drop_future(
         &self,
@@ -207,8 +192,7 @@ impl LogManager {
         };
         if future.withdraw().is_ok() {
             info!(log = %topic_partition, "deleting an unfinished copy of the log");
-            let path = self.rename_folder(&future, DELETE_SUFFIX)?;
-            self.remove_later(path, 0);
+            self.discard_in(future.dir(), &[&future], &Reason::UnfinishedCopy)?;
             // Allows compaction again. Only after the rename: the next start would continue a copy
             // that it finds, and compaction could remove a tombstone that the copy lacks.
             let log = self.logs.read().online.get(topic_partition).cloned();
@@ -225,7 +209,8 @@ impl LogManager {
         let is_placeholder = |log: Arc<Log>| log.topic_id().is_none() && log.has_lost_all();
         if self.any_log(topic_partition).is_some_and(is_placeholder) {
             // It only stands for a folder that was gone because the topic had been deleted.
-            return self.delete(topic_partition);
+            let names = std::slice::from_ref(topic_partition);
+            return self.discard(names, &Reason::Empty).map(|()| true);
         }
         let _changing = self.changing.lock();
         self.drop_future(topic_partition)?;
@@ -238,46 +223,10 @@ impl LogManager {
         Ok(true)
     }
 
-    /// Closes a log and renames its folder to `*-stray`, which frees the name for a new log. The
-    /// caller holds `changing`.
-    fn set_aside(&self, log: &Arc<Log>) -> Result<(), StorageError> {
-        self.drop_future(log.topic_partition())?;
-        self.logs.write().online.remove(log.topic_partition());
-        close_and_keep(log);
-        // If the directory is offline, its journal (the write-ahead log that its logs share) may
-        // still have entries for the folder's present name.
-        log.dir().check_online()?;
-        let renamed = self.rename_folder(log, STRAY_SUFFIX)?;
-        self.logs.write().stray.push(renamed);
-        Ok(())
-    }
-
     /// Takes the second log of a partition out of the way; see [`super::duplicates`].
     pub(super) fn set_spare_aside(&self, log: &Log) -> Result<(), StorageError> {
-        let folder = log.folder().display();
-        warn!(%folder, "the partition has a log in another directory: setting this one aside");
-        close_and_keep(log);
-        log.dir().check_online()?;
-        let renamed = self.rename_folder(log, STRAY_SUFFIX)?;
-        self.logs.write().stray.push(renamed);
-        Ok(())
-    }
-
-    /// Renames the folder of a log that is out of service, and forgets its checkpoints.
-    pub(super) fn rename_folder(&self, log: &Log, suffix: &str) -> Result<PathBuf, StorageError> {
-        let dir = log.dir();
-        let renamed = unique_folder(dir.path(), &log.topic_partition().to_string(), suffix)?;
-        // Readers must not reopen files by their old paths, which another log may get.
-        log.forget_names();
-        let rename = || {
-            self.config.file_system.rename(log.folder(), &renamed)?;
-            self.config.file_system.sync_folder(dir.path())
-        };
-        rename()
-            .map_err(StorageError::io("rename", log.folder()))
-            .inspect_err(|error| dir.fail_unless_shortage(error))?;
-        dir.checkpoints().forget_deleted(log.topic_partition(), &renamed);
-        Ok(renamed)
+        let served = self.any_log(log.topic_partition()).map(|served| served.folder().to_owned());
+        self.discard_in(log.dir(), &[log], &Reason::Duplicate { served: served.unwrap_or_default() })
     }
 }
 

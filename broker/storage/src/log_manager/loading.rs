@@ -13,7 +13,7 @@ use crate::dir::log_dirs::LogDir;
 use crate::dir::open_options::OpenOptions;
 use crate::disk::files::{FileSystem, Syncing};
 use crate::disk::folder_names::{
-    DELETE_SUFFIX, FUTURE_SUFFIX, STRAY_SUFFIX, parse_folder, parse_unique,
+    DELETE_SUFFIX, FUTURE_SUFFIX, STRAY_SUFFIX, TRASH_FOLDER, parse_folder, parse_unique,
 };
 use crate::disk::parallel;
 use crate::error::StorageError;
@@ -90,6 +90,10 @@ pub(crate) fn load(config: &LogManagerConfig, dir: Arc<LogDir>, now_ms: i64) -> 
         stray: Vec::new(),
         deleted: Vec::new(),
     };
+    dir.trash().set_retention_ms(config.trash_retention_ms);
+    dir.trash().set_time(now_ms);
+    // Recovery writes a little, and the disk may be full.
+    dir.reserve().release_earlier();
     if let Err(error) = load_logs(config, &mut loaded, now_ms) {
         error!(directory = %dir.path().display(), %error, "cannot open the logs of a directory");
         dir.fail(&error);
@@ -119,7 +123,11 @@ fn list_folders(file_system: &FileSystem, loaded: &mut LoadedDir) -> Result<Fold
     let entries = file_system.list(dir).map_err(StorageError::io("list", dir))?;
     for entry in entries.into_iter().filter(|entry| entry.is_folder) {
         let (name, path) = (entry.name.as_str(), dir.join(&entry.name));
-        if name.ends_with(DELETE_SUFFIX) {
+        if name == TRASH_FOLDER {
+            let trashed = loaded.dir.trash().unsettled().into_iter();
+            let named = trashed.map(|(topic_partition, path)| NamedFolder { topic_partition, path });
+            folders.deleted.extend(named);
+        } else if name.ends_with(DELETE_SUFFIX) {
             if let Some(topic_partition) = parse_unique(name, DELETE_SUFFIX) {
                 folders.deleted.push(NamedFolder { topic_partition, path: path.clone() });
             }
@@ -173,6 +181,7 @@ fn load_logs(
     logs.extend(lost);
     logs.retain(|name| !failed.contains_key(name));
     failed.into_iter().for_each(|(name, why)| loaded.note_unopened(name, why));
+    dir.free_trash();
     let was_clean = loaded.was_clean;
     let is_same_boot = dir.generation().is_same_boot();
     // After a crash every log needs a sync. For many, one sync of the whole volume is faster.
@@ -232,7 +241,8 @@ fn lost_logs(
         let (partition, _) = path.file_name()?.to_str()?.rsplit_once('.')?;
         parse_folder(partition)
     });
-    let renamed: BTreeSet<TopicPartition> = renamed.collect();
+    let trashed = dir.trash().unsettled().into_iter().map(|(name, _)| name);
+    let renamed: BTreeSet<TopicPartition> = renamed.chain(trashed).collect();
     let mut lost = Vec::new();
     for (topic_partition, recovery_point) in ends {
         let name = topic_partition.to_string();

@@ -24,7 +24,8 @@ use crate::dir::completed_moves::{mark_complete, remove_mark, rename_folder};
 use crate::dir::log_dirs::LogDir;
 use crate::dir::open_options::OpenOptions;
 pub use crate::disk::folder_names::can_be_moved;
-use crate::disk::folder_names::{DELETE_SUFFIX, FUTURE_SUFFIX, unique_folder};
+use crate::disk::discard::Reason;
+use crate::disk::folder_names::{FUTURE_SUFFIX, unique_folder};
 use crate::limits::PREFERRED_DIRECTORIES_MAX;
 
 impl LogManager {
@@ -149,12 +150,9 @@ impl LogManager {
             dir.fail(&error);
             return Err(error);
         }
-        let renamed = old.withdraw().and_then(|()| self.rename_folder(&old, DELETE_SUFFIX));
-        let is_renamed = match renamed {
-            Ok(path) => {
-                self.remove_later(path, old.config().file_delete_delay_ms);
-                true
-            }
+        let reason = Reason::Moved { copy_end_offset: future.log_end_offset() };
+        let is_renamed = match self.discard_in(old.dir(), &[&old], &reason) {
+            Ok(()) => true,
             Err(error) => {
                 warn!(log = %topic_partition, %error, "cannot rename the folder of the old log");
                 false

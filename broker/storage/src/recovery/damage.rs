@@ -2,8 +2,7 @@
 //! and records which offsets are missing.
 //!
 //! An empty batch, as compaction leaves them, takes the place of missing records, so that readers
-//! skip them. Bytes that are taken out of the log are kept beside it (see
-//! [`kept_files`](crate::segment::kept_files)).
+//! skip them. Bytes that are taken out of the log go to the trash.
 
 use std::io::{self, IoSlice};
 use std::ops::Range;
@@ -19,12 +18,12 @@ use super::super::error::StorageError;
 use super::super::segment::{Segment, segment_file};
 use super::Recovery;
 use super::invalid_bytes::{has_unwritten, refuse_old_format};
-use crate::disk::files::DataFile;
+use crate::disk::discard::Reason;
+use crate::disk::files::{DataFile, copy};
 use crate::formats::checkpoints::{OffsetRange, write_missing_offsets};
 use crate::formats::leader_epochs::LeaderEpochs;
 use crate::log::temporary_files::FolderContents;
 use crate::segment::batch_scan::{BatchScan, SEQUENTIAL_PIECE_BYTES, ScanError, ScannedBatch};
-use crate::segment::kept_files::{copy, keep_damaged, keep_segment};
 
 /// Where the magic byte is in a batch. It rules out most places that are not the start of one.
 const MAGIC_POSITION: usize = 16;
@@ -47,7 +46,7 @@ pub(super) struct Damage {
 
 impl Recovery<'_> {
     /// Decides whether a failure in `segment`, which is followed by `later` ones, is damage or an
-    /// incomplete write, and keeps the invalid bytes of damage.
+    /// incomplete write.
     pub(super) fn assess(
         &self,
         segment: &Segment,
@@ -79,22 +78,11 @@ impl Recovery<'_> {
         if was_whole {
             error!(
                 %file, position, end_offset, what,
-                "a segment is damaged: keeping what is intact, and the damaged bytes in a file \
-                 beside it"
+                "a segment is damaged: keeping what is intact"
             );
         } else {
             let bytes = length - position;
             warn!(%file, position, bytes, end_offset, what, "cutting off an incomplete write");
-        }
-        if was_whole || next.is_some() || is_altered {
-            let end = next.filter(|_| was_whole).map_or(length, |next| next.position);
-            keep_damaged(
-                &self.file_system,
-                self.folder,
-                segment.file(),
-                position..end,
-                end_offset,
-            )?;
         }
         Ok(Damage { next, was_whole })
     }
@@ -125,12 +113,13 @@ impl Recovery<'_> {
                 end += filler.len() as u64;
             }
             copy(segment.file(), next.position..length, &file, end)?;
-            file.sync_data()?;
-            self.file_system.rename(&aside, path)?;
-            self.file_system.sync_folder(self.folder)
+            file.sync_data()
         };
         self.note_missing(lost)?;
         write().map_err(StorageError::io("repair", path))?;
+        let mut discard = self.discard(Reason::Repair { valid_until: lost.first });
+        discard.middle(segment.file(), position..next.position, lost.first..lost.next, &aside)?;
+        self.file_system.sync_folder(self.folder).map_err(StorageError::io("repair", path))?;
         let (base_offset, now_ms) = (segment.base_offset(), self.options.now_ms);
         let opened = Segment::open(&self.file_system, self.folder, base_offset, now_ms);
         opened.map(Arc::new).map_err(StorageError::io("open", path))
@@ -230,18 +219,24 @@ impl Recovery<'_> {
         write_missing_offsets(&self.file_system, self.folder, &missing)
     }
 
-    /// Removes segments behind the log's end. Those with intact batches are kept under another
-    /// name.
+    /// Cuts a segment at `position`, where its valid batches end with the offset `valid_until`.
+    pub(super) fn cut(
+        &self,
+        segment: &Segment,
+        position: u64,
+        valid_until: i64,
+    ) -> Result<(), StorageError> {
+        let mut discard = self.discard(Reason::Repair { valid_until });
+        discard.tail(segment.file(), position, valid_until..valid_until)
+    }
+
+    /// Removes segments behind the log's end.
     pub(super) fn take_out(&self, segments: &[Arc<Segment>]) -> Result<(), StorageError> {
+        let Some(first) = segments.first() else { return Ok(()) };
+        let mut discard = self.discard(Reason::Repair { valid_until: first.base_offset() });
         for segment in segments.iter().rev() {
-            let path = segment.file().path();
-            if has_intact(segment)? {
-                keep_segment(&self.file_system, self.folder, segment)?;
-            } else {
-                warn!(file = %path.display(), "removing a segment after the log's end");
-            }
-            for suffix in [".log", ".index", ".timeindex", ".txnindex", ".snapshot"] {
-                let path = segment_file(self.folder, segment.base_offset(), suffix);
+            let snapshot = segment_file(self.folder, segment.base_offset(), ".snapshot");
+            for path in segment.discard(&mut discard)?.into_iter().chain([snapshot]) {
                 self.file_system.remove(&path).map_err(StorageError::io("remove", &path))?;
             }
         }

@@ -61,8 +61,7 @@ impl Recovery<'_> {
                     producers = snapshots.replay(before, segment.base_offset())?;
                     continue;
                 }
-                let cut = segment.file().set_length(failure.position);
-                cut.map_err(segment.error("truncate"))?;
+                self.cut(&segment, failure.position, segment.end_offset())?;
             }
             if self.options.syncing == Syncing::Each {
                 segment.sync_data().map_err(segment.error("flush"))?;

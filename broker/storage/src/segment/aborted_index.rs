@@ -12,6 +12,7 @@ use bytes::{Buf, BufMut};
 use ottla_protocol::crc32c;
 
 use crate::disk::files::FileSystem;
+use crate::error::is_shortage;
 
 pub const ENTRY_BYTES: usize = 34;
 
@@ -55,6 +56,8 @@ pub struct AbortedIndex {
     path: PathBuf,
     entries: Vec<AbortedEntry>,
     is_damaged: bool,
+    /// The file lacks entries, for which the disk had no room.
+    is_behind: bool,
 }
 
 impl AbortedIndex {
@@ -64,13 +67,14 @@ impl AbortedIndex {
         let entries: Option<Vec<_>> =
             content.chunks(ENTRY_BYTES).map(AbortedEntry::decode).collect();
         let is_damaged = entries.is_none();
-        Ok(Self { path: path.to_owned(), entries: entries.unwrap_or_default(), is_damaged })
+        let entries = entries.unwrap_or_default();
+        Ok(Self { path: path.to_owned(), entries, is_damaged, is_behind: false })
     }
 
     /// An empty index. Removes the file.
     pub fn create(file_system: &FileSystem, path: &Path) -> io::Result<Self> {
         file_system.remove(path)?;
-        Ok(Self { path: path.to_owned(), entries: Vec::new(), is_damaged: false })
+        Ok(Self { path: path.to_owned(), entries: Vec::new(), is_damaged: false, is_behind: false })
     }
 
     /// The file was invalid: the index has to be rebuilt from the segment.
@@ -88,11 +92,29 @@ impl AbortedIndex {
         &self.entries
     }
 
-    /// Adds an entry in memory and in the file.
+    /// Adds an entry in memory, and in the file unless space or file handles are short. Readers use
+    /// the entries in memory, and recovery rebuilds the file of a segment that was not sealed.
     pub fn append(&mut self, file_system: &FileSystem, entry: AbortedEntry) -> io::Result<()> {
-        let position = self.entries.len() * ENTRY_BYTES;
-        file_system.open(&self.path)?.write_all_at(&entry.encode(), position as u64)?;
+        let position = (self.entries.len() * ENTRY_BYTES) as u64;
         self.entries.push(entry);
+        if self.is_behind {
+            return Ok(());
+        }
+        let file = file_system.open(&self.path);
+        match file.and_then(|file| file.write_all_at(&entry.encode(), position)) {
+            Err(error) if is_shortage(&error) => self.is_behind = true,
+            written => written?,
+        }
+        Ok(())
+    }
+
+    /// Writes the entries that the file lacks.
+    pub fn complete(&mut self, file_system: &FileSystem) -> io::Result<()> {
+        if self.is_behind {
+            let bytes: Vec<u8> = self.entries.iter().flat_map(AbortedEntry::encode).collect();
+            file_system.open(&self.path)?.write_all_at(&bytes, 0)?;
+            self.is_behind = false;
+        }
         Ok(())
     }
 

@@ -46,7 +46,7 @@ fn a_flipped_byte_in_an_old_segment_costs_its_batch_alone() {
         let (offsets, missing) = opened_twice(&fixture, killed(recovery_point), 40);
         assert_eq!(offsets, (0..14).chain(16..40).collect::<Vec<_>>(), "byte {position}");
         assert_eq!(missing, [(14, 16)], "byte {position}");
-        let damaged = std::fs::read(fixture.path("00000000000000000014.damaged")).unwrap();
+        let damaged = std::fs::read(fixture.trashed("00000000000000000014.damaged")).unwrap();
         assert_eq!(damaged.len(), size);
     }
 }
@@ -59,7 +59,7 @@ fn damage_before_the_recovery_point_costs_no_more_after_a_power_cut() {
     let (offsets, missing) = opened_twice(&fixture, crashed(40), 40);
     assert_eq!(offsets, (0..36).chain(38..40).collect::<Vec<_>>());
     assert_eq!(missing, [(36, 38)]);
-    assert_eq!(std::fs::read(fixture.path("00000000000000000036.damaged")).unwrap().len(), size);
+    assert_eq!(std::fs::read(fixture.trashed("00000000000000000036.damaged")).unwrap().len(), size);
 }
 
 #[test]
@@ -112,7 +112,7 @@ fn readers_skip_missing_records() {
 }
 
 #[test]
-fn missing_records_are_fetched_again_and_later_ones_kept_beside_the_log() {
+fn missing_records_are_fetched_again_and_later_ones_go_to_the_trash() {
     let fixture = fixture();
     let size = filled(&fixture);
     flip(&fixture.path("00000000000000000012.log"), size + 100);
@@ -124,9 +124,9 @@ fn missing_records_are_fetched_again_and_later_ones_kept_beside_the_log() {
     assert_eq!(offsets_of(&log), (0..14).collect::<Vec<_>>());
     let kept = |base_offset: i64| {
         let name = format!("{base_offset:020}.log.kept");
-        std::fs::read(fixture.path(&name)).map_or(0, |bytes| bytes.len() / size)
+        std::fs::read(fixture.trashed(&name)).map_or(0, |bytes| bytes.len() / size)
     };
-    assert_eq!([16, 18, 24, 30, 36].map(kept), [1, 3, 3, 3, 2]);
+    assert_eq!([14, 18, 24, 30, 36].map(kept), [1, 3, 3, 3, 2]);
     append_in(&log, idempotent(0, 14, 2), 2).unwrap();
     log.flush().unwrap();
     drop(log);

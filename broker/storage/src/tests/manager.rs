@@ -146,14 +146,11 @@ fn a_log_without_a_topic_is_kept_and_not_served() {
     drop(log);
     let log = create(&manager, 0, TopicId::random().unwrap());
     assert_eq!(log.log_end_offset(), 0, "another topic of the name");
-    let stray = manager.stray();
-    assert_eq!(stray.len(), 1);
-    assert!(stray[0].to_str().unwrap().ends_with("-stray"));
-    assert!(stray[0].join("00000000000000000000.log").exists());
+    assert!(manager.stray().is_empty());
     manager.close(1);
-    drop(manager);
+    drop((manager, log));
     let manager = LogManager::open(config(&[dir.path()]), NOW_MS).unwrap();
-    assert_eq!((manager.stray(), manager.logs().len()), (stray, 1));
+    assert_eq!(manager.trashed(id, false)[0].end_offset, 5, "the old log is in the trash");
 }
 
 #[test]

@@ -123,6 +123,26 @@ fn an_ended_transaction_holds_readers_back_until_its_marker_is_committed() {
 }
 
 #[test]
+fn an_abort_whose_index_entry_finds_no_room_counts_and_is_written_later() {
+    for was_clean in [true, false] {
+        let (fixture, faults) = Fixture::with_faults(LogConfig::default());
+        let log = fixture.open();
+        append(&log, records(transactional(4, 0, 0), 2, NOW_MS, 10)).unwrap();
+        faults.fail(FileOperation::Write, ".txnindex", io::ErrorKind::StorageFull);
+        let abort =
+            Ending { producer_id: 4, producer_epoch: 0, transaction_version: 0, commit: false };
+        end(&log, abort).unwrap();
+        assert_eq!(log.aborted_transactions(0, 3).unwrap().len(), 1);
+        if was_clean {
+            log.close().unwrap();
+        }
+        drop(log);
+        let log = fixture.try_open(OpenOptions { was_clean, ..crashed(0) }).unwrap();
+        assert_eq!(log.aborted_transactions(0, 3).unwrap().len(), 1, "clean: {was_clean}");
+    }
+}
+
+#[test]
 fn a_transaction_stays_open_when_its_first_records_are_deleted() {
     let fixture = Fixture::new(LogConfig::default());
     let log = fixture.open();

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_common::kafka_client::ClientError;
+use ottla_common::trash_requests::set_purge;
 use ottla_common::types::{BrokerId, TopicId};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::create_partitions::CreatePartitionsRequest;
@@ -27,6 +28,8 @@ use crate::cluster::TopicMetadata;
 
 /// From this version on, DeleteTopics lists `DeleteTopicState`s instead of plain names.
 const DELETE_BY_STATE: i16 = 6;
+/// From this version on, it has tagged fields.
+const DELETE_TAGS: i16 = 4;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewTopic {
@@ -134,7 +137,21 @@ impl Admin {
         results.pop().map_or_else(|| Err(no_answer(&topic.name)), |(_, result)| result)
     }
 
+    /// Deletes topics. Ottla's brokers keep them in their trash for a while.
     pub async fn delete_topics(&self, topics: &[&str]) -> Result<Results<String, ()>, ClientError> {
+        self.remove_topics(topics, false).await
+    }
+
+    /// Deletes topics for good.
+    pub async fn purge_topics(&self, topics: &[&str]) -> Result<Results<String, ()>, ClientError> {
+        self.remove_topics(topics, true).await
+    }
+
+    async fn remove_topics(
+        &self,
+        topics: &[&str],
+        purge: bool,
+    ) -> Result<Results<String, ()>, ClientError> {
         let by_state =
             |&topic: &&str| DeleteTopicState { name: Some(topic.into()), ..Default::default() };
         let timeout_ms = self.timeout_ms();
@@ -148,7 +165,14 @@ impl Admin {
                 } else {
                     request.topic_names = topics.iter().map(|&topic| topic.into()).collect();
                 }
-                connection.send(&request).await
+                if purge && connection.version_of::<DeleteTopicsRequest>(i16::MAX)? >= DELETE_TAGS {
+                    set_purge(&mut request);
+                }
+                let response = connection.send(&request).await?;
+                // A broker that is not the controller deletes none of them.
+                let moved = response.responses.iter().any(|it| it.error_code == NOT_CONTROLLER);
+                check("deleting topics", if moved { NOT_CONTROLLER } else { 0 }, None)?;
+                Ok(response)
             })
             .await?;
         let mut results = Vec::new();

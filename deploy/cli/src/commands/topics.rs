@@ -1,5 +1,6 @@
-//! `ottla topics`. Reassignments and leader elections are in the submodules.
+//! `ottla topics`. Deletions, reassignments and leader elections are in the submodules.
 
+pub mod deletion;
 mod elect;
 mod reassign;
 
@@ -41,15 +42,12 @@ pub enum TopicsCommand {
     Reassign(reassign::ReassignArguments),
     /// Elect preferred leaders, or any live replica.
     Elect(elect::ElectArguments),
-    /// Delete topics and their records.
-    Delete {
-        /// The topics.
-        #[arg(required = true)]
-        topics: Vec<String>,
-        /// Ignore topics that do not exist.
-        #[arg(long)]
-        if_exists: bool,
-    },
+    /// Delete topics. Their records stay in the trash for a while.
+    Delete(deletion::DeleteTopicsArguments),
+    /// List the deleted topics that are in the trash.
+    Deleted,
+    /// Bring a deleted topic back, with its records, configs and the offsets of its groups.
+    Restore(deletion::RestoreTopicArguments),
 }
 
 /// Flags of `ottla topics create`.
@@ -89,32 +87,10 @@ pub async fn run(context: &Context, command: TopicsCommand) -> anyhow::Result<()
         }
         TopicsCommand::Reassign(arguments) => reassign::run(output, &admin, &arguments).await,
         TopicsCommand::Elect(arguments) => elect::run(output, &admin, &arguments).await,
-        TopicsCommand::Delete { topics, if_exists } => {
-            delete(output, &admin, &topics, if_exists).await
-        }
+        TopicsCommand::Delete(arguments) => deletion::delete(output, &admin, &arguments).await,
+        TopicsCommand::Deleted => deletion::list(output, &admin).await,
+        TopicsCommand::Restore(arguments) => deletion::restore(output, &admin, &arguments).await,
     }
-}
-
-async fn delete(
-    output: Output,
-    admin: &Admin,
-    topics: &[String],
-    if_exists: bool,
-) -> anyhow::Result<()> {
-    let names: Vec<&str> = topics.iter().map(String::as_str).collect();
-    let mut failures = Vec::new();
-    for (name, deleted) in admin.delete_topics(&names).await? {
-        match deleted {
-            Err(error) if if_exists && error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
-            }
-            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
-                failures.push(format!("topic {name} does not exist"));
-            }
-            Err(error) => failures.push(error.to_string()),
-            Ok(()) => output.done(format_args!("Deleted topic {name}"))?,
-        }
-    }
-    fail_if_any(&failures)
 }
 
 /// Fails after every topic was tried, so that one failure does not hide the other results.

@@ -19,6 +19,8 @@ config_keys! {
         "Address, host:port, where monitoring asks /metrics, /health and /ready. Off if not set.";
     Long "log.journal.bytes" = "134217728", AtLeast(0), ReadOnly, Works:
         "Most disk space for the journal of each log directory, at least 2 MiB; 0 for none.";
+    Long "log.trash.retention.ms" = "86400000", AtLeast(0), ClusterWide, Works:
+        "How long deleted topics and other discarded records stay in the trash; 0 for no trash.";
 }
 
 config_keys! {

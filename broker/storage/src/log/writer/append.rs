@@ -141,7 +141,14 @@ impl LogWriter {
         if let Some(duplicate) = self.producers.check(producer_batches, checks)? {
             return Ok(self.duplicate_info(&duplicate, config));
         }
+        self.admit(append.origin != AppendOrigin::Client)?;
         self.write(&placed, config, append.now_ms)
+    }
+
+    /// Refuses records while the disk is so full that the directory's reserve is in use.
+    fn admit(&self, is_essential: bool) -> Result<(), StorageError> {
+        let admitted = self.folder.dir().reserve().admit(is_essential);
+        admitted.map_err(|error| self.folder.failed(error))
     }
 
     fn duplicate_info(&self, duplicate: &BatchMetadata, config: &LogConfig) -> AppendInfo {
@@ -165,6 +172,7 @@ impl LogWriter {
         config: &LogConfig,
         now_ms: i64,
     ) -> Result<AppendInfo, AppendError> {
+        self.admit(false)?;
         let start = self.make_room_for_start(batches)?;
         let offsets = self.offsets.get();
         let mut expected = offsets.end;
@@ -309,7 +317,7 @@ impl LogWriter {
         }
         let Some(aborted) = self.producers.append(batch.producer_batch()) else { return Ok(()) };
         // The marker is in the log already. Without its entry, aborted records would pass for
-        // committed ones, so any failure takes the directory offline, a full disk too.
+        // committed ones, so a failure takes the directory offline. A full disk is no failure here.
         segment
             .append_aborted(aborted)
             .map_err(segment.error("note an aborted transaction of"))

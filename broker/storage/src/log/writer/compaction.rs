@@ -16,6 +16,7 @@
 use std::sync::Arc;
 
 use super::LogWriter;
+use crate::disk::discard::Reason;
 use crate::error::StorageError;
 use crate::segment::{CLEANED_SUFFIX, SEGMENT_SUFFIXES, SWAP_SUFFIX, Segment, segment_file};
 
@@ -86,12 +87,14 @@ impl LogWriter {
         for suffix in SEGMENT_SUFFIXES {
             rename(suffix, CLEANED_SUFFIX, SWAP_SUFFIX)?;
         }
+        let replacement = segment_file(path, base_offset, &format!(".log{SWAP_SUFFIX}"));
+        let mut discard = folder.discard(Reason::Compaction { replacement });
         for segment in replaced.sources {
             if segment.base_offset() == base_offset {
                 // The new segment keeps its producer snapshot.
-                self.segments.delete(segment, replaced.due_ms)?;
+                self.segments.delete(segment, replaced.due_ms, &mut discard)?;
             } else {
-                self.delete_segment(segment, replaced.due_ms)?;
+                self.delete_segment(segment, replaced.due_ms, &mut discard)?;
             }
         }
         sync()?;

@@ -5,9 +5,8 @@
 //! the leader keeps. The leader deletes by age only while its clock is trusted
 //! ([`crate::trusted_clock`]).
 
-use tracing::info;
-
 use super::LogWriter;
+use crate::disk::discard::{Discard, Reason};
 use crate::error::StorageError;
 use crate::log_config::LogConfig;
 use crate::segment::Segment;
@@ -30,56 +29,62 @@ impl LogWriter {
         config: &LogConfig,
         now_ms: i64,
     ) -> Result<usize, StorageError> {
-        let count = self.count_deletable(limits, now_ms);
-        if count == 0 {
-            return Ok(0);
+        let mut reasons = self.deletable(limits, now_ms);
+        // If the active segment goes too, appends need a new one.
+        if reasons.len() == self.segments.list().load().len()
+            && let Err(error) = self.roll(config, self.offsets.get().end, now_ms)
+        {
+            // Deleting the others needs no space, and makes room for the next attempt.
+            reasons.pop();
+            if reasons.is_empty() || !error.is_disk_full() {
+                return Err(error);
+            }
         }
-        if count == self.segments.list().load().len() {
-            // The active segment goes too, so appends need a new one.
-            self.roll(config, self.offsets.get().end, now_ms)?;
-        }
+        let count = reasons.len();
         let start = self.segments.list().load().get(count).map(|segment| segment.base_offset());
-        let Some(start) = start else { return Ok(0) };
+        let Some(start) = start.filter(|_| count > 0) else { return Ok(0) };
         // The log start offset moves first, so that no reader looks for records that are gone.
         self.advance_start(start);
         let due_ms = now_ms.saturating_add(config.file_delete_delay_ms);
+        let folder = self.folder.clone();
         // There may be thousands. Each is dropped, and so closed, before the next one is renamed.
-        for segment in self.segments.take_oldest(count) {
-            info!(
-                log = %self.folder.topic_partition(), base_offset = segment.base_offset(),
-                size = segment.size(), start, "deleting a segment"
-            );
-            self.delete_segment(&segment, due_ms).map_err(|error| self.folder.failed(error))?;
+        for (segment, reason) in self.segments.take_oldest(count).into_iter().zip(reasons) {
+            let deleted = self.delete_segment(&segment, due_ms, &mut folder.discard(reason));
+            deleted.map_err(|error| folder.failed(error))?;
         }
         Ok(count)
     }
 
-    fn count_deletable(&self, limits: RetentionLimits, now_ms: i64) -> usize {
+    /// Why each of the oldest segments may go.
+    fn deletable(&self, limits: RetentionLimits, now_ms: i64) -> Vec<Reason> {
         let offsets = self.offsets.get();
+        let high_watermark = offsets.high_watermark;
         let segments = self.segments.list().load();
-        let excess = |max_bytes| self.segments.list().size_bytes().saturating_sub(max_bytes);
-        let mut excess = limits.max_bytes.map_or(0, excess);
-        let mut count = 0;
+        let mut bytes_left = self.segments.list().size_bytes();
+        let mut reasons = Vec::new();
         for (number, segment) in segments.iter().enumerate() {
             let next = segments.get(number + 1);
             let end = next.map_or(offsets.end, |next| next.base_offset());
             let size = segment.size();
             let is_empty_active = next.is_none() && size == 0;
-            if end > offsets.high_watermark || is_empty_active {
+            if end > high_watermark || is_empty_active {
                 break;
             }
-            let is_before_start = next.is_some() && end <= offsets.start;
-            let is_old = limits
-                .max_age_ms
-                .is_some_and(|max_age_ms| now_ms.saturating_sub(segment.newest_ms()) > max_age_ms);
-            let is_too_much = excess > 0 && excess >= size;
-            if !(is_before_start || is_old || is_too_much) {
+            let is_too_much = |max: &u64| bytes_left > *max && bytes_left - size >= *max;
+            let too_much = limits.max_bytes.filter(is_too_much);
+            bytes_left -= size;
+            let age_ms = || now_ms.saturating_sub(segment.newest_ms());
+            reasons.push(if next.is_some() && end <= offsets.start {
+                Reason::BeforeStart { log_start_offset: offsets.start }
+            } else if let Some(retention_ms) = limits.max_age_ms.filter(|max| age_ms() > *max) {
+                Reason::Age { age_ms: age_ms(), retention_ms, high_watermark }
+            } else if let Some(retention_bytes) = too_much {
+                Reason::Size { bytes_left, retention_bytes, high_watermark }
+            } else {
                 break;
-            }
-            excess = excess.saturating_sub(size);
-            count += 1;
+            });
         }
-        count
+        reasons
     }
 
     /// Renames the files of a segment that is out of the list, with its producer snapshot.
@@ -87,8 +92,9 @@ impl LogWriter {
         &mut self,
         segment: &Segment,
         due_ms: i64,
+        discard: &mut Discard<'_>,
     ) -> Result<(), StorageError> {
-        self.segments.delete(segment, due_ms)?;
+        self.segments.delete(segment, due_ms, discard)?;
         let snapshot = self.producers.snapshots().rename_deleted(segment.base_offset())?;
         self.segments.list().deleted().add(snapshot, due_ms);
         Ok(())

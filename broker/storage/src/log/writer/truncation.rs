@@ -3,18 +3,15 @@
 //! `leave_journal` drops the log's entries from the directory's journal and keeps new ones out
 //! while its result is held. Otherwise a replay after a crash would bring the cut batches back.
 
-use std::sync::Arc;
-
 use tracing::{info, warn};
 
 use super::super::segments::segments_from;
 use super::LogWriter;
+use crate::disk::discard::Reason;
 use crate::error::StorageError;
 use crate::formats::checkpoints::{OffsetRange, write_missing_offsets};
 use crate::formats::leader_epochs::LeaderEpochs;
 use crate::log_config::LogConfig;
-use crate::segment::Segment;
-use crate::segment::kept_files::{keep_batches, keep_segment};
 
 impl LogWriter {
     /// Cuts everything from `offset` on, and a batch that `offset` is inside of. If that lowers the
@@ -42,7 +39,7 @@ impl LogWriter {
     }
 
     /// Cuts the log at the first of its `missing` records, so that they are fetched from the leader
-    /// again. The records behind them are kept beside the log.
+    /// again. The records behind them go to the trash.
     pub fn refetch_missing(
         &mut self,
         missing: &[OffsetRange],
@@ -54,7 +51,6 @@ impl LogWriter {
         let segments = self.segments.list().load_full();
         let holds_first = segments.first().is_some_and(|s| s.base_offset() <= offset);
         let mut cut = || {
-            self.keep_behind(&segments, first)?;
             match holds_first && offset >= self.offsets.get().start {
                 true => self.cut_from(offset, config)?,
                 false => self.reset(offset)?,
@@ -63,29 +59,6 @@ impl LogWriter {
             write_missing_offsets(self.folder.file_system(), self.folder.path(), &[])
         };
         cut().inspect_err(|error| self.folder.dir().fail(error))
-    }
-
-    /// Keeps the records behind the missing ones, in files that are not segments.
-    fn keep_behind(
-        &self,
-        segments: &[Arc<Segment>],
-        missing: &OffsetRange,
-    ) -> Result<(), StorageError> {
-        let (file_system, folder) = (self.folder.file_system(), self.folder.path());
-        for segment in segments {
-            if segment.size() == 0 || segment.end_offset() <= missing.next {
-                continue;
-            }
-            if segment.base_offset() > missing.first {
-                keep_segment(file_system, folder, segment)?;
-                continue;
-            }
-            let behind = segment.find_batch(missing.next);
-            if let Some(behind) = behind.map_err(|e| e.into_storage_error(segment.file()))? {
-                keep_batches(file_system, folder, segment, &behind)?;
-            }
-        }
-        Ok(())
     }
 
     fn cut_from(&mut self, offset: i64, config: &LogConfig) -> Result<(), StorageError> {
@@ -116,7 +89,9 @@ impl LogWriter {
     }
 
     fn cut(&mut self, offset: i64, config: &LogConfig) -> Result<(), StorageError> {
-        let cut = self.segments.truncate_to(offset, config.index_interval_bytes)?;
+        let (folder, log_start_offset) = (self.folder.clone(), self.offsets.get().start);
+        let mut discard = folder.discard(Reason::Truncation { offset, log_start_offset });
+        let cut = self.segments.truncate_to(offset, config.index_interval_bytes, &mut discard)?;
         // Only whole batches are cut, so the log may end before `offset`.
         let offset = match cut {
             Some(cut) if cut.header.base_offset < offset => {
@@ -143,7 +118,7 @@ impl LogWriter {
         self.offsets.begin_reset();
         dir.checkpoints().forget(log).map_err(|error| folder.failed(error))?;
         self.segments
-            .delete_all()
+            .delete_all(&mut folder.discard(Reason::StartOver { offset }))
             .and_then(|()| self.producers.remove_snapshots())
             .and_then(|()| self.segments.restart_at(offset))
             .inspect_err(|error| dir.fail(error))?;

@@ -1,0 +1,54 @@
+//! Keeps room on the disk of a log directory: empties its trash, and holds its reserve.
+
+use std::sync::Arc;
+
+use tracing::warn;
+
+use super::log_dirs::LogDir;
+
+/// Space is low below this fraction of the volume.
+const LOW_SHARE: u64 = 20;
+/// But never above this: it lasts for seconds at the speed of a disk, and is checked every second.
+const LOW_BYTES_MAX: u64 = 4 * 1024 * 1024 * 1024;
+
+impl LogDir {
+    /// The bytes that have to be freed before space is no longer low.
+    pub(crate) fn lacking_bytes(&self) -> u64 {
+        let Some((total, free)) = self.volume_bytes() else { return 0 };
+        (total / LOW_SHARE).min(LOW_BYTES_MAX).saturating_sub(free)
+    }
+
+    /// Empties the trash, oldest first, while space is low.
+    pub(crate) fn free_trash(&self) {
+        // A quota, or a large preallocation, fails on a volume that seems to have room.
+        let mut lacking = self.lacking_bytes().max(u64::from(self.space().take_refusal()));
+        while lacking > 0
+            && let Some(freed) = self.trash().free_oldest()
+        {
+            // Some file systems report freed space late.
+            lacking = lacking.saturating_sub(freed).min(self.lacking_bytes());
+        }
+    }
+
+    /// Takes the reserve for this number of logs, and reports if there is no room for it.
+    pub(crate) fn keep_reserve(self: &Arc<Self>, logs: usize) {
+        self.reserve().keep(logs);
+        if !self.reserve().is_released() {
+            self.check_space();
+        } else if !self.space().is_short() {
+            self.fail_unless_shortage(&self.reserve().full());
+        }
+    }
+
+    /// Drops the logs in the trash from the checkpoint files. No log may be discarded or brought
+    /// back meanwhile.
+    pub(crate) fn settle_trash(self: &Arc<Self>) {
+        let folders: Vec<_> = self.trash().unsettled().into_iter().map(|(_, path)| path).collect();
+        if let Err(error) = self.checkpoints().write_deletions(&folders) {
+            return self.fail_unless_shortage(&error);
+        }
+        if let Err(error) = self.trash().settle() {
+            warn!(folder = %self.trash().path().display(), %error, "cannot write to the trash");
+        }
+    }
+}

@@ -1,0 +1,229 @@
+//! Takes whole logs out of service and hands them to [`discard`], and brings those of a restored
+//! topic back from the trash.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+use ottla_common::types::{TopicId, TopicPartition};
+
+use super::lifecycle::NewLogs;
+use super::{DeletedFolder, LogManager};
+use crate::dir::log_dirs::LogDir;
+use crate::disk::discard::{self, ClosedLog, Reason};
+use crate::disk::trash::{RestorableLog, TrashedLog};
+use crate::error::StorageError;
+use crate::log::Log;
+
+impl LogManager {
+    /// Takes logs of one topic out of service at once. Their files go to the trash, or are removed
+    /// by a later [`LogManager::housekeeping`]. Skips names that have no log.
+    ///
+    /// # Errors
+    /// If the reason does not hold for one of them; then all stay. If a disk fails.
+    pub fn discard(&self, names: &[TopicPartition], reason: &Reason) -> Result<(), StorageError> {
+        let _changing = self.changing.lock();
+        let logs: Vec<Arc<Log>> = names.iter().filter_map(|name| self.any_log(name)).collect();
+        self.discard_logs(&logs, reason)
+    }
+
+    /// Stops reporting the logs of a deleted topic that could not be created.
+    pub fn forget_uncreated(&self, topic: &str) {
+        self.logs.write().uncreated.retain(|name, _| *name.topic != *topic);
+    }
+
+    /// Deletes a log for good. Returns whether there was one.
+    #[cfg(test)]
+    pub fn delete(&self, name: &TopicPartition) -> Result<bool, StorageError> {
+        let Some(topic_id) = self.any_log(name).and_then(|log| log.topic_id()) else {
+            return Ok(false);
+        };
+        let reason = Reason::TopicDeleted { topic_id, purge: true };
+        self.discard(std::slice::from_ref(name), &reason).map(|()| true)
+    }
+
+    /// The caller holds `changing`.
+    pub(super) fn discard_logs(
+        &self,
+        logs: &[Arc<Log>],
+        reason: &Reason,
+    ) -> Result<(), StorageError> {
+        logs.iter().try_for_each(|log| closed(log).check(reason))?;
+        for log in logs {
+            self.drop_future(log.topic_partition())?;
+        }
+        for log in logs {
+            self.logs.write().online.remove(log.topic_partition());
+        }
+        let results = self.dirs.iter().map(|dir| {
+            let own = logs.iter().filter(|log| Arc::ptr_eq(log.dir(), dir));
+            self.discard_in(dir, &own.map(Arc::as_ref).collect::<Vec<_>>(), reason)
+        });
+        // A directory that fails does not keep the logs in the others.
+        results.collect::<Vec<_>>().into_iter().collect()
+    }
+
+    /// Closes logs that are out of the lists, and discards their folders.
+    pub(super) fn discard_in(
+        &self,
+        dir: &Arc<LogDir>,
+        logs: &[&Log],
+        reason: &Reason,
+    ) -> Result<(), StorageError> {
+        // Waits for their flushes, so that nothing uses the old paths.
+        let withdrawn: Vec<_> = logs.iter().map(|log| log.withdraw()).collect();
+        withdrawn.into_iter().collect::<Result<(), _>>()?;
+        let is_kept = reason.trash_label().is_some() && dir.trash().is_enabled();
+        for log in logs {
+            if is_kept {
+                // A log that comes back must have all that it had, whatever happens meanwhile.
+                if log.offsets().synced < log.log_end_offset() {
+                    log.sync().flush_closed()?;
+                }
+                log.remove_deleted_files(i64::MAX);
+            }
+            // Readers must not reopen files by their old paths, which another log may get.
+            log.forget_names();
+        }
+        let all: Vec<ClosedLog> = logs.iter().map(|log| closed(log)).collect();
+        let discarded = discard::logs(dir.trash(), &all, reason);
+        let discarded = discarded.inspect_err(|error| dir.fail_unless_shortage(error))?;
+        for (log, folder) in logs.iter().zip(discarded) {
+            dir.checkpoints().forget_deleted(log.topic_partition(), &folder.path);
+            if !folder.is_in_trash {
+                let has_readers = *reason != Reason::UnfinishedCopy;
+                let delay_ms = if has_readers { log.config().file_delete_delay_ms } else { 0 };
+                let path = folder.path;
+                self.logs.write().deleted.push(DeletedFolder { path, delay_ms, due_ms: None });
+            }
+        }
+        Ok(())
+    }
+
+    /// Sets `log.trash.retention.ms`.
+    pub fn set_trash_retention_ms(&self, retention_ms: i64) {
+        self.dirs.iter().for_each(|dir| dir.trash().set_retention_ms(retention_ms));
+    }
+
+    /// Removes everything of a topic from the trash.
+    pub fn purge(&self, topic_id: TopicId) {
+        let _changing = self.changing.lock();
+        for dir in self.dirs.iter().filter(|dir| dir.check_online().is_ok()) {
+            dir.settle_trash();
+            dir.trash().purge(topic_id);
+        }
+    }
+
+    /// The logs of a deleted topic that would come back if it were restored. With `pin` they are
+    /// safe from removal for a minute. Blocks on the disk.
+    pub fn trashed(&self, topic_id: TopicId, pin: bool) -> Vec<TrashedLog> {
+        let found = self.restorable(topic_id, pin).into_values();
+        let checked = found.filter_map(|(dir, found)| {
+            let is_intact = dir.trash().segment_bytes(&found)? >= found.log.bytes;
+            Some(TrashedLog { is_whole: found.log.is_whole && is_intact, ..found.log })
+        });
+        checked.collect()
+    }
+
+    /// Whether logs of this topic would come back from the trash.
+    pub fn has_trashed(&self, topic_id: TopicId) -> bool {
+        !self.restorable(topic_id, false).is_empty()
+    }
+
+    /// The newest copy of each partition of a topic in the trash.
+    fn restorable(
+        &self,
+        topic_id: TopicId,
+        pin: bool,
+    ) -> BTreeMap<i32, (&Arc<LogDir>, RestorableLog)> {
+        let mut all = Vec::new();
+        for dir in self.dirs.iter().filter(|dir| dir.check_online().is_ok()) {
+            all.extend(dir.trash().restorable(topic_id, pin).into_iter().map(|log| (dir, log)));
+        }
+        all.sort_by_key(|(_, found)| found.age_order);
+        all.into_iter().map(|(dir, found)| (found.log.name.partition, (dir, found))).collect()
+    }
+
+    /// Moves the folders of these partitions back from the trash, if it has them. The caller holds
+    /// `changing`, and opens them next.
+    pub(super) fn bring_back(&self, topic: &NewLogs<'_>, now_ms: i64) -> Result<(), StorageError> {
+        let mut wanted = Vec::new();
+        for (number, (dir, found)) in self.restorable(topic.id, true) {
+            let is_needed = topic.partitions.contains(&number)
+                && found.log.name.topic == *topic.name
+                && dir.trash().segment_bytes(&found).is_some();
+            if is_needed && self.make_way(&found.log.name, topic, now_ms)? {
+                wanted.push((dir, found));
+            }
+        }
+        for dir in &self.dirs {
+            let own = wanted.iter().filter(|(holder, _)| Arc::ptr_eq(holder, dir));
+            let own: Vec<RestorableLog> = own.map(|(_, found)| found.clone()).collect();
+            if own.is_empty() {
+                continue;
+            }
+            // Without its checkpoints, a log would show deleted records again, and recovery would
+            // take the gaps of compaction for lost writes.
+            let note = || {
+                let noted = dir.checkpoints().update(|checkpoints| {
+                    for RestorableLog { log, .. } in &own {
+                        checkpoints.recovery_points.insert(log.name.clone(), log.recovery_point);
+                        checkpoints.high_watermarks.insert(log.name.clone(), log.high_watermark);
+                        checkpoints.log_start_offsets.insert(log.name.clone(), log.start_offset);
+                    }
+                });
+                noted.inspect_err(|error| dir.fail_unless_shortage(error)).map_err(io::Error::other)
+            };
+            let moved = dir.trash().bring_back(&own, note);
+            moved.map_err(StorageError::io("take logs out of", dir.trash().path()))?;
+        }
+        Ok(())
+    }
+
+    /// Frees the name of a log for its copy in the trash. Returns `false` if a log of the same
+    /// topic is in its place, and so is newer.
+    fn make_way(
+        &self,
+        name: &TopicPartition,
+        topic: &NewLogs<'_>,
+        now_ms: i64,
+    ) -> Result<bool, StorageError> {
+        let is_taken = {
+            let logs = self.logs.read();
+            let online = logs.online.get(name);
+            let is_own = online.is_some_and(|log| log.topic_id() == Some(topic.id));
+            if is_own || logs.damaged.contains_key(name) {
+                return Ok(false);
+            }
+            let folder = name.to_string();
+            online.is_some() || logs.stray.iter().any(|path| path.ends_with(&folder))
+        };
+        if !is_taken {
+            return Ok(true);
+        }
+        // Discards the log of another topic, and leaves an empty one.
+        let log = self.open_or_create(name, topic.id, topic.config.clone(), now_ms)?;
+        if log.log_end_offset() > 0 && !log.has_lost_all() {
+            return Ok(false);
+        }
+        self.discard_logs(&[log], &Reason::Empty).map(|()| true)
+    }
+}
+
+fn closed(log: &Log) -> ClosedLog {
+    let offsets = log.offsets();
+    ClosedLog {
+        folder: log.folder().to_owned(),
+        topic_id: log.topic_id(),
+        has_records: offsets.start < offsets.end && !log.has_lost_all(),
+        kept: TrashedLog {
+            name: log.topic_partition().clone(),
+            start_offset: offsets.start,
+            high_watermark: offsets.high_watermark,
+            recovery_point: offsets.recovery_point,
+            end_offset: offsets.end,
+            bytes: log.size_bytes(),
+            is_whole: log.missing_offsets().is_empty(),
+        },
+    }
+}

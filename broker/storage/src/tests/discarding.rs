@@ -1,0 +1,215 @@
+//! Nothing drops records without a reason that holds, and what is not routine can be undone.
+
+use ottla_common::types::{BrokerId, TopicId, Uuid};
+
+use super::manager::create;
+use super::*;
+use crate::disk::discard::Reason;
+use crate::disk::trash::DEFAULT_RETENTION_MS;
+use crate::formats::checkpoints::LOG_START_FILE;
+use crate::log_manager::lifecycle::NewLogs;
+use crate::log_manager::{LogManager, LogManagerConfig};
+
+const ID: TopicId = Uuid([1; 16]);
+const SEGMENT: &str = "00000000000000000000.log";
+
+fn open_on(dir: &Path, file_system: FileSystem) -> Arc<LogManager> {
+    let config = LogManagerConfig::new(vec![dir.to_owned()], BrokerId(1));
+    let manager = LogManager::open(LogManagerConfig { file_system, ..config }, NOW_MS).unwrap();
+    manager.advance_generations(&Default::default());
+    manager
+}
+
+fn open(dir: &Path) -> Arc<LogManager> {
+    open_on(dir, FileSystem::real())
+}
+
+/// A log with the committed offsets 0 to 9.
+pub(super) fn filled(manager: &LogManager, partition: i32, topic_id: TopicId) -> Arc<Log> {
+    let log = create(manager, partition, topic_id);
+    append(&log, idempotent(3, 0, 10)).unwrap();
+    log.flush().unwrap();
+    log.set_high_watermark(10);
+    log
+}
+
+pub(super) fn delete(manager: &LogManager, log: &Log) {
+    let reason = Reason::TopicDeleted { topic_id: log.topic_id().unwrap(), purge: false };
+    manager.discard(std::slice::from_ref(log.topic_partition()), &reason).unwrap();
+}
+
+fn assigned(manager: &LogManager, id: TopicId) -> Arc<Log> {
+    let topic = NewLogs { name: &"t".into(), id, config: &Arc::default(), partitions: [0].into() };
+    manager.get_or_create_all(&topic, NOW_MS).remove(&0).unwrap().unwrap()
+}
+
+#[test]
+fn the_file_system_refuses_to_destroy_records() {
+    let fixture = Fixture::new(LogConfig::default());
+    let log = fixture.open();
+    append(&log, plain(2, NOW_MS)).unwrap();
+    let (files, segment, other) = (&fixture.file_system, fixture.path(SEGMENT), fixture.path("x"));
+    files.write_atomically(&other, b"x").unwrap();
+    assert!(files.remove(&segment).is_err());
+    assert!(files.rename(&segment, &other).is_err());
+    assert!(files.rename(&other, &segment).is_err());
+    assert!(files.open(&segment).unwrap().set_length(1).is_err());
+    assert!(files.rename(log.folder(), &fixture.folder.path().join("gone")).is_err());
+    assert!(crate::disk::discard::remove_deleted(files, log.folder()).is_err());
+    assert_eq!(offsets_of(&log), [0, 1]);
+}
+
+#[test]
+fn a_reason_that_does_not_hold_changes_nothing() {
+    let dir = folder();
+    let manager = open(dir.path());
+    let log = filled(&manager, 0, ID);
+    for reason in [
+        Reason::TopicDeleted { topic_id: Uuid([2; 16]), purge: true },
+        Reason::ReplicaRemoved { broker_id: BrokerId(1), holders: vec![BrokerId(2), BrokerId(1)] },
+        Reason::ReplicaRemoved { broker_id: BrokerId(1), holders: Vec::new() },
+        Reason::Stray { owner: ID },
+        Reason::Moved { copy_end_offset: 9 },
+        Reason::UnfinishedCopy,
+        Reason::Empty,
+    ] {
+        let refused = manager.discard(std::slice::from_ref(log.topic_partition()), &reason);
+        assert!(matches!(refused, Err(StorageError::Kept { .. })), "{reason:?}");
+    }
+    for reason in [
+        Reason::Age { age_ms: 5, retention_ms: 5, high_watermark: 10 },
+        Reason::Age { age_ms: 5, retention_ms: -1, high_watermark: 10 },
+        Reason::Age { age_ms: 6, retention_ms: 5, high_watermark: 9 },
+        Reason::Size { bytes_left: 0, retention_bytes: 1, high_watermark: 10 },
+        Reason::BeforeStart { log_start_offset: 9 },
+        Reason::Compaction { replacement: dir.path().join("missing") },
+        Reason::Truncation { offset: 1, log_start_offset: 0 },
+        Reason::Repair { valid_until: 1 },
+    ] {
+        let mut discard = log.log_folder().discard(reason.clone());
+        let refused = log.segments().active().discard(&mut discard);
+        assert!(matches!(refused, Err(StorageError::Kept { .. })), "{reason:?}");
+    }
+    assert_eq!(offsets_of(&manager.log(log.topic_partition()).unwrap()).len(), 10);
+}
+
+#[test]
+fn truncated_records_go_to_the_trash_and_expired_ones_do_not() {
+    let size = plain(1, NOW_MS).len();
+    let config = LogConfig { segment_bytes: 2 * size as u32, ..LogConfig::default() };
+    let fixture = Fixture::new(LogConfig { retention_ms: 1000, ..config });
+    let log = fixture.open();
+    (0..6).for_each(|_| drop(append(&log, plain(1, NOW_MS)).unwrap()));
+    log.truncate_to(3).unwrap();
+    let kept = |base: i64| std::fs::read(fixture.trashed(&format!("{base:020}.log.kept"))).unwrap();
+    assert_eq!((kept(3).len(), kept(4).len()), (size, 2 * size));
+    log.set_high_watermark(3);
+    assert_eq!(log.delete_old_segments(NOW_MS + 5000).unwrap(), 2);
+    assert_eq!(log.dir().trash().size_bytes(), 3 * size as u64);
+}
+
+#[test]
+fn a_deleted_log_comes_back_as_it_was_after_a_crash() {
+    let dir = folder();
+    let manager = open(dir.path());
+    let log = filled(&manager, 0, ID);
+    log.advance_log_start_offset(4).unwrap();
+    manager.checkpoint();
+    delete(&manager, &log);
+    drop((manager, log));
+    let manager = open(dir.path());
+    assert!(manager.logs().is_empty(), "its folder is not taken for lost");
+    // The name is in use again.
+    let other = filled(&manager, 0, Uuid([2; 16]));
+    let log = assigned(&manager, ID);
+    assert!(other.is_closed() && manager.trashed(ID, false).is_empty());
+    drop((manager, log, other));
+    let log = assigned(&open(dir.path()), ID);
+    assert_eq!((log.log_start_offset(), log.high_watermark(), log.log_end_offset()), (4, 10, 10));
+    assert!(append(&log, idempotent(2, 10, 1)).is_err(), "the producer's epoch has not gone back");
+    assert!(append(&log, idempotent(3, 0, 10)).unwrap().duplicate);
+}
+
+#[test]
+fn the_trash_does_not_hide_the_loss_of_a_later_log() {
+    let dir = folder();
+    let manager = open(dir.path());
+    let log = filled(&manager, 0, ID);
+    manager.checkpoint();
+    delete(&manager, &log);
+    manager.housekeeping(NOW_MS);
+    filled(&manager, 0, Uuid([2; 16]));
+    manager.checkpoint();
+    drop((manager, log));
+    std::fs::remove_dir_all(dir.path().join("t-0")).unwrap();
+    assert!(open(dir.path()).logs()[0].has_lost_all());
+}
+
+#[test]
+fn a_reassigned_or_shortened_log_does_not_pass_for_a_whole_one() {
+    let dir = folder();
+    let manager = open(dir.path());
+    let (moved, deleted) = (filled(&manager, 0, ID), filled(&manager, 1, ID));
+    delete(&manager, &deleted);
+    assert!(manager.trashed(ID, false)[0].is_whole);
+    std::fs::write(trash_entries(dir.path())[0].join("t-1").join(SEGMENT), b"").unwrap();
+    let reason = Reason::ReplicaRemoved { broker_id: BrokerId(1), holders: vec![BrokerId(2)] };
+    manager.discard(std::slice::from_ref(moved.topic_partition()), &reason).unwrap();
+    assert_eq!(trash_entries(dir.path()).len(), 2);
+    let found = manager.trashed(ID, false);
+    assert_eq!((found.len(), found[0].is_whole), (1, false));
+    assert_eq!(assigned(&manager, ID).log_end_offset(), 0);
+}
+
+#[test]
+fn the_trash_expires_unless_a_restore_has_begun() {
+    let dir = folder();
+    let manager = open(dir.path());
+    let ids = [1, 2, 3].map(|byte| Uuid([byte; 16]));
+    ids.iter().for_each(|id| delete(&manager, &filled(&manager, 0, *id)));
+    manager.purge(ids[0]);
+    manager.housekeeping(NOW_MS + DEFAULT_RETENTION_MS - 1);
+    assert_eq!(trash_entries(dir.path()).len(), 2);
+    assert_eq!(manager.trashed(ids[1], true).len(), 1);
+    manager.housekeeping(NOW_MS + DEFAULT_RETENTION_MS);
+    assert_eq!(ids.map(|id| manager.trashed(id, false).len()), [0, 1, 0]);
+    manager.set_trash_retention_ms(0);
+    delete(&manager, &filled(&manager, 0, ids[0]));
+    assert_eq!(trash_entries(dir.path()).len(), 1);
+}
+
+#[test]
+fn the_starts_of_many_logs_are_written_once() {
+    let (dir, faults) = (folder(), Arc::new(Faults::default()));
+    let manager = open_on(dir.path(), FileSystem::with_hook(faults.clone()));
+    let logs: Vec<_> = (0..20).map(|partition| filled(&manager, partition, ID)).collect();
+    logs.iter().for_each(|log| assert_eq!(log.move_start(4).unwrap(), Some(4)));
+    assert!(logs.iter().all(|log| log.written_start_offset() == 0));
+    logs.iter().for_each(|log| log.write_start().unwrap());
+    assert!(logs.iter().all(|log| log.written_start_offset() == 4));
+    assert_eq!(faults.count(FileOperation::Rename, &format!("{LOG_START_FILE}.tmp")), 1);
+    drop((manager, logs));
+    assert!(open(dir.path()).logs().iter().all(|log| log.log_start_offset() == 4));
+}
+
+#[test]
+fn records_that_are_committed_while_a_deletion_waits_are_synced_before_the_start_moves() {
+    let fixture = Fixture::new(LogConfig::default());
+    let log = fixture.open();
+    for end in 1..=200 {
+        append(&log, plain(1, NOW_MS)).unwrap();
+        let (writer, begun) = (log.writer().unwrap(), std::sync::Barrier::new(2));
+        std::thread::scope(|scope| {
+            let deletion = scope.spawn(|| {
+                begun.wait();
+                log.advance_log_start_offset(end)
+            });
+            begun.wait();
+            std::thread::yield_now();
+            log.set_high_watermark(end);
+            drop(writer);
+            assert_eq!(deletion.join().unwrap().unwrap(), Some(end));
+        });
+        assert!(!log.segments().active().file().has_unsynced_writes(), "at offset {end}");
+    }
+}

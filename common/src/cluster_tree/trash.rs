@@ -1,0 +1,58 @@
+//! What the cluster remembers of a deleted topic while the brokers keep its logs in their trash.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::{InvalidValue, decode, encode};
+use crate::types::{BrokerId, TopicId};
+
+/// Everything that is needed to create the topic again.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TrashedTopic {
+    pub name: String,
+    /// Wall time.
+    pub deleted_at_ms: i64,
+    /// Indexed by partition number.
+    pub partitions: Vec<TrashedPartition>,
+    pub configs: BTreeMap<String, String>,
+}
+
+/// A partition at the moment of its deletion. Usual values are left out, so that the largest topics
+/// fit into a node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TrashedPartition {
+    pub replicas: Vec<BrokerId>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub adding: Vec<BrokerId>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub removing: Vec<BrokerId>,
+    /// The replicas that were neither in the ISR nor in the ELR, and may lack committed records.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lagging: Vec<BrokerId>,
+    #[serde(rename = "epoch")]
+    pub leader_epoch: i32,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unclean_epoch: Option<i32>,
+}
+
+impl TrashedTopic {
+    pub const PARENT: &str = "/trashed_topics";
+
+    pub fn path(topic_id: TopicId) -> String {
+        format!("{}/{topic_id}", Self::PARENT)
+    }
+
+    /// The brokers with a replica of any partition.
+    pub fn brokers(&self) -> BTreeSet<BrokerId> {
+        self.partitions.iter().flat_map(|partition| partition.replicas.iter().copied()).collect()
+    }
+
+    pub fn encode(&self) -> Vec<u8> {
+        encode(self)
+    }
+
+    pub fn decode(data: &[u8]) -> Result<Self, InvalidValue> {
+        decode(data)
+    }
+}
