@@ -22,13 +22,23 @@ const PURGE_TAG: u32 = 10_001;
 #[serde(rename_all = "snake_case")]
 pub enum TrashRequest {
     /// The deleted topics that the client may describe; with a name, only those that had it.
-    List { name: Option<String> },
-    Restore { id: TopicId, options: RestoreOptions },
+    List {
+        name: Option<String>,
+    },
+    Restore {
+        id: TopicId,
+        options: RestoreOptions,
+    },
     /// Removes a deleted topic from the trash.
-    Purge { id: TopicId },
+    Purge {
+        id: TopicId,
+    },
     /// Between brokers: which logs of these topics the receiver has in its trash. With `pin` it
     /// keeps them for the restore that follows.
-    Holdings { ids: Vec<TopicId>, pin: bool },
+    Holdings {
+        ids: Vec<TopicId>,
+        pin: bool,
+    },
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

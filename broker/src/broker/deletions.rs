@@ -30,7 +30,8 @@ async fn expire_trash(parts: &Parts) {
     loop {
         tokio::time::sleep(EXPIRY_INTERVAL).await;
         let image = parts.image.load();
-        if image.controller != Some(parts.broker_id) || !parts.replicas.logs().clock().is_trusted() {
+        if image.controller != Some(parts.broker_id) || !parts.replicas.logs().clock().is_trusted()
+        {
             continue;
         }
         let latest_ms = wall_time_ms().saturating_sub(parts.admin.trash_retention_ms());

@@ -216,7 +216,8 @@ impl ClusterAdmin {
             let known = image.topic_by_id(topic.id);
             known.is_none_or(|known| known.node_version > topic.node_version)
         };
-        let image = self.image.wait_until(IMAGE_TIMEOUT, is_newer).await.ok_or_else(kept_changing)?;
+        let image =
+            self.image.wait_until(IMAGE_TIMEOUT, is_newer).await.ok_or_else(kept_changing)?;
         image.topic_by_id(topic.id).cloned().ok_or_else(unknown_topic)
     }
 

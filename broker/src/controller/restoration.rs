@@ -189,7 +189,8 @@ fn creation(
         adding: partition.adding.clone(),
         removing: partition.removing.clone(),
     });
-    let (name, assignment) = (&topic.name, TopicAssignment { topic_id, partitions: placed.collect() });
+    let (name, assignment) =
+        (&topic.name, TopicAssignment { topic_id, partitions: placed.collect() });
     let mut ops = vec![
         create_node(TopicAssignment::path(name), assignment.encode()),
         create_node(TopicAssignment::partitions_path(name), Vec::new()),

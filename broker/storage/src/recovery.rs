@@ -369,6 +369,12 @@ struct StoredEpochs {
     are_rebuilt: bool,
 }
 
+/// For writing indexes and snapshots. On a full disk the log is served with what is in memory, and
+/// the next start rebuilds the files.
+fn unless_full(written: Result<(), StorageError>) -> Result<(), StorageError> {
+    written.or_else(|error| if error.is_disk_full() { Ok(()) } else { Err(error) })
+}
+
 fn note_epoch(epochs: &mut LeaderEpochs, header: &BatchHeader) {
     let leader_epoch = header.partition_leader_epoch;
     if epochs.latest().is_none_or(|latest| leader_epoch > latest.leader_epoch) {

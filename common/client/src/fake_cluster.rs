@@ -14,6 +14,8 @@ use ottla_protocol::frame::EncodedFrame;
 use ottla_protocol::messages::ApiKey;
 use ottla_protocol::messages::api_versions::ApiVersionsResponse;
 use ottla_protocol::messages::api_versions::response::{ApiVersion, FinalizedFeatureKey};
+use ottla_protocol::messages::delete_topics::DeleteTopicsResponse;
+use ottla_protocol::messages::delete_topics::response::DeletableTopicResult;
 use ottla_protocol::messages::fetch::response::{FetchableTopicResponse, PartitionData};
 use ottla_protocol::messages::fetch::{FetchRequest, FetchResponse};
 use ottla_protocol::messages::list_offsets::response::{
@@ -81,7 +83,7 @@ struct State {
     address: std::net::SocketAddr,
     partitions: Vec<PartitionLog>,
     faults: Faults,
-    /// Errors for the next batches.
+    /// Errors for the next batches, or deletions of topics.
     next_errors: VecDeque<ErrorCode>,
     random: fastrand::Rng,
     next_producer_id: i64,
@@ -218,6 +220,12 @@ impl FakeCluster {
                 let request = FetchRequest::decode(reader, version).unwrap();
                 encode(header, &state.fetch(&request)?)
             }
+            ApiKey::DeleteTopics => {
+                let error_code = state.next_errors.pop_front().map_or(0, ErrorCode::code);
+                let name = Some("t".into());
+                let responses = vec![DeletableTopicResult { name, error_code, ..Default::default() }];
+                encode(header, &DeleteTopicsResponse { responses, ..Default::default() })
+            }
             _ => state.coordinate(header, reader)?,
         }))
     }
@@ -245,6 +253,7 @@ fn api_versions(transaction_version: i16) -> ApiVersionsResponse {
         ApiKey::AddOffsetsToTxn,
         ApiKey::EndTxn,
         ApiKey::TxnOffsetCommit,
+        ApiKey::DeleteTopics,
     ];
     let range = |key: ApiKey| ApiVersion {
         api_key: key.code(),

@@ -37,7 +37,8 @@ fn first() -> TopicPartition {
 
 /// Brokers with a topic of one partition, a config, the records 0 to 9, and a group at offset 7.
 async fn cluster(count: i16) -> (Brokers, Admin) {
-    let few = [("offsets.topic.num.partitions", "1"), ("transaction.state.log.num.partitions", "1")];
+    let few =
+        [("offsets.topic.num.partitions", "1"), ("transaction.state.log.num.partitions", "1")];
     let brokers = Brokers::start(count.into(), &few).await.unwrap();
     let admin = connect(&brokers).await;
     let configs = BTreeMap::from([("retention.ms".to_owned(), "-1".to_owned())]);
@@ -218,8 +219,10 @@ async fn purged_and_expired_topics_leave_nothing() {
             admin.purge_deleted_topic(id).await.unwrap();
         }
         let image = &brokers.broker(1).parts().image;
-        until("the trash is empty", || trash_bytes(&brokers, 1) == 0 && image.load().trash.is_empty())
-            .await;
+        until("the trash is empty", || {
+            trash_bytes(&brokers, 1) == 0 && image.load().trash.is_empty()
+        })
+        .await;
     }
     brokers.stop().await;
 }

@@ -52,7 +52,8 @@ impl Plan {
             }
         }
         for held in tree.topics.values().filter(|held| known.topic(&held.name).is_none()) {
-            match known.deleted_topics.contains_key(&held.id) || known.trash.contains_key(&held.id) {
+            match known.deleted_topics.contains_key(&held.id) || known.trash.contains_key(&held.id)
+            {
                 true => plan.add(held, Vec::new(), vec![topic_check(held), deletion(held)]),
                 false => plan.returned_topics.push(held.name.clone()),
             }

@@ -516,8 +516,8 @@ impl DataFile {
     pub fn append_at(&self, buffers: &mut [IoSlice<'_>], end: u64) -> Result<(), AppendFailure> {
         self.write_all_vectored_at(buffers, end).map_err(|source| {
             // A file that could not be opened was not written to.
-            let is_undone = is_too_many_open(&source)
-                || self.slot.note_write(|| self.cut_records(end)).is_ok();
+            let is_undone =
+                is_too_many_open(&source) || self.slot.note_write(|| self.cut_records(end)).is_ok();
             AppendFailure { source, is_undone }
         })
     }

@@ -125,7 +125,8 @@ fn list_folders(file_system: &FileSystem, loaded: &mut LoadedDir) -> Result<Fold
         let (name, path) = (entry.name.as_str(), dir.join(&entry.name));
         if name == TRASH_FOLDER {
             let trashed = loaded.dir.trash().unsettled().into_iter();
-            let named = trashed.map(|(topic_partition, path)| NamedFolder { topic_partition, path });
+            let named =
+                trashed.map(|(topic_partition, path)| NamedFolder { topic_partition, path });
             folders.deleted.extend(named);
         } else if name.ends_with(DELETE_SUFFIX) {
             if let Some(topic_partition) = parse_unique(name, DELETE_SUFFIX) {

@@ -23,8 +23,8 @@ pub use super::log_copy::CopyError;
 use crate::dir::completed_moves::{mark_complete, remove_mark, rename_folder};
 use crate::dir::log_dirs::LogDir;
 use crate::dir::open_options::OpenOptions;
-pub use crate::disk::folder_names::can_be_moved;
 use crate::disk::discard::Reason;
+pub use crate::disk::folder_names::can_be_moved;
 use crate::disk::folder_names::{FUTURE_SUFFIX, unique_folder};
 use crate::limits::PREFERRED_DIRECTORIES_MAX;
 

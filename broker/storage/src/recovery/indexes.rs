@@ -7,7 +7,7 @@ use tracing::info;
 
 use super::super::error::StorageError;
 use super::super::segment::{Segment, segment_file};
-use super::Recovery;
+use super::{Recovery, unless_full};
 use crate::log::producers::SnapshotFiles;
 use crate::segment::aborted_index::AbortedIndex;
 use crate::segment::batch_scan::{
@@ -122,7 +122,7 @@ impl Recovery<'_> {
         let mut producers = snapshots.replay(before, segment.base_offset())?;
         if !before.is_empty() && !snapshots.contains(segment.base_offset()) {
             // Otherwise the next segment would replay the same batches again.
-            snapshots.write(segment.base_offset(), producers.producers())?;
+            unless_full(snapshots.write(segment.base_offset(), producers.producers()))?;
         }
         self.reset_aborted(segment)?;
         let mut scan = BatchScan::new(segment.file(), 0, segment.size(), SEQUENTIAL_PIECE_BYTES);
@@ -159,6 +159,7 @@ impl Recovery<'_> {
             // Compaction may have left a gap after the last batch.
             state.end_offset = end_offset;
         }
-        segment.seal().and_then(|()| segment.sync_indexes()).map_err(segment.error("index"))
+        let written = segment.seal().and_then(|()| segment.sync_indexes());
+        unless_full(written.map_err(segment.error("index")))
     }
 }

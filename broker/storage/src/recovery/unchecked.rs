@@ -8,7 +8,7 @@ use tracing::warn;
 use super::super::error::StorageError;
 use super::super::segment::Segment;
 use super::damage::Failure;
-use super::{Recovery, note_epoch};
+use super::{Recovery, note_epoch, unless_full};
 use crate::disk::files::Syncing;
 use crate::formats::leader_epochs::LeaderEpochs;
 use crate::log::producers::{ProducerState, SnapshotFiles};
@@ -40,7 +40,7 @@ impl Recovery<'_> {
         let mut number = if resumed { segments.len() } else { first };
         while let Some(segment) = segments.get(number).cloned() {
             if number > first {
-                snapshots.write(segment.base_offset(), producers.producers())?;
+                unless_full(snapshots.write(segment.base_offset(), producers.producers()))?;
             }
             let next_base = segments.get(number + 1).map(|next| next.base_offset());
             let failure = self.rescan(&segment, next_base, &mut producers, epochs)?;
@@ -74,10 +74,10 @@ impl Recovery<'_> {
                 break;
             };
             if !is_cut && !self.lost_its_end(&segment, &next) {
-                segment.seal().map_err(segment.error("close the indexes of"))?;
+                unless_full(segment.seal().map_err(segment.error("close the indexes of")))?;
             } else if was_whole && segment.end_offset() <= next.base_offset() {
                 self.fill(&segment, next.base_offset(), epochs)?;
-                segment.seal().map_err(segment.error("close the indexes of"))?;
+                unless_full(segment.seal().map_err(segment.error("close the indexes of")))?;
             } else {
                 self.end_log_at(&segment, segments.get(number..).unwrap_or_default())?;
                 segments.truncate(number);

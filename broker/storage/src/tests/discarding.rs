@@ -99,7 +99,7 @@ fn truncated_records_go_to_the_trash_and_expired_ones_do_not() {
     let config = LogConfig { segment_bytes: 2 * size as u32, ..LogConfig::default() };
     let fixture = Fixture::new(LogConfig { retention_ms: 1000, ..config });
     let log = fixture.open();
-    (0..6).for_each(|_| drop(append(&log, plain(1, NOW_MS)).unwrap()));
+    (0..6).for_each(|_| _ = append(&log, plain(1, NOW_MS)).unwrap());
     log.truncate_to(3).unwrap();
     let kept = |base: i64| std::fs::read(fixture.trashed(&format!("{base:020}.log.kept"))).unwrap();
     assert_eq!((kept(3).len(), kept(4).len()), (size, 2 * size));

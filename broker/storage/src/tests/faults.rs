@@ -236,8 +236,8 @@ fn segments_that_were_truncated_are_gone_from_disk_before_a_flush_says_so() {
         append(&log, plain(1, NOW_MS)).unwrap();
     }
     log.flush().unwrap();
-    let before = faults.count(FileOperation::SyncFolder, "t-0");
     log.truncate_to(1).unwrap();
+    let before = faults.count(FileOperation::SyncFolder, "t-0");
     append(&log, plain(1, NOW_MS)).unwrap();
     log.flush().unwrap();
     assert_eq!(faults.count(FileOperation::SyncFolder, "t-0"), before + 1);

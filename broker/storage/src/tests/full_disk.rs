@@ -78,7 +78,7 @@ fn a_disk_that_fills_up_empties_its_trash_oldest_first() {
     let ids = [1, 2].map(|byte| Uuid([byte; 16]));
     for id in ids {
         let log = create(&manager, 0, id);
-        (0..20).for_each(|_| drop(append(&log, large()).unwrap()));
+        (0..20).for_each(|_| _ = append(&log, large()).unwrap());
         delete(&manager, &log);
     }
     let log = create(&manager, 1, Uuid([3; 16]));

@@ -283,3 +283,19 @@ fn no_answer(name: &str) -> ClientError {
         message: Some("missing in the broker's response".to_owned()),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::{Cluster, ClusterOptions};
+    use crate::fake_cluster::FakeCluster;
+
+    #[tokio::test]
+    async fn a_deletion_is_sent_again_when_the_controller_has_moved() {
+        let fake = FakeCluster::start(1, 0).await;
+        fake.fail_next_batches(&[ErrorCode::NotController; 2]);
+        let cluster = Cluster::connect(&[&fake.address()], ClusterOptions::default()).await;
+        let results = Admin::new(cluster.unwrap()).delete_topics(&["t"]).await.unwrap();
+        assert!(results[0].1.is_ok(), "{results:?}");
+    }
+}
