@@ -223,7 +223,8 @@ impl FakeCluster {
             ApiKey::DeleteTopics => {
                 let error_code = state.next_errors.pop_front().map_or(0, ErrorCode::code);
                 let name = Some("t".into());
-                let responses = vec![DeletableTopicResult { name, error_code, ..Default::default() }];
+                let responses =
+                    vec![DeletableTopicResult { name, error_code, ..Default::default() }];
                 encode(header, &DeleteTopicsResponse { responses, ..Default::default() })
             }
             _ => state.coordinate(header, reader)?,
@@ -334,7 +335,12 @@ impl State {
             partitions: partitions.collect(),
             ..Default::default()
         };
-        MetadataResponse { brokers: vec![broker], topics: vec![topic], ..Default::default() }
+        MetadataResponse {
+            brokers: vec![broker],
+            topics: vec![topic],
+            controller_id: 1,
+            ..Default::default()
+        }
     }
 
     fn produce(&mut self, request: ProduceRequest, version: i16) -> Result<ProduceResponse, Lost> {

@@ -97,7 +97,7 @@ fn dump_file(
     let extension = file.extension().and_then(|text| text.to_str()).unwrap_or_default();
     printer.text(format_args!("Dumping {}", file.display()))?;
     match extension {
-        "log" => batches::dump(printer, file, options),
+        "log" | "kept" | "damaged" => batches::dump(printer, file, options),
         "index" => indexes::dump_offsets(printer, file, options.index),
         "timeindex" => indexes::dump_times(printer, file, options.index),
         "txnindex" => indexes::dump_aborted(printer, file),
