@@ -43,7 +43,8 @@ pub fn storage_error_code(error: &StorageError) -> ErrorCode {
     match error {
         StorageError::Io { .. }
         | StorageError::DirectoryOffline { .. }
-        | StorageError::Corrupt { .. } | StorageError::Kept { .. }
+        | StorageError::Corrupt { .. }
+        | StorageError::Kept { .. }
         | StorageError::Locked { .. }
         | StorageError::WrongDirectory { .. }
         | StorageError::NoDirectory { .. } => ErrorCode::KafkaStorageError,
