@@ -387,7 +387,9 @@ impl ReplicaManager {
             {
                 (Ownership::Assigned, _) => continue,
                 (Ownership::Moved, Some(placed)) => self.drop_reassigned(name, placed),
-                (Ownership::Deleted, _) => self.drop_topic(image, log.topic_id().unwrap_or_default()),
+                (Ownership::Deleted, _) => {
+                    self.drop_topic(image, log.topic_id().unwrap_or_default())
+                }
                 (Ownership::Superseded, _) => self.set_stray(name),
                 (Ownership::Unknown, _) if is_placeholder() => self.set_stray(name),
                 (Ownership::Unknown, _) => is_unknown = true,

@@ -6,6 +6,9 @@ use std::time::Duration;
 use ottla_client::admin::{Admin, ConfigChange, ConfigResource, NewTopic};
 use ottla_client::cluster::{Cluster, ClusterOptions};
 use ottla_client::producer::{Producer, ProducerOptions, ProducerRecord};
+use ottla_common::acl::{
+    AclBinding, AclEntry, AclOperation, HostPattern, Permission, ResourcePattern, ResourceType,
+};
 use ottla_common::trash_requests::RestoreOptions;
 use ottla_common::types::TopicPartition;
 use ottla_protocol::error_code::ErrorCode;
@@ -224,5 +227,33 @@ async fn purged_and_expired_topics_leave_nothing() {
         })
         .await;
     }
+    brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_needs_the_rights_to_create_and_to_delete() {
+    let guarded = [
+        ("authorizer.class.name", "kafka.security.authorizer.AclAuthorizer"),
+        ("allow.everyone.if.no.acl.found", "true"),
+    ];
+    let brokers = Brokers::start(1, &guarded).await.unwrap();
+    let admin = connect(&brokers).await;
+    admin.create_topic(&NewTopic::new(TOPIC, 1, 1)).await.unwrap();
+    delete(&admin).await;
+    let deleted = admin.deleted_topics(None).await.unwrap().remove(0);
+    let allow = |pattern, operation| {
+        let (principal, host) = ("User:ANONYMOUS".to_owned(), HostPattern::any());
+        let entry = AclEntry { principal, host, operation, permission: Permission::Allow };
+        AclBinding { pattern, entry }
+    };
+    let on_topic =
+        |operation| allow(ResourcePattern::literal(ResourceType::Topic, TOPIC), operation);
+    let alter = allow(ResourcePattern::cluster(), AclOperation::Alter);
+    admin.create_acls(&[alter, on_topic(AclOperation::Create)]).await.unwrap();
+    assert!(admin.deleted_topics(None).await.unwrap().is_empty(), "it may not describe the name");
+    let refused = admin.restore_topic(&deleted, RestoreOptions::default()).await.unwrap_err();
+    assert_eq!(refused.code(), Some(ErrorCode::TopicAuthorizationFailed));
+    admin.create_acls(&[on_topic(AclOperation::Delete)]).await.unwrap();
+    assert_eq!(restore(&admin, RestoreOptions::default()).await, Ok(vec![]));
     brokers.stop().await;
 }

@@ -226,7 +226,11 @@ impl LogManager {
     /// Takes the second log of a partition out of the way; see [`super::duplicates`].
     pub(super) fn set_spare_aside(&self, log: &Log) -> Result<(), StorageError> {
         let served = self.any_log(log.topic_partition()).map(|served| served.folder().to_owned());
-        self.discard_in(log.dir(), &[log], &Reason::Duplicate { served: served.unwrap_or_default() })
+        self.discard_in(
+            log.dir(),
+            &[log],
+            &Reason::Duplicate { served: served.unwrap_or_default() },
+        )
     }
 }
 
