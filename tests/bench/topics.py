@@ -86,8 +86,7 @@ class Cluster(Servers):
         self.start()
 
     def connect(self):
-        for node, port in enumerate(self.ports, 1):
-            self.brokers[node].until_it_listens(port)
+        until(lambda: sum(" listens on " in line for line in self.lines()) == len(self.processes), "all servers are ready")
         return Connection(self.ports[0])
 
     def folders(self):
