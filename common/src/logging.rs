@@ -18,7 +18,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, fmt};
 
 use escaping::{EscapedFields, EscapedJson};
-pub use log_levels::{LogLevels, ROOT};
+pub use log_levels::{LogLevels, ROOT, module_of};
 
 /// The environment variable that overrides the configured filter: `info`,
 /// `ottla_broker=debug,warn`.

@@ -45,9 +45,30 @@ impl Levels {
     }
 }
 
+/// Modules that are part of a program but not of its crate, each with its name within the program.
+/// So `ottla_broker=debug` covers the whole broker, and both names select the module.
+const PARTS: [(&str, &str); 5] = [
+    ("ottla_cli", "ottla"),
+    ("ottla_groups", "ottla_broker::groups"),
+    ("ottla_metadata::config", "ottla_broker::config"),
+    ("ottla_metadata", "ottla_broker::metadata"),
+    ("ottla_storage", "ottla_broker::storage"),
+];
+
 /// A module and its ancestors, innermost first.
 fn around(logger: &str) -> impl Iterator<Item = &str> {
-    std::iter::successors(Some(logger), |inner| inner.rsplit_once("::").map(|(outer, _)| outer))
+    std::iter::successors(Some(logger), |inner| {
+        let program = PARTS.iter().find(|(part, _)| part == inner).map(|(_, name)| *name);
+        program.or_else(|| inner.rsplit_once("::").map(|(outer, _)| outer))
+    })
+}
+
+/// The module path of a logger that may be named as a part of its program.
+pub fn module_of(logger: &str) -> String {
+    let inside = |(part, name): &(&str, &str)| {
+        Some(format!("{part}::{}", logger.strip_prefix(name)?.strip_prefix("::")?))
+    };
+    PARTS.iter().find_map(inside).unwrap_or_else(|| logger.to_owned())
 }
 
 impl FromStr for LogLevels {
@@ -57,7 +78,7 @@ impl FromStr for LogLevels {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let targets: Targets = text.parse().map_err(|error| format!("{error}"))?;
         let root = targets.default_level().unwrap_or(LevelFilter::OFF);
-        let set = targets.iter().map(|(module, level)| (module.to_owned(), level)).collect();
+        let set = targets.iter().map(|(module, level)| (module_of(module), level)).collect();
         let levels = RwLock::new(Levels { root, set });
         Ok(Self { shared: Arc::new(Shared { levels, known: Mutex::default() }) })
     }
@@ -144,6 +165,17 @@ mod tests {
         fn take(&self) -> String {
             String::from_utf8(std::mem::take(&mut self.0.lock())).unwrap()
         }
+    }
+
+    #[test]
+    fn the_level_of_the_broker_covers_its_crates() {
+        let filter = "warn,ottla_broker=info,ottla_broker::storage::cleaner=trace,ottla_groups=off";
+        let levels: LogLevels = filter.parse().unwrap();
+        let of = |module| levels.shared.levels.read().of(module);
+        assert_eq!(of("ottla_storage::recovery"), LevelFilter::INFO);
+        assert_eq!(of("ottla_storage::cleaner::pass"), LevelFilter::TRACE);
+        assert_eq!(of("ottla_groups::shard"), LevelFilter::OFF);
+        assert_eq!(of("ottla_coordinator::tree"), LevelFilter::WARN);
     }
 
     fn log() {

@@ -7,7 +7,7 @@
 //!
 //! FATAL, which Kafka has and `tracing` has not, turns logging off.
 
-use ottla_common::logging::{LogLevels, ROOT};
+use ottla_common::logging::{LogLevels, ROOT, module_of};
 use tracing::level_filters::LevelFilter;
 use tracing::warn;
 
@@ -54,7 +54,10 @@ pub fn alter(
     validate_only: bool,
 ) -> Result<(), Refusal> {
     let loggers = levels.all();
-    let find = |name: &str| loggers.keys().find(|module| shown(module) == name).cloned();
+    let find = |name: &str| {
+        let module = module_of(&name.replace('.', "::"));
+        (!name.contains(':') && loggers.contains_key(&module)).then_some(module)
+    };
     let check = |change| check(change, find);
     let checked: Vec<_> = changes.iter().map(check).collect::<Result<_, _>>()?;
     if validate_only {
