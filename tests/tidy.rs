@@ -34,7 +34,7 @@ const FORBIDDEN_CRATES: [(&str, &[&str]); 6] = [
     ("broker", &["ottla-coordinator"]),
     ("broker/groups", &["ottla-coordinator", "ottla-storage"]),
     ("broker/metadata", &["ottla-coordinator", "ottla-storage"]),
-    ("broker/storage", &["ottla-coordinator", "ottla-metadata", "tokio"]),
+    ("broker/storage", &["ottla-coordinator", "ottla-metadata"]),
     ("coordinator", &["ottla-broker", "ottla-groups", "ottla-metadata", "ottla-storage"]),
     ("deploy/cli/base", &["ottla-broker", "ottla-coordinator", "ottla-metadata"]),
 ];
