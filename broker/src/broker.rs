@@ -184,7 +184,7 @@ impl RunningBroker {
 
     /// Waits until no log directory is online. Such a broker cannot serve anything, but would still
     /// get new partitions.
-    pub async fn every_dir_failed(&self) {
+    pub(crate) async fn every_dir_failed(&self) {
         self.parts.replicas.every_dir_failed().await;
     }
 

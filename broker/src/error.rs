@@ -39,7 +39,7 @@ impl From<&Error> for ErrorCode {
 }
 
 /// A retriable code for disk failures: clients refresh their metadata and look for another leader.
-pub fn storage_error_code(error: &StorageError) -> ErrorCode {
+pub(crate) fn storage_error_code(error: &StorageError) -> ErrorCode {
     match error {
         StorageError::Io { .. }
         | StorageError::DirectoryOffline { .. }
@@ -52,7 +52,7 @@ pub fn storage_error_code(error: &StorageError) -> ErrorCode {
     }
 }
 
-pub fn append_error_code(error: &AppendError) -> ErrorCode {
+pub(crate) fn append_error_code(error: &AppendError) -> ErrorCode {
     match error {
         AppendError::MessageTooLarge { .. } => ErrorCode::MessageTooLarge,
         AppendError::RecordListTooLarge { .. } => ErrorCode::RecordListTooLarge,

@@ -17,19 +17,19 @@ use ottla_protocol::error_code::ErrorCode;
 use crate::internal_topics::{CONSUMER_OFFSETS, Runtime, RuntimeSettings, partition_for};
 use crate::replication::replica_manager::ReplicaManager;
 
-pub type Groups = Arc<Runtime<GroupShard>>;
+pub(crate) type Groups = Arc<Runtime<GroupShard>>;
 
 /// The partition of `__consumer_offsets` that holds a group.
 ///
 /// # Errors
 /// NOT_COORDINATOR while the topic does not exist.
-pub fn partition_of(groups: &Groups, group_id: &str) -> Result<i32, ErrorCode> {
+pub(crate) fn partition_of(groups: &Groups, group_id: &str) -> Result<i32, ErrorCode> {
     let partitions = groups.partition_count().ok_or(ErrorCode::NotCoordinator)?;
     Ok(partition_for(group_id, partitions))
 }
 
 /// Starts the group coordinator of a broker.
-pub fn start(
+pub(crate) fn start(
     dynamic: &DynamicConfig,
     image: ImageHandle,
     replicas: Arc<ReplicaManager>,

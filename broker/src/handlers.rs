@@ -289,14 +289,14 @@ where
 }
 
 /// Dispatches requests to the handlers in [`APIS`].
-pub struct Handlers {
+pub(crate) struct Handlers {
     parts: Arc<Parts>,
     /// Limits how many `Served::Later` futures of clients run at once.
     queue: RequestQueue,
 }
 
 impl Handlers {
-    pub fn new(parts: Arc<Parts>) -> Self {
+    pub(crate) fn new(parts: Arc<Parts>) -> Self {
         let queue = RequestQueue::new(parts.config.network.queued_max_requests);
         Self { parts, queue }
     }

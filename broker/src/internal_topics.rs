@@ -53,8 +53,8 @@
 
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
-pub mod loader;
-pub mod runtime;
+pub(crate) mod loader;
+pub(crate) mod runtime;
 pub mod timers;
 
 mod batches;
@@ -66,7 +66,7 @@ pub use replies::{DelayedReply, UncommittedReply};
 pub use runtime::{Runtime, RuntimeSettings};
 
 /// The partition of a group or a transactional id, where the topic has `partitions` (at least 1).
-pub fn partition_for(id: &str, partitions: i32) -> i32 {
+pub(crate) fn partition_for(id: &str, partitions: i32) -> i32 {
     let hash = java_hash(id);
     // As in Kafka: `i32::MIN` has no absolute value and counts as 0.
     hash.checked_abs().unwrap_or(0) % partitions.max(1)

@@ -129,7 +129,7 @@ impl Default for Metrics {
 
 impl Metrics {
     /// Counts what a producer appended to a partition, or what a consumer got from it.
-    pub fn count_traffic(&self, topic: &str, client_id: Option<&str>, traffic: Traffic) {
+    pub(crate) fn count_traffic(&self, topic: &str, client_id: Option<&str>, traffic: Traffic) {
         self.produced_bytes.add(traffic.produced_bytes);
         self.produced_records.add(traffic.produced_records);
         self.consumed_bytes.add(traffic.consumed_bytes);
@@ -138,7 +138,7 @@ impl Metrics {
     }
 
     /// Removes the counters of topics and clients that are gone, until the broker stops.
-    pub async fn forget_idle_names(self: Arc<Self>, shutdown: Shutdown) {
+    pub(crate) async fn forget_idle_names(self: Arc<Self>, shutdown: Shutdown) {
         while tokio::time::timeout(METRICS_IDLE_PERIOD, shutdown.stopped()).await.is_err() {
             self.topics.forget_idle();
             self.clients.forget_idle();
@@ -155,7 +155,7 @@ impl Metrics {
     }
 
     /// Counts the error codes of a response.
-    pub fn count_errors(&self, api: ApiKey, codes: &[i16]) {
+    pub(crate) fn count_errors(&self, api: ApiKey, codes: &[i16]) {
         // One map access for each run of equal codes: a response may have thousands.
         for run in codes.chunk_by(i16::eq) {
             *self.errors.entry((api, run[0])).or_default() += run.len() as u64;

@@ -4,8 +4,8 @@
 //!
 //! They include the lag of each consumer group that this broker coordinates, for partitions that it
 //! replicates. The number of series per partition and group is bounded by
-//! [`limits`](ottla_metadata::limits); `series_left_out` counts the omitted ones. The `clients` module adds
-//! the metrics that clients push.
+//! [`limits`](ottla_metadata::limits); `series_left_out` counts the omitted ones. The `clients`
+//! module adds the metrics that clients push.
 
 mod clients;
 mod server;
@@ -35,11 +35,11 @@ use crate::handlers::APIS;
 use crate::handlers::shared::context::Parts;
 use crate::network::unread_replies::UnreadReplies;
 use crate::telemetry::clients::TelemetryFigures;
-pub use server::start;
+pub(crate) use server::start;
 use usage::UsageFigures;
 
 /// What the HTTP pages read.
-pub struct BrokerPages {
+pub(crate) struct BrokerPages {
     pub parts: Arc<Parts>,
     /// The broker epoch; `None` while this broker is not registered.
     pub broker_epoch: watch::Receiver<Option<i64>>,

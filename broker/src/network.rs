@@ -24,26 +24,26 @@
 //! # Why no queue grows without bound
 //!
 //! A connection stops reading while its client is muted for exceeding a quota, and while it has as
-//! many requests in flight or as many bytes of unsent responses as [`limits`](ottla_metadata::limits) allow.
-//! Its reader holds at most one incomplete request, and the bytes of all requests come out of one
-//! budget, taken as they arrive. Responses share a budget as well: the fuller it is, the less a
-//! connection may request before its client has read, and the sooner a client that does not read is
-//! disconnected.
+//! many requests in flight or as many bytes of unsent responses as
+//! [`limits`](ottla_metadata::limits) allow. Its reader holds at most one incomplete request, and
+//! the bytes of all requests come out of one budget, taken as they arrive. Responses share a budget
+//! as well: the fuller it is, the less a connection may request before its client has read, and the
+//! sooner a client that does not read is disconnected.
 
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
-pub mod accept_rate;
-pub mod connection;
-pub mod frame_reader;
-pub mod frame_writer;
-pub mod listener;
-pub mod login_gate;
-pub mod memory;
-pub mod reply;
-pub mod reply_queue;
-pub mod request_queue;
-pub mod transport;
-pub mod unread_replies;
+pub(crate) mod accept_rate;
+pub(crate) mod connection;
+pub(crate) mod frame_reader;
+pub(crate) mod frame_writer;
+pub(crate) mod listener;
+pub(crate) mod login_gate;
+pub(crate) mod memory;
+pub(crate) mod reply;
+pub(crate) mod reply_queue;
+pub(crate) mod request_queue;
+pub(crate) mod transport;
+pub(crate) mod unread_replies;
 
 #[cfg(test)]
 mod tests;
@@ -62,7 +62,7 @@ use ottla_protocol::wire::Reader;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-pub use reply::{Close, Reply};
+pub(crate) use reply::{Close, Reply};
 
 /// The client software, as named in ApiVersions (KIP-511).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -133,19 +133,19 @@ impl ConnectionInfo {
     }
 
     /// Returns false, and changes nothing, if the connection already has another identity.
-    pub fn set_identity(&self, identity: Identity) -> bool {
+    pub(crate) fn set_identity(&self, identity: Identity) -> bool {
         *self.identity.get_or_init(|| identity.clone()) == identity
     }
 
     /// Stops reading requests for at least this long. Requests in flight continue.
-    pub fn mute(&self, length: Duration) {
+    pub(crate) fn mute(&self, length: Duration) {
         let until = Instant::now() + length.min(MUTED_MAX);
         let mut muted_until = self.muted_until.lock();
         *muted_until = Some(muted_until.map_or(until, |known| known.max(until)));
     }
 
     /// When the latest muting ends or ended.
-    pub fn muted_until(&self) -> Option<Instant> {
+    pub(crate) fn muted_until(&self) -> Option<Instant> {
         *self.muted_until.lock()
     }
 }
@@ -167,7 +167,7 @@ pub enum PeerHandshake {
 }
 
 /// Serves the requests of a listener's connections.
-pub trait Dispatch: Send + Sync + 'static {
+pub(crate) trait Dispatch: Send + Sync + 'static {
     /// The state of a connection's login. The connection's task owns it.
     type Session: Send + Sync;
 

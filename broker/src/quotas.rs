@@ -12,9 +12,9 @@
 
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
-pub mod limits;
-pub mod rate;
-pub mod sensors;
+pub(crate) mod limits;
+pub(crate) mod rate;
+pub(crate) mod sensors;
 
 use std::net::IpAddr;
 
@@ -111,7 +111,7 @@ impl Quotas {
     }
 
     /// Whether any quota is set, apart from connection rates.
-    pub fn holds_clients(&self) -> bool {
+    pub(crate) fn holds_clients(&self) -> bool {
         let limits = self.limits.load();
         let of_clients = |key: &QuotaKey| *key != QuotaKey::ConnectionCreationRate;
         QuotaKey::ALL.into_iter().filter(of_clients).any(|key| limits.is_used(key))
@@ -141,13 +141,13 @@ impl Quotas {
     }
 
     /// Whether no recorded usage of this kind counts any more.
-    pub fn is_at_rest(&self, usage: Usage, client: QuotaClient<'_>, now_ms: u64) -> bool {
+    pub(crate) fn is_at_rest(&self, usage: Usage, client: QuotaClient<'_>, now_ms: u64) -> bool {
         let Some((share, _)) = self.limits.load().find(usage.key(), client) else { return true };
         self.rates(usage).lock().get(share, now_ms).is_at_rest(self.windows, now_ms)
     }
 
     /// Reverts recorded usage: the client did not receive the data after all.
-    pub fn take_back(&self, usage: Usage, client: QuotaClient<'_>, value: f64, now_ms: u64) {
+    pub(crate) fn take_back(&self, usage: Usage, client: QuotaClient<'_>, value: f64, now_ms: u64) {
         if let Some((share, _)) = self.limits.load().find(usage.key(), client) {
             self.rates(usage).lock().get(share, now_ms).record(self.windows, -value, now_ms);
         }
@@ -155,13 +155,13 @@ impl Quotas {
 
     /// The most that a client can fetch at once without being throttled in any case; `None` if it
     /// has no quota.
-    pub fn fetch_bytes_max(&self, client: QuotaClient<'_>) -> Option<f64> {
+    pub(crate) fn fetch_bytes_max(&self, client: QuotaClient<'_>) -> Option<f64> {
         let (_, limit) = self.limits.load().find(QuotaKey::ConsumerByteRate, client)?;
         Some(self.windows.capacity(limit))
     }
 
     /// Whether a client has a quota for creating and deleting partitions.
-    pub fn limits_mutations(&self, client: QuotaClient<'_>) -> bool {
+    pub(crate) fn limits_mutations(&self, client: QuotaClient<'_>) -> bool {
         self.limits.load().find(QuotaKey::ControllerMutationRate, client).is_some()
     }
 
@@ -186,7 +186,12 @@ impl Quotas {
 
     /// Records partitions for a client whose protocol version does not allow rejecting the request.
     /// Returns the throttle time in milliseconds.
-    pub fn mutate_anyway(&self, client: QuotaClient<'_>, partitions: f64, now_ms: u64) -> u64 {
+    pub(crate) fn mutate_anyway(
+        &self,
+        client: QuotaClient<'_>,
+        partitions: f64,
+        now_ms: u64,
+    ) -> u64 {
         let key = QuotaKey::ControllerMutationRate;
         let Some((share, limit)) = self.limits.load().find(key, client) else { return 0 };
         let mut mutations = self.mutations.lock();

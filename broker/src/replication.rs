@@ -18,32 +18,32 @@
 //! - [`log_dir_moves`] moves replicas between log directories of this broker; [`throttle`] limits
 //!   the bandwidth of reassignments; [`housekeeping`] runs the periodic work on the logs.
 
-pub mod assignments;
-pub mod directories;
+pub(crate) mod assignments;
+pub(crate) mod directories;
 pub mod divergence;
-pub mod fetch_fields;
-pub mod fetch_sessions;
-pub mod fetcher;
-pub mod fetcher_pool;
-pub mod follower_session;
-pub mod high_watermark;
-pub mod housekeeping;
-pub mod isr_changes;
-pub mod isr_queues;
+pub(crate) mod fetch_fields;
+pub(crate) mod fetch_sessions;
+pub(crate) mod fetcher;
+pub(crate) mod fetcher_pool;
+pub(crate) mod follower_session;
+pub(crate) mod high_watermark;
+pub(crate) mod housekeeping;
+pub(crate) mod isr_changes;
+pub(crate) mod isr_queues;
 pub mod leadership;
-pub mod log_audit;
-pub mod log_dir_moves;
-pub mod outcome;
+pub(crate) mod log_audit;
+pub(crate) mod log_dir_moves;
+pub(crate) mod outcome;
 mod ownership;
 pub mod partition;
-pub mod peer;
-pub mod peer_images;
-pub mod read_replica;
-pub mod replica_manager;
+pub(crate) mod peer;
+pub(crate) mod peer_images;
+pub(crate) mod read_replica;
+pub(crate) mod replica_manager;
 pub mod resignation;
 pub mod settings;
-pub mod throttle;
-pub mod waiting;
+pub(crate) mod throttle;
+pub(crate) mod waiting;
 
 #[cfg(test)]
 mod tests;

@@ -7,17 +7,17 @@
 
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
-pub mod audit;
-pub mod authenticator;
-pub mod authorizer;
-pub mod delegation;
+pub(crate) mod audit;
+pub(crate) mod authenticator;
+pub(crate) mod authorizer;
+pub(crate) mod delegation;
 pub mod inter_broker;
-pub mod jwks;
-pub mod jwt;
-pub mod login;
-pub mod mechanism;
-pub mod oauthbearer;
-pub mod plain;
-pub mod scram;
-pub mod scram_accounts;
-pub mod sessions;
+pub(crate) mod jwks;
+pub(crate) mod jwt;
+pub(crate) mod login;
+pub(crate) mod mechanism;
+pub(crate) mod oauthbearer;
+pub(crate) mod plain;
+pub(crate) mod scram;
+pub(crate) mod scram_accounts;
+pub(crate) mod sessions;

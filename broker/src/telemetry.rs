@@ -10,9 +10,9 @@
 
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
-pub mod clients;
-pub mod otlp;
-pub mod subscriptions;
+pub(crate) mod clients;
+pub(crate) mod otlp;
+pub(crate) mod subscriptions;
 
 use bytes::Bytes;
 use ottla_common::clock::Clock;
@@ -27,7 +27,7 @@ use clients::{ClientMetadata, ClientSubscription, Clients, TelemetryFigures};
 use subscriptions::Subscriptions;
 
 /// The accepted codecs in order of preference: zstd, lz4, gzip, snappy.
-pub const ACCEPTED_COMPRESSION_TYPES: [i8; 4] = [4, 3, 1, 2];
+pub(crate) const ACCEPTED_COMPRESSION_TYPES: [i8; 4] = [4, 3, 1, 2];
 
 /// A PushTelemetry request.
 #[derive(Clone, Debug)]

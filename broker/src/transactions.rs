@@ -27,17 +27,17 @@
 
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
-pub mod marker_sender;
-pub mod peers;
-pub mod pending_markers;
-pub mod reads;
-pub mod records;
-pub mod requests;
+pub(crate) mod marker_sender;
+pub(crate) mod peers;
+pub(crate) mod pending_markers;
+pub(crate) mod reads;
+pub(crate) mod records;
+pub(crate) mod requests;
 pub mod settings;
 pub mod shard;
-pub mod state;
-pub mod transaction;
-pub mod verification;
+pub(crate) mod state;
+pub(crate) mod transaction;
+pub(crate) mod verification;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -361,7 +361,7 @@ impl ControllerEpoch {
 
 /// Encodes an entity's name as a path segment: percent-encodes bytes that a path cannot hold, like
 /// Kafka's `Sanitizer`, but keeps [`DEFAULT_ENTITY`].
-pub fn entity_to_segment(name: &str) -> String {
+pub(crate) fn entity_to_segment(name: &str) -> String {
     if name == DEFAULT_ENTITY {
         return name.to_owned();
     }
@@ -382,7 +382,7 @@ pub fn entity_to_segment(name: &str) -> String {
 }
 
 /// Reverses [`entity_to_segment`].
-pub fn entity_from_segment(segment: &str) -> Option<String> {
+pub(crate) fn entity_from_segment(segment: &str) -> Option<String> {
     let mut name = Vec::with_capacity(segment.len());
     let mut bytes = segment.bytes();
     while let Some(byte) = bytes.next() {

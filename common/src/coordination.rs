@@ -11,6 +11,6 @@ pub mod client;
 pub mod codec;
 pub mod leader_election;
 pub mod login;
-pub mod message_pack;
+pub(crate) mod message_pack;
 pub mod protocol;
 pub mod subscription;

@@ -37,7 +37,7 @@ pub async fn get(url: &str, tls: &ConnectorOptions) -> Result<Bytes, FetchError>
 
 /// Posts a form, and returns the response whatever its status. Follows no redirect, which would
 /// take the credentials in `authorization` elsewhere.
-pub async fn post_form(
+pub(crate) async fn post_form(
     url: &str,
     authorization: &str,
     form: String,

@@ -22,7 +22,7 @@ pub use log_levels::{LogLevels, ROOT, module_of};
 
 /// The environment variable that overrides the configured filter: `info`,
 /// `ottla_broker=debug,warn`.
-pub const FILTER_VARIABLE: &str = "OTTLA_LOG";
+pub(crate) const FILTER_VARIABLE: &str = "OTTLA_LOG";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LogFormat {

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The upper bounds of a [`Histogram`]'s buckets, in microseconds. One more bucket holds everything
 /// above.
-pub const BOUNDS_MICROS: [u64; 19] = [
+pub(crate) const BOUNDS_MICROS: [u64; 19] = [
     10, 20, 50, 100, 200, 500, 1_000, 2_000, 5_000, 10_000, 20_000, 50_000, 100_000, 200_000,
     500_000, 1_000_000, 2_000_000, 5_000_000, 10_000_000,
 ];

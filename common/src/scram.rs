@@ -198,7 +198,7 @@ pub fn random_nonce() -> Result<String, getrandom::Error> {
 }
 
 /// Escapes a user name for a message (`saslname` in the RFC).
-pub fn escape_name(name: &str) -> String {
+pub(crate) fn escape_name(name: &str) -> String {
     name.replace('=', "=3D").replace(',', "=2C")
 }
 

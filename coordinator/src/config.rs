@@ -33,10 +33,10 @@
 //!
 //! [`access`] has the options for logins, [`zookeeper`] those for TLS.
 
-pub mod access;
+pub(crate) mod access;
 mod jaas;
 pub mod members;
-pub mod mistakes;
+pub(crate) mod mistakes;
 pub mod zookeeper;
 
 use std::path::PathBuf;

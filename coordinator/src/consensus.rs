@@ -12,7 +12,7 @@
 
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
-pub mod apply;
+pub(crate) mod apply;
 mod config_node;
 mod driver;
 mod event_loop;
@@ -24,8 +24,8 @@ pub mod messages;
 mod network;
 pub mod new_ensemble;
 pub mod node;
-pub mod peers;
-pub mod proposal_queue;
+pub(crate) mod peers;
+pub(crate) mod proposal_queue;
 pub mod raft;
 mod shared_worker;
 mod snapshot_files;
@@ -35,11 +35,11 @@ mod status;
 pub mod stepped;
 #[cfg(test)]
 mod tests;
-pub mod write_chain;
+pub(crate) mod write_chain;
 
 /// The locks of [`mailbox`] and [`shared_worker`], whose tests replace them by those of loom.
 mod locks {
-    pub use std::sync::{Condvar, Mutex, MutexGuard};
+    pub(crate) use std::sync::{Condvar, Mutex, MutexGuard};
 }
 
 use std::future::Future;
@@ -218,13 +218,13 @@ impl Ensemble {
 
     /// Like [`Ensemble::propose`], but the command is only applied if every earlier command on this
     /// chain was.
-    pub fn propose_on(&self, chain: &WriteChain, command: Command) -> Proposal {
+    pub(crate) fn propose_on(&self, chain: &WriteChain, command: Command) -> Proposal {
         Proposal(self.proposal_queue.propose(command, None, chain))
     }
 
     /// Proposes a command that this member decided on as the leader of `term`. It is dropped unless
     /// it is appended in that term.
-    pub fn propose_in_term(&self, command: Command, term: u64) -> Proposal {
+    pub(crate) fn propose_in_term(&self, command: Command, term: u64) -> Proposal {
         Proposal(self.proposal_queue.propose(command, Some(term), &WriteChain::default()))
     }
 
@@ -235,7 +235,7 @@ impl Ensemble {
 
     /// Like [`Ensemble::touch`], for a client that relies on the result: returns whether the leader
     /// has counted the session as alive while no other member could be the leader.
-    pub async fn confirm_touch(&self, session_id: SessionId) -> bool {
+    pub(crate) async fn confirm_touch(&self, session_id: SessionId) -> bool {
         match self.proposal_queue.confirm(session_id) {
             Ok(confirmed) => confirmed.await.unwrap_or(false),
             Err(_) => false,
@@ -339,7 +339,7 @@ impl Ensemble {
 
 impl Proposal {
     /// Whether the outcome is known. It is known before any later command is applied here.
-    pub fn is_decided(&self) -> bool {
+    pub(crate) fn is_decided(&self) -> bool {
         self.0.as_ref().map_or(true, |applied| !applied.is_empty())
     }
 }

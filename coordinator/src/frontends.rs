@@ -3,10 +3,10 @@
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
 mod admin;
-pub mod connections;
-pub mod four_letter;
-pub mod http;
-pub mod kafka;
+pub(crate) mod connections;
+pub(crate) mod four_letter;
+pub(crate) mod http;
+pub(crate) mod kafka;
 mod native;
 #[cfg(test)]
 mod tests;

@@ -9,30 +9,30 @@ use std::ops::RangeInclusive;
 use ottla_common::coordination::protocol::{FRAME_SIZE_MAX, NODE_DATA_SIZE_MAX};
 
 /// Maximum length of a node's path, in bytes.
-pub const PATH_LENGTH_MAX: usize = 8 * 1024;
+pub(crate) const PATH_LENGTH_MAX: usize = 8 * 1024;
 
 /// Maximum depth of a node below the root. Bounds the stack, since nodes are dropped recursively.
-pub const PATH_DEPTH_MAX: usize = 128;
+pub(crate) const PATH_DEPTH_MAX: usize = 128;
 
 /// Maximum number of operations in a multi.
-pub const MULTI_OPS_MAX: usize = 65_536;
+pub(crate) const MULTI_OPS_MAX: usize = 65_536;
 
 /// Maximum number of nodes that one recursive delete removes.
-pub const DELETE_RECURSIVE_NODES_MAX: usize = 1_000_000;
+pub(crate) const DELETE_RECURSIVE_NODES_MAX: usize = 1_000_000;
 
 /// Once a command has counted this many nodes to initialise new quotas, it may not create another
 /// quota.
-pub const QUOTA_NODES_COUNTED_MAX: u64 = 1_000_000;
+pub(crate) const QUOTA_NODES_COUNTED_MAX: u64 = 1_000_000;
 
 /// Maximum number of entries in an ACL.
-pub const ACL_ENTRIES_MAX: usize = 256;
+pub(crate) const ACL_ENTRIES_MAX: usize = 256;
 
 /// Maximum size of an ACL: the total length of its schemes and IDs, in bytes.
-pub const ACL_SIZE_MAX: usize = 256 * 1024;
+pub(crate) const ACL_SIZE_MAX: usize = 256 * 1024;
 
 /// Upper bound, in bytes, on the data of a node that `zookeeper.message.size.max` can allow.
 /// Without that option the limit is [`NODE_DATA_SIZE_MAX`].
-pub const NODE_DATA_SIZE_CEILING: usize = 15 * 1024 * 1024;
+pub(crate) const NODE_DATA_SIZE_CEILING: usize = 15 * 1024 * 1024;
 
 /// What a node, or the command that creates it, needs in addition to path, data and ACL: numbers,
 /// and the identities of the client.
@@ -53,219 +53,219 @@ const _: () = {
 
 /// Maximum number of idle nodes (emptied containers, nodes past their TTL) that one command
 /// removes.
-pub const IDLE_REMOVALS_MAX: usize = 1_000;
+pub(crate) const IDLE_REMOVALS_MAX: usize = 1_000;
 
 /// Maximum TTL of a node in milliseconds: what fits next to ZooKeeper's TTL marker in
 /// `ephemeralOwner`.
-pub const TTL_MAX_MS: u64 = 0x00ff_ffff_ffff;
+pub(crate) const TTL_MAX_MS: u64 = 0x00ff_ffff_ffff;
 
 /// Maximum number of members in an ensemble.
-pub const MEMBERS_MAX: usize = 64;
+pub(crate) const MEMBERS_MAX: usize = 64;
 
 /// Maximum number of reads that wait for the leader to confirm its leadership.
-pub const READS_PENDING_MAX: usize = 65_536;
+pub(crate) const READS_PENDING_MAX: usize = 65_536;
 
 /// Maximum number of proposals that are queued on a member.
-pub const PROPOSALS_MAX: usize = 65_536;
+pub(crate) const PROPOSALS_MAX: usize = 65_536;
 
 /// Maximum number of watches per connection.
-pub const WATCHES_PER_CONNECTION_MAX: usize = 100_000;
+pub(crate) const WATCHES_PER_CONNECTION_MAX: usize = 100_000;
 
 /// Maximum total length of the paths that one connection watches, in bytes. Paths can be long, and
 /// watched nodes need not exist.
-pub const WATCHED_PATHS_SIZE_MAX: usize = 32 * 1024 * 1024;
+pub(crate) const WATCHED_PATHS_SIZE_MAX: usize = 32 * 1024 * 1024;
 
 /// Maximum number of watch events queued for one connection. Events must not be lost, so a client
 /// that reads more slowly is disconnected.
-pub const WATCH_EVENTS_QUEUED_MAX: usize = 100_000;
+pub(crate) const WATCH_EVENTS_QUEUED_MAX: usize = 100_000;
 
 /// Once this many bytes are queued for a connection, its next request waits.
-pub const OUTBOX_SIZE_MAX: usize = 8 * 1024 * 1024;
+pub(crate) const OUTBOX_SIZE_MAX: usize = 8 * 1024 * 1024;
 
 /// Divisor of the machine's memory: the outboxes (send queues) of all connections may use this
 /// share of it.
-pub const OUTBOXES_MEMORY_DIVISOR: u64 = 8;
+pub(crate) const OUTBOXES_MEMORY_DIVISOR: u64 = 8;
 
 /// Minimum memory for all outboxes, in bytes, regardless of the machine.
-pub const OUTBOXES_MEMORY_MIN: usize = 32 * 1024 * 1024;
+pub(crate) const OUTBOXES_MEMORY_MIN: usize = 32 * 1024 * 1024;
 
 /// While that memory is exhausted, a client with more unread bytes than this is disconnected when
 /// one of its watches fires.
-pub const WATCH_BACKLOG_MAX: usize = 1024 * 1024;
+pub(crate) const WATCH_BACKLOG_MAX: usize = 1024 * 1024;
 
 /// While that memory is exhausted, a client that reads nothing for this long is disconnected, in
 /// milliseconds.
-pub const READER_STALL_MS: u64 = 5_000;
+pub(crate) const READER_STALL_MS: u64 = 5_000;
 
 /// Maximum number of subscriptions per connection.
-pub const SUBSCRIPTIONS_PER_CONNECTION_MAX: usize = 64;
+pub(crate) const SUBSCRIPTIONS_PER_CONNECTION_MAX: usize = 64;
 
 /// Size at which a frame of a subscription ends, in bytes (a single node may be larger).
-pub const SUBSCRIPTION_PAGE_SIZE: usize = 1024 * 1024;
+pub(crate) const SUBSCRIPTION_PAGE_SIZE: usize = 1024 * 1024;
 
 /// Number of commands whose changes are kept, so that subscriptions can resume. A subscriber that
 /// falls further behind is disconnected and starts again from a snapshot.
-pub const HISTORY_COMMANDS_MAX: usize = 100_000;
+pub(crate) const HISTORY_COMMANDS_MAX: usize = 100_000;
 
 /// Maximum size of the kept changes, in bytes (the newest command's are always kept). Larger than
 /// [`OUTBOX_SIZE_MAX`], so that a slow connection with a full outbox can still catch up.
-pub const HISTORY_SIZE_MAX: usize = 12 * 1024 * 1024;
+pub(crate) const HISTORY_SIZE_MAX: usize = 12 * 1024 * 1024;
 
 /// How long a member serves ZooKeeper clients without a known leader, in milliseconds. Longer than
 /// an election takes.
-pub const LEADERLESS_TIMEOUT_MS: u64 = 2_000;
+pub(crate) const LEADERLESS_TIMEOUT_MS: u64 = 2_000;
 
 /// Maximum size of a request in ZooKeeper's protocol, in bytes: ZooKeeper's default for
 /// `jute.maxbuffer`.
-pub const ZOOKEEPER_MESSAGE_SIZE_MAX: usize = 0xfffff;
+pub(crate) const ZOOKEEPER_MESSAGE_SIZE_MAX: usize = 0xfffff;
 
 /// The range that can be configured for it.
-pub const ZOOKEEPER_MESSAGE_SIZES: RangeInclusive<usize> = 4_096..=64 * 1024 * 1024;
+pub(crate) const ZOOKEEPER_MESSAGE_SIZES: RangeInclusive<usize> = 4_096..=64 * 1024 * 1024;
 
 /// Once the results of a `multiRead` reach this size, in bytes, its remaining reads fail. Without a
 /// limit, a small request could read the same large node thousands of times.
-pub const MULTI_READ_SIZE_MAX: usize = 16 * 1024 * 1024;
+pub(crate) const MULTI_READ_SIZE_MAX: usize = 16 * 1024 * 1024;
 
 /// Maximum number of unanswered requests per connection.
-pub const REQUESTS_IN_FLIGHT_MAX: usize = 1_000;
+pub(crate) const REQUESTS_IN_FLIGHT_MAX: usize = 1_000;
 
 /// Maximum size of all unanswered requests of a connection, in bytes.
-pub const REQUEST_BYTES_IN_FLIGHT_MAX: usize = 16 * 1024 * 1024;
+pub(crate) const REQUEST_BYTES_IN_FLIGHT_MAX: usize = 16 * 1024 * 1024;
 
 /// Maximum number of identities per connection.
-pub const IDENTITIES_MAX: usize = 32;
+pub(crate) const IDENTITIES_MAX: usize = 32;
 
 /// Maximum number of sessions that one command expires.
 pub const EXPIRIES_PER_COMMAND_MAX: usize = 10_000;
 
 /// Maximum size of the native protocol's hello, in bytes.
-pub const HELLO_SIZE_MAX: usize = 64 * 1024;
+pub(crate) const HELLO_SIZE_MAX: usize = 64 * 1024;
 
 /// How long a new connection may stay silent, in milliseconds.
-pub const FIRST_BYTE_DEADLINE_MS: u64 = 5_000;
+pub(crate) const FIRST_BYTE_DEADLINE_MS: u64 = 5_000;
 
 /// How long to wait until a membership change that the leader has appended is committed and
 /// applied, in milliseconds.
-pub const MEMBERSHIP_TIMEOUT_MS: u64 = 10_000;
+pub(crate) const MEMBERSHIP_TIMEOUT_MS: u64 = 10_000;
 
 /// Maximum size of an admin request, in bytes.
-pub const ADMIN_REQUEST_SIZE_MAX: usize = 64 * 1024;
+pub(crate) const ADMIN_REQUEST_SIZE_MAX: usize = 64 * 1024;
 
 /// How long an admin connection may be idle, or read nothing, in milliseconds.
-pub const ADMIN_DEADLINE_MS: u64 = 60_000;
+pub(crate) const ADMIN_DEADLINE_MS: u64 = 60_000;
 
 /// Maximum number of HTTP connections.
-pub const HTTP_CONNECTIONS_MAX: usize = 64;
+pub(crate) const HTTP_CONNECTIONS_MAX: usize = 64;
 
 /// How long a new connection may take for its handshake, in milliseconds.
-pub const HELLO_DEADLINE_MS: u64 = 5_000;
+pub(crate) const HELLO_DEADLINE_MS: u64 = 5_000;
 
 /// How long a connection that is being closed may take to read what is still queued, in
 /// milliseconds.
-pub const CLOSE_DEADLINE_MS: u64 = 2_000;
+pub(crate) const CLOSE_DEADLINE_MS: u64 = 2_000;
 
 /// Delay before a client of ZooKeeper's protocol learns that authentication failed, in
 /// milliseconds. Slows down password guessing; also, some clients mistake an error during
 /// connection setup for a lost connection. Kafka's `connection.failed.authentication.delay.ms`.
-pub const FAILED_AUTHENTICATION_DELAY_MS: u64 = 100;
+pub(crate) const FAILED_AUTHENTICATION_DELAY_MS: u64 = 100;
 
 /// Length of a session password in bytes, as in ZooKeeper.
-pub const PASSWORD_SIZE: usize = 16;
+pub(crate) const PASSWORD_SIZE: usize = 16;
 
 /// Maximum total size of the proposals that are queued or in flight, in bytes.
-pub const PROPOSAL_BYTES_MAX: usize = 64 * 1024 * 1024;
+pub(crate) const PROPOSAL_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Maximum number of commands per log flush.
-pub const BATCH_COMMANDS_MAX: usize = 4_096;
+pub(crate) const BATCH_COMMANDS_MAX: usize = 4_096;
 
 /// Once a batch reaches this size, in bytes, the log is flushed without adding more commands.
-pub const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
+pub(crate) const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Maximum size of a Kafka request, in bytes.
-pub const KAFKA_REQUEST_SIZE_MAX: usize = 64 * 1024;
+pub(crate) const KAFKA_REQUEST_SIZE_MAX: usize = 64 * 1024;
 
 /// How long a Kafka client may be idle, in milliseconds; the brokers' default.
-pub const KAFKA_IDLE_MS: u64 = 600_000;
+pub(crate) const KAFKA_IDLE_MS: u64 = 600_000;
 
 /// How long a Kafka client may take to send a request or to read a response, in milliseconds.
-pub const KAFKA_STALL_MS: u64 = 30_000;
+pub(crate) const KAFKA_STALL_MS: u64 = 30_000;
 
 /// How long a Kafka client may keep sending requests after it received the brokers' addresses, in
 /// milliseconds.
-pub const KAFKA_LINGER_MS: u64 = 500;
+pub(crate) const KAFKA_LINGER_MS: u64 = 500;
 
 /// Maximum size of a message between members, in bytes: several log entries, or one of the maximum
 /// size.
-pub const PEER_FRAME_SIZE_MAX: usize = 32 * 1024 * 1024;
+pub(crate) const PEER_FRAME_SIZE_MAX: usize = 32 * 1024 * 1024;
 
 /// Maximum number of messages queued for one member.
-pub const PEER_MESSAGES_QUEUED_MAX: usize = 8_192;
+pub(crate) const PEER_MESSAGES_QUEUED_MAX: usize = 8_192;
 
 /// Maximum size of the messages queued for one member, in bytes.
-pub const PEER_BYTES_QUEUED_MAX: usize = 64 * 1024 * 1024;
+pub(crate) const PEER_BYTES_QUEUED_MAX: usize = 64 * 1024 * 1024;
 
 /// Maximum number of members that are answered although this member does not know yet that they
 /// belong to the ensemble.
-pub const UNLISTED_PEERS_MAX: usize = 16;
+pub(crate) const UNLISTED_PEERS_MAX: usize = 16;
 
 /// How long the handshake between two members may take, in milliseconds.
-pub const PEER_HANDSHAKE_DEADLINE_MS: u64 = 2_000;
+pub(crate) const PEER_HANDSHAKE_DEADLINE_MS: u64 = 2_000;
 
 /// Maximum number of peer connections in the handshake at a time.
-pub const PEER_HANDSHAKES_MAX: usize = 64;
+pub(crate) const PEER_HANDSHAKES_MAX: usize = 64;
 
 /// How long another member may take to read a message, in milliseconds.
-pub const PEER_WRITE_DEADLINE_MS: u64 = 5_000;
+pub(crate) const PEER_WRITE_DEADLINE_MS: u64 = 5_000;
 
 /// `TCP_USER_TIMEOUT` of peer connections, in milliseconds: how long sent data may stay
 /// unacknowledged before the member reconnects. A few election timeouts, so that a member rejoins
 /// soon after a network failure is repaired. Members that read nothing for this long are
 /// reconnected as well.
-pub const PEER_SILENCE_MAX_MS: u32 = 2_000;
+pub(crate) const PEER_SILENCE_MAX_MS: u32 = 2_000;
 
 /// Maximum size of the proposals in one message to the leader, in bytes (a larger proposal is sent
 /// alone).
-pub const FORWARD_SIZE_MAX: usize = 1024 * 1024;
+pub(crate) const FORWARD_SIZE_MAX: usize = 1024 * 1024;
 
 /// Number of process runs per member for which a leader remembers, within its term, which proposals
 /// it has accepted.
-pub const RUNS_REMEMBERED_MAX: usize = 64;
+pub(crate) const RUNS_REMEMBERED_MAX: usize = 64;
 
 /// Maximum number of closed connections that a member remembers until it has reported them to the
 /// leader.
-pub const DISCONNECTS_REMEMBERED_MAX: usize = 65_536;
+pub(crate) const DISCONNECTS_REMEMBERED_MAX: usize = 65_536;
 
 /// Maximum number of orders (requests that only the leader can carry out) of one member that wait
 /// for the leader's reply.
-pub const ORDERS_WAITING_MAX: usize = 64;
+pub(crate) const ORDERS_WAITING_MAX: usize = 64;
 
 /// Maximum number of read barriers that a leader handles for other members at a time.
-pub const READS_ASKED_MAX: usize = 1_024;
+pub(crate) const READS_ASKED_MAX: usize = 1_024;
 
 /// Number of batches in flight to the disk at which a leader stops appending proposals.
-pub const PERSISTS_UNDER_WAY_MAX: usize = 2;
+pub(crate) const PERSISTS_UNDER_WAY_MAX: usize = 2;
 
 /// Maximum number of barriers and pings of one member that wait for a reply.
-pub const PENDING_REQUESTS_MAX: usize = 262_144;
+pub(crate) const PENDING_REQUESTS_MAX: usize = 262_144;
 
 /// Maximum size of the inputs from all other members that are queued for the consensus thread, in
 /// bytes. Beyond that, peer connections are not read.
-pub const PEER_BYTES_RECEIVED_MAX: usize = 64 * 1024 * 1024;
+pub(crate) const PEER_BYTES_RECEIVED_MAX: usize = 64 * 1024 * 1024;
 
 /// Maximum size of committed entries that wait to be applied, in bytes. Beyond that, no more are
 /// accepted.
-pub const APPLY_BACKLOG_MAX: usize = 64 * 1024 * 1024;
+pub(crate) const APPLY_BACKLOG_MAX: usize = 64 * 1024 * 1024;
 
 /// Maximum size of the response to a four-letter word, in bytes.
-pub const FOUR_LETTER_ANSWER_SIZE_MAX: usize = 16 * 1024 * 1024;
+pub(crate) const FOUR_LETTER_ANSWER_SIZE_MAX: usize = 16 * 1024 * 1024;
 
 /// Maximum number of connections, sessions or watches that a four-letter word lists.
-pub const FOUR_LETTER_ENTRIES_MAX: usize = 100_000;
+pub(crate) const FOUR_LETTER_ENTRIES_MAX: usize = 100_000;
 
 /// How long a client's clock reading is kept, in milliseconds. Brokers report theirs every few
 /// seconds.
-pub const CLIENT_CLOCK_AGE_MAX_MS: u64 = 60_000;
+pub(crate) const CLIENT_CLOCK_AGE_MAX_MS: u64 = 60_000;
 
 /// Maximum number of client clocks that a member keeps, and sends to each client that asks: 9 bytes
 /// each.
-pub const CLIENT_CLOCKS_MAX: usize = 1_000;
+pub(crate) const CLIENT_CLOCKS_MAX: usize = 1_000;

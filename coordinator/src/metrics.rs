@@ -30,7 +30,7 @@ pub struct Metrics {
 pub struct Counter(AtomicU64);
 
 impl Counter {
-    pub fn add_one(&self) {
+    pub(crate) fn add_one(&self) {
         self.0.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -137,7 +137,7 @@ impl Metrics {
     }
 
     /// The number of answered requests.
-    pub fn requests_answered(&self) -> u64 {
+    pub(crate) fn requests_answered(&self) -> u64 {
         self.requests.iter().map(|histogram| histogram.get().count()).sum()
     }
 }

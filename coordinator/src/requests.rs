@@ -16,7 +16,7 @@ mod opening;
 mod read_only;
 mod reads;
 mod reconfig;
-pub mod sasl;
+pub(crate) mod sasl;
 pub mod secrets;
 mod session_queue;
 pub mod tasks;
@@ -128,7 +128,7 @@ impl Service {
         &self.outboxes
     }
 
-    pub fn refused_logins(&self) -> &LogThrottle {
+    pub(crate) fn refused_logins(&self) -> &LogThrottle {
         &self.refused_logins
     }
 

@@ -295,7 +295,7 @@ fn ensemble_options(config: &Config) -> EnsembleOptions {
 }
 
 /// The membership until the log contains one.
-pub fn first_membership(config: &Config) -> Membership {
+pub(crate) fn first_membership(config: &Config) -> Membership {
     match config.ensemble.members.is_empty() {
         true => Membership::of_voters([config.member_id]),
         false => membership_of(&config.ensemble.members),
@@ -362,7 +362,7 @@ impl RunningServer {
     }
 
     /// Waits until the audit log has all its lines. To be called when the member has stopped.
-    pub async fn flush_audit_log(&self) {
+    pub(crate) async fn flush_audit_log(&self) {
         self.service.options().login_log.flush().await;
     }
 

@@ -58,15 +58,15 @@
 
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
-pub mod commit_mark;
+pub(crate) mod commit_mark;
 mod error;
 pub mod file_system;
 pub mod files;
 pub mod hard_state;
-pub mod leader_history;
-pub mod membership;
+pub(crate) mod leader_history;
+pub(crate) mod membership;
 pub mod snapshot;
-pub mod snapshot_transfer;
+pub(crate) mod snapshot_transfer;
 pub mod wal;
 pub mod wal_reader;
 pub mod wal_record;

@@ -22,7 +22,7 @@ mod map;
 mod multi;
 mod node;
 mod ops;
-pub mod path;
+pub(crate) mod path;
 mod quota;
 mod record;
 mod sessions;
@@ -158,7 +158,7 @@ impl Tree {
         self.ephemerals.get(&session_id).into_iter().flat_map(|paths| paths.iter().map(|(k, ())| k))
     }
 
-    pub fn ephemeral_count(&self) -> usize {
+    pub(crate) fn ephemeral_count(&self) -> usize {
         self.ephemerals.iter().map(|(_, paths)| paths.len()).sum()
     }
 
@@ -171,7 +171,7 @@ impl Tree {
 
     /// The paths of containers that never had a child, and whose data last changed more than
     /// `unused_max_ms` before `time_ms`.
-    pub fn unused_containers(
+    pub(crate) fn unused_containers(
         &self,
         time_ms: i64,
         unused_max_ms: u64,

@@ -24,13 +24,13 @@ use std::path::{Path, PathBuf};
 
 use ottla_common::config::{ConfigError, Setting, Settings, Source};
 
-pub use self::server_line::ServerLine;
+pub(crate) use self::server_line::ServerLine;
 use self::translation::Translation;
 use crate::config::mistakes::Mistakes;
 
 /// The result of translating a `zoo.cfg`.
 #[derive(Debug)]
-pub struct ZooCfg {
+pub(crate) struct ZooCfg {
     /// Our options with the same effect.
     pub settings: Settings,
     /// For the operator, such as which settings have no effect here.
@@ -41,7 +41,7 @@ pub struct ZooCfg {
 
 /// The folders of ZooKeeper's files. They may not exist.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ZooKeeperFolders {
+pub(crate) struct ZooKeeperFolders {
     /// `version-2` in `dataDir`.
     pub snapshots: PathBuf,
     /// `version-2` in `dataLogDir`, or in `dataDir` if that is not set.
@@ -49,7 +49,7 @@ pub struct ZooKeeperFolders {
 }
 
 /// Reads a `zoo.cfg` and the system properties of the command line (`-Dname=value`).
-pub fn read(file: &Path, properties: &[String]) -> Result<ZooCfg, ConfigError> {
+pub(crate) fn read(file: &Path, properties: &[String]) -> Result<ZooCfg, ConfigError> {
     let mut mistakes = Mistakes::default();
     let mut given = Settings::new();
     add_file(&mut given, file)?;

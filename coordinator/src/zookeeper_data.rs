@@ -45,7 +45,7 @@ const MARK: &str = "ottla-has-started";
 
 /// Why a member cannot start from ZooKeeper's files.
 #[derive(Debug, thiserror::Error)]
-pub enum TakeOverError {
+pub(crate) enum TakeOverError {
     /// The files cannot be used.
     #[error(
         "{} holds the data of an Apache ZooKeeper, and this member cannot start from it: {fault}. \
@@ -64,7 +64,7 @@ pub enum TakeOverError {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub enum Fault {
+pub(crate) enum Fault {
     /// Only a majority of an ensemble knows its newest state.
     #[error(
         "the configuration names an ensemble of {members} members, and others may have newer \
@@ -126,7 +126,7 @@ impl Fault {
 
 /// Converts ZooKeeper's files into the member's initial state, if there are such files and the
 /// member has no state yet. Returns a note for the operator.
-pub fn take_over(
+pub(crate) fn take_over(
     folders: &ZooKeeperFolders,
     config: &Config,
 ) -> Result<Option<String>, TakeOverError> {

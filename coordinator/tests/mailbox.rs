@@ -2,7 +2,7 @@
 //! once for every order in which the threads can run.
 
 mod locks {
-    pub use loom::sync::{Condvar, Mutex, MutexGuard};
+    pub(crate) use loom::sync::{Condvar, Mutex, MutexGuard};
 }
 
 #[path = "../src/consensus/mailbox.rs"]

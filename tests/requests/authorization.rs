@@ -1,7 +1,7 @@
 //! The authorizer, as `User:ANONYMOUS` meets it on a plaintext listener. Tests set that user's
 //! rights behind its back, through the broker's own writer of ACLs.
 
-pub mod acls;
+pub(crate) mod acls;
 mod audit;
 mod table;
 mod visibility;
@@ -130,7 +130,7 @@ impl Guarded {
 }
 
 /// Appends a default element, for the caller to fill.
-pub fn add<T: Default>(list: &mut Vec<T>) -> &mut T {
+pub(crate) fn add<T: Default>(list: &mut Vec<T>) -> &mut T {
     list.push(T::default());
     list.last_mut().unwrap()
 }

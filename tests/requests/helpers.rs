@@ -20,7 +20,7 @@ use ottla_tests::raw::RawClient;
 const NOW_MS: i64 = 1_700_000_000_000;
 
 /// Creates a topic with one replica.
-pub async fn create(client: &mut RawClient, name: &str, partitions: i32) {
+pub(crate) async fn create(client: &mut RawClient, name: &str, partitions: i32) {
     let topic = CreatableTopic {
         name: name.into(),
         num_partitions: partitions,
@@ -33,12 +33,12 @@ pub async fn create(client: &mut RawClient, name: &str, partitions: i32) {
 }
 
 /// A Metadata request for all topics.
-pub fn all_topics() -> MetadataRequest {
+pub(crate) fn all_topics() -> MetadataRequest {
     MetadataRequest { topics: None, ..MetadataRequest::default() }
 }
 
 /// A batch with one record for each value.
-pub fn batch(values: &[&str], options: BatchOptions) -> Bytes {
+pub(crate) fn batch(values: &[&str], options: BatchOptions) -> Bytes {
     let mut builder = BatchBuilder::new(options);
     for (at, value) in (NOW_MS..).zip(values) {
         builder.append(at, None, Some(value.as_bytes()), &[]).unwrap();
@@ -47,14 +47,14 @@ pub fn batch(values: &[&str], options: BatchOptions) -> Bytes {
 }
 
 /// A batch of an idempotent producer.
-pub fn sequenced(values: &[&str], producer_id: i64, base_sequence: i32) -> Bytes {
+pub(crate) fn sequenced(values: &[&str], producer_id: i64, base_sequence: i32) -> Bytes {
     let options =
         BatchOptions { producer_id, producer_epoch: 0, base_sequence, ..BatchOptions::default() };
     batch(values, options)
 }
 
 /// A Produce request for batches, each with its topic and partition.
-pub fn produce(acks: i16, batches: Vec<(&str, i32, Bytes)>) -> ProduceRequest {
+pub(crate) fn produce(acks: i16, batches: Vec<(&str, i32, Bytes)>) -> ProduceRequest {
     let topic_data = batches.into_iter().map(|(topic, index, records)| TopicProduceData {
         name: topic.into(),
         partition_data: vec![PartitionProduceData {
@@ -73,7 +73,7 @@ pub fn produce(acks: i16, batches: Vec<(&str, i32, Bytes)>) -> ProduceRequest {
 }
 
 /// Produces values to partition 0 of a topic. Returns the offset of the first record.
-pub async fn put(client: &mut RawClient, topic: &str, values: &[&str]) -> i64 {
+pub(crate) async fn put(client: &mut RawClient, topic: &str, values: &[&str]) -> i64 {
     let request = produce(-1, vec![(topic, 0, batch(values, BatchOptions::default()))]);
     let response = client.call(9, &request).await.unwrap();
     let partition = only_partition(&response);
@@ -82,14 +82,14 @@ pub async fn put(client: &mut RawClient, topic: &str, values: &[&str]) -> i64 {
 }
 
 /// The result for the only partition of a response.
-pub fn only_partition(response: &ProduceResponse) -> &PartitionProduceResponse {
+pub(crate) fn only_partition(response: &ProduceResponse) -> &PartitionProduceResponse {
     assert_eq!(response.responses.len(), 1);
     assert_eq!(response.responses[0].partition_responses.len(), 1);
     &response.responses[0].partition_responses[0]
 }
 
 /// A Fetch request without a session for partitions, each with its topic and offset.
-pub fn fetch(partitions: &[(&str, i32, i64)]) -> FetchRequest {
+pub(crate) fn fetch(partitions: &[(&str, i32, i64)]) -> FetchRequest {
     let topics = partitions.iter().map(|(topic, partition, fetch_offset)| FetchTopic {
         topic: (*topic).into(),
         partitions: vec![FetchPartition {
@@ -110,7 +110,7 @@ pub fn fetch(partitions: &[(&str, i32, i64)]) -> FetchRequest {
 }
 
 /// The values of all records in a partition of a Fetch response.
-pub fn values(data: &PartitionData) -> Vec<String> {
+pub(crate) fn values(data: &PartitionData) -> Vec<String> {
     assert_eq!(ErrorCode::from_code(data.error_code), ErrorCode::None);
     let Some(Records::Bytes(bytes)) = &data.records else { panic!("no records") };
     let mut rest = bytes.clone();

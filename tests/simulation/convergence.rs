@@ -15,7 +15,7 @@ const CHECK_INTERVAL_US: u64 = 50_000;
 ///
 /// # Errors
 /// If the ensemble does not recover in time, or an invariant does not hold.
-pub fn check(world: &mut World) -> Check {
+pub(crate) fn check(world: &mut World) -> Check {
     world.end_faults();
     let until_us = world.now_us + world.plan.recovery_timeout_us;
     loop {

@@ -34,7 +34,7 @@ const LATER_US: u64 = STARTS_US + 2_000_000;
 ///
 /// # Errors
 /// If a member drops an entry that it knew to be committed.
-pub fn check(world: &mut World) -> Check {
+pub(crate) fn check(world: &mut World) -> Check {
     let membership = world.oracle.membership.clone();
     let mut voters: Vec<u64> = membership.voters().map(|id| id.0).collect();
     if !world.plan.restores || voters.len() < 3 {

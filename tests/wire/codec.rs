@@ -12,7 +12,7 @@ use ottla_protocol::wire::{Decode, Encode, Reader, WireError};
 use crate::Side;
 
 /// A message that our codec decoded.
-pub trait Message {
+pub(crate) trait Message {
     fn encode(&self, version: i16) -> Result<Bytes, WireError>;
     /// The size that the message reports for `version`.
     fn encoded_size(&self, version: i16) -> Result<usize, WireError>;
@@ -29,7 +29,7 @@ impl<T: Encode> Message for T {
 }
 
 /// A decoded message and the number of bytes after it.
-pub type Decoded = (Box<dyn Message>, usize);
+pub(crate) type Decoded = (Box<dyn Message>, usize);
 
 fn decode_as<T: Decode + Encode + 'static>(
     frame: Bytes,
@@ -43,7 +43,7 @@ fn decode_as<T: Decode + Encode + 'static>(
 macro_rules! decode_by_key {
     ($(($name:ident, $module:ident, $request:ident, $response:ident))*) => {
         /// Decodes a body with our codec.
-        pub fn decode(
+        pub(crate) fn decode(
             key: ApiKey,
             side: Side,
             version: i16,
@@ -68,7 +68,7 @@ ottla_protocol::for_each_api!(decode_by_key);
 macro_rules! decode_record_by_name {
     ($(($module:ident, $name:ident))*) => {
         /// Decodes a record with our codec.
-        pub fn decode_record(name: &str, version: i16, frame: Bytes) -> Result<Decoded, WireError> {
+        pub(crate) fn decode_record(name: &str, version: i16, frame: Bytes) -> Result<Decoded, WireError> {
             match name {
                 $(stringify!($name) => {
                     decode_as::<messages::records::$module::$name>(frame, version)
@@ -82,13 +82,13 @@ macro_rules! decode_record_by_name {
 ottla_protocol::for_each_record!(decode_record_by_name);
 
 /// A message that the other implementation decoded.
-pub enum Theirs {
+pub(crate) enum Theirs {
     Request(RequestKind),
     Response(ResponseKind),
 }
 
 impl Theirs {
-    pub fn encode(&self, version: i16) -> Result<Bytes, String> {
+    pub(crate) fn encode(&self, version: i16) -> Result<Bytes, String> {
         let mut bytes = BytesMut::new();
         let done = match self {
             Self::Request(request) => request.encode(&mut bytes, version),
@@ -99,7 +99,7 @@ impl Theirs {
 }
 
 /// Decodes a body with the other implementation.
-pub fn decode_theirs(
+pub(crate) fn decode_theirs(
     key: ApiKey,
     side: Side,
     version: i16,
@@ -115,7 +115,7 @@ pub fn decode_theirs(
 }
 
 /// The versions of an API that the other implementation supports; empty if none.
-pub fn their_versions(key: ApiKey, side: Side) -> RangeInclusive<i16> {
+pub(crate) fn their_versions(key: ApiKey, side: Side) -> RangeInclusive<i16> {
     let Ok(theirs) = TheirKey::try_from(key.code()) else { return RangeInclusive::new(0, -1) };
     let versions = theirs.valid_versions();
     let max = match (key, side) {

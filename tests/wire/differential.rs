@@ -32,7 +32,7 @@ fn for_random_messages(wire: &Wire, mut check: impl FnMut(ApiKey, Side, i16, Byt
 }
 
 /// Our codec decodes whole messages and encodes them to the same bytes.
-pub fn bytes_survive(wire: &Wire) -> String {
+pub(crate) fn bytes_survive(wire: &Wire) -> String {
     let messages = for_random_messages(wire, |key, side, version, bytes, case| {
         let place = format!("{key} {side:?} version {version}, case {case}");
         let (message, left) = decode(key, side, version, bytes.clone())
@@ -46,7 +46,7 @@ pub fn bytes_survive(wire: &Wire) -> String {
 }
 
 /// The same for records, which are stored in topics or embedded in other messages.
-pub fn records_survive(wire: &Wire) -> String {
+pub(crate) fn records_survive(wire: &Wire) -> String {
     let mut case = 0;
     for message in wire.schema.records.iter().flat_map(|records| &records.messages) {
         for version in message.versions.low..=message.versions.high {
@@ -68,7 +68,7 @@ pub fn records_survive(wire: &Wire) -> String {
 }
 
 /// The other implementation encodes the same messages to the same bytes.
-pub fn both_agree(wire: &Wire) -> String {
+pub(crate) fn both_agree(wire: &Wire) -> String {
     let (mut compared, mut versions) = (0, BTreeSet::new());
     let mut disagreements = Disagreements::default();
     for_random_messages(wire, |key, side, version, bytes, case| {
@@ -93,7 +93,7 @@ pub fn both_agree(wire: &Wire) -> String {
 
 /// Both implementations convert a message from one version to another alike, so they agree on the
 /// defaults and on which fields may be dropped.
-pub fn versions_translate_alike(wire: &Wire) -> String {
+pub(crate) fn versions_translate_alike(wire: &Wire) -> String {
     let (mut alike, mut refused, mut stricter) = (0, 0, 0);
     let tagged = names_of_tagged_fields(wire);
     let mut disagreements = Disagreements::default();

@@ -6,7 +6,7 @@ use crate::parse::integer;
 
 /// The encoding of a length or count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Form {
+pub(crate) enum Form {
     /// Two bytes.
     Short,
     /// Four bytes.
@@ -19,20 +19,20 @@ pub enum Form {
 
 /// The place of a length or count in an encoded message.
 #[derive(Clone, Copy, Debug)]
-pub struct Count {
+pub(crate) struct Count {
     pub position: usize,
     pub form: Form,
 }
 
 /// An encoded message with the places of its lengths and counts.
 #[derive(Clone, Debug, Default)]
-pub struct Encoded {
+pub(crate) struct Encoded {
     pub bytes: Vec<u8>,
     pub counts: Vec<Count>,
 }
 
 /// Generates random messages of one kind and version.
-pub struct Generator<'a> {
+pub(crate) struct Generator<'a> {
     pub random: fastrand::Rng,
     pub message: &'a Message,
     pub version: i16,
@@ -43,7 +43,7 @@ pub struct Generator<'a> {
 }
 
 impl Generator<'_> {
-    pub fn message(&mut self) -> Encoded {
+    pub(crate) fn message(&mut self) -> Encoded {
         let mut out = Encoded::default();
         self.fields(&mut out, &self.message.fields, false);
         out
@@ -221,7 +221,7 @@ fn count(out: &mut Encoded, form: Form, value: usize) {
     }
 }
 
-pub fn varint(out: &mut Vec<u8>, mut value: u32) {
+pub(crate) fn varint(out: &mut Vec<u8>, mut value: u32) {
     while value >= 0x80 {
         out.push((value & 0x7f) as u8 | 0x80);
         value >>= 7;

@@ -70,7 +70,7 @@ struct Tally {
 
 /// Replaces each length by -1, -2, 0, the maximum, and values around the number of remaining bytes.
 /// The result must be an error or a message, without a panic and with little memory.
-pub fn wrong_lengths(wire: &Wire) -> String {
+pub(crate) fn wrong_lengths(wire: &Wire) -> String {
     let mut tally = Tally::default();
     let mut case = 0;
     for (key, side, message) in wire.messages() {
@@ -138,7 +138,7 @@ fn try_lengths(
 
 /// Searches for the frame of 64 KiB that needs the most memory: fills each array of each message
 /// with as many of the smallest elements as fit. The reader's budget must hold for all of them.
-pub fn densest_frames(wire: &Wire) -> String {
+pub(crate) fn densest_frames(wire: &Wire) -> String {
     let (mut frames, mut largest, mut where_largest) = (0_u64, 0.0, String::new());
     let mut case = 0;
     for (key, side, message) in wire.messages() {

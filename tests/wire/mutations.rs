@@ -20,7 +20,7 @@ struct Base {
 }
 
 /// Decoding any bytes returns either an error or a message that can be encoded again.
-pub fn random_mutations(wire: &Wire) -> String {
+pub(crate) fn random_mutations(wire: &Wire) -> String {
     let bases = bases(wire);
     let (mut accepted, mut crashes) = (0, Vec::new());
     let inputs = INPUTS * wire.rounds;

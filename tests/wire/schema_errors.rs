@@ -31,7 +31,7 @@ const INVALID_SCHEMAS: [(&str, &str); 15] = [
 ];
 
 /// Each error names the file and the line.
-pub fn errors_have_a_location(_: &Wire) -> String {
+pub(crate) fn errors_have_a_location(_: &Wire) -> String {
     for (line, error) in INVALID_SCHEMAS {
         let text = format!("api 99 Ping\nrequest 0-3  flexible 2+\n{line}\nresponse 0-3\n");
         let result = parse_api(Path::new("99_ping.api"), &text).map(|_| ());

@@ -8,8 +8,8 @@
 
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
-pub mod range;
-pub mod uniform;
+pub(crate) mod range;
+pub(crate) mod uniform;
 
 #[cfg(test)]
 mod tests;

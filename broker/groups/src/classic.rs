@@ -49,7 +49,7 @@ pub use record::ClassicGroupRecord;
 
 /// The first version of JoinGroup whose clients join a second time with the id that they were given
 /// (KIP-394).
-pub const MEMBER_ID_REQUIRED_FROM: i16 = 4;
+pub(crate) const MEMBER_ID_REQUIRED_FROM: i16 = 4;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum State {
@@ -134,7 +134,7 @@ impl ClassicGroup {
     }
 
     /// Wall time of the last change of state.
-    pub fn state_since_ms(&self) -> Option<i64> {
+    pub(crate) fn state_since_ms(&self) -> Option<i64> {
         self.state_since_ms
     }
 
@@ -166,21 +166,21 @@ impl ClassicGroup {
     }
 
     /// Whether clients may still join with ids that they were given.
-    pub fn has_pending_joins(&self) -> bool {
+    pub(crate) fn has_pending_joins(&self) -> bool {
         !self.pending_joins.is_empty()
     }
 
-    pub fn is_of_consumers(&self) -> bool {
+    pub(crate) fn is_of_consumers(&self) -> bool {
         self.protocol_type.as_deref() == Some(CONSUMER_PROTOCOL)
     }
 
     /// Whether the broker can read which topics the members consume.
-    pub fn knows_topics(&self) -> bool {
+    pub(crate) fn knows_topics(&self) -> bool {
         self.subscribed_topics.is_some()
     }
 
     /// Whether members consume a topic. True if consumers might, but the broker cannot read it.
-    pub fn is_subscribed(&self, topic: &str) -> bool {
+    pub(crate) fn is_subscribed(&self, topic: &str) -> bool {
         match &self.subscribed_topics {
             Some(topics) => topics.contains(topic),
             None => self.is_of_consumers(),
@@ -191,7 +191,11 @@ impl ClassicGroup {
     ///
     /// # Errors
     /// UNKNOWN_MEMBER_ID; FENCED_INSTANCE_ID if another client has taken over the instance id.
-    pub fn check_member(&self, id: &str, instance_id: Option<&str>) -> Result<(), ErrorCode> {
+    pub(crate) fn check_member(
+        &self,
+        id: &str,
+        instance_id: Option<&str>,
+    ) -> Result<(), ErrorCode> {
         if let Some(instance_id) = instance_id {
             match self.static_members.get(instance_id) {
                 None => return Err(ErrorCode::UnknownMemberId),

@@ -25,18 +25,18 @@
 //! request, not in the background; a regular expression is resolved against all topics, and those
 //! that a member may not describe are then hidden from that member.
 
-pub mod classic_members;
+pub(crate) mod classic_members;
 pub mod heartbeat;
 pub mod leave;
 pub mod member;
-pub mod migration;
-pub mod overlay;
-pub mod reconcile;
+pub(crate) mod migration;
+pub(crate) mod overlay;
+pub(crate) mod reconcile;
 pub mod records;
 pub mod requests;
-pub mod subscription;
-pub mod subscription_counts;
-pub mod target;
+pub(crate) mod subscription;
+pub(crate) mod subscription_counts;
+pub(crate) mod target;
 
 #[cfg(test)]
 mod tests;
@@ -54,7 +54,6 @@ use super::assignors::{Assignment, Assignor};
 use super::decision::{GroupContext, GroupDecision};
 use crate::machine::TimerChange;
 use member::{ConsumerMember, MemberState};
-use overlay::Overlay;
 use records::ConsumerGroupRecord;
 use subscription_counts::SubscriptionCounts;
 use target::Regexes;
@@ -246,7 +245,7 @@ impl ConsumerGroup {
     }
 
     /// Wall time of the last change of epoch. A group without members has been empty since then.
-    pub fn epoch_since_ms(&self) -> i64 {
+    pub(crate) fn epoch_since_ms(&self) -> i64 {
         self.epoch_since_ms
     }
 
@@ -275,14 +274,15 @@ impl ConsumerGroup {
     }
 
     /// Whether any member subscribes to a topic.
-    pub fn is_subscribed(&self, topic: &str) -> bool {
+    pub(crate) fn is_subscribed(&self, topic: &str) -> bool {
         let mut regexes = self.counts.regexes.keys().filter_map(|regex| self.regexes.get(regex));
         self.counts.names.contains_key(topic)
             || regexes.any(|resolved| resolved.topics.contains(topic))
     }
 
-    pub fn subscribed_topics(&self) -> BTreeSet<&KafkaString> {
-        let overlay = Overlay { group: self, member: None, gone: None };
+    #[cfg(test)]
+    pub(crate) fn subscribed_topics(&self) -> BTreeSet<&KafkaString> {
+        let overlay = overlay::Overlay { group: self, member: None, gone: None };
         target::all_names(&overlay, &self.regexes)
     }
 
@@ -306,14 +306,14 @@ impl ConsumerGroup {
 
     /// Notes which topics a member may not see, for the assignments that heartbeats of others make.
     /// A member that is only joining is noted with its next heartbeat.
-    pub fn hide_topics(&mut self, member_id: &str, topics: BTreeSet<KafkaString>) {
+    pub(crate) fn hide_topics(&mut self, member_id: &str, topics: BTreeSet<KafkaString>) {
         if let Some(member) = self.members.get_mut(member_id) {
             member.hidden_topics = topics;
         }
     }
 
     /// Notes that a member of the classic protocol has joined again.
-    pub fn rejoined(&mut self, member_id: &str) {
+    pub(crate) fn rejoined(&mut self, member_id: &str) {
         self.rejoin_requested.remove(member_id);
     }
 

@@ -16,13 +16,13 @@ use ottla_protocol::wire::{Decode, Encode, KafkaString, Reader, WireError};
 use super::assignors::Assignment;
 
 /// The protocol type of consumers.
-pub const CONSUMER_PROTOCOL: &str = "consumer";
+pub(crate) const CONSUMER_PROTOCOL: &str = "consumer";
 
 /// Reads a member's subscription, and its version, capped at the newest known one.
 ///
 /// # Errors
 /// Damaged bytes: clients may send anything.
-pub fn read_subscription(
+pub(crate) fn read_subscription(
     metadata: &Bytes,
 ) -> Result<(i16, ConsumerProtocolSubscription), WireError> {
     let mut reader = Reader::new(metadata.clone());
@@ -35,7 +35,7 @@ pub fn read_subscription(
 ///
 /// # Errors
 /// A name that is too long; no topic has one.
-pub fn write_assignment(
+pub(crate) fn write_assignment(
     assignment: &Assignment,
     version: i16,
     image: &MetadataImage,
@@ -57,7 +57,10 @@ pub fn write_assignment(
 ///
 /// # Errors
 /// Damaged bytes: the group's leader may send anything.
-pub fn read_assignment(bytes: &Bytes, image: &MetadataImage) -> Result<Assignment, WireError> {
+pub(crate) fn read_assignment(
+    bytes: &Bytes,
+    image: &MetadataImage,
+) -> Result<Assignment, WireError> {
     if bytes.is_empty() {
         return Ok(Assignment::new());
     }
@@ -69,7 +72,7 @@ pub fn read_assignment(bytes: &Bytes, image: &MetadataImage) -> Result<Assignmen
 }
 
 /// Partitions by the id of their topic instead of its name. Leaves out deleted topics.
-pub fn by_topic_id<'a>(
+pub(crate) fn by_topic_id<'a>(
     topics: impl Iterator<Item = (&'a KafkaString, &'a [i32])>,
     image: &MetadataImage,
 ) -> Assignment {

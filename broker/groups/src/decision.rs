@@ -67,7 +67,7 @@ impl<R, E, T> GroupDecision<R, E, T> {
     }
 
     /// The same decision with another response.
-    pub fn with_response<S>(self, response: S) -> GroupDecision<S, E, T> {
+    pub(crate) fn with_response<S>(self, response: S) -> GroupDecision<S, E, T> {
         let Self { response: _, records, answers, timers } = self;
         GroupDecision { response, records, answers, timers }
     }

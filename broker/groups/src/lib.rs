@@ -15,10 +15,10 @@
 pub mod assignors;
 pub mod classic;
 pub mod consumer;
-pub mod consumer_protocol;
+mod consumer_protocol;
 pub mod decision;
 pub mod machine;
-pub mod offsets;
+mod offsets;
 pub mod records;
 pub mod settings;
 pub mod shard;

@@ -161,7 +161,7 @@ pub enum Ids {
 
 impl Ids {
     /// An id that differs from all others.
-    pub fn next_id(&mut self) -> Uuid {
+    pub(crate) fn next_id(&mut self) -> Uuid {
         let mut bytes = [0; 16];
         match self {
             Self::Random => match Uuid::random() {

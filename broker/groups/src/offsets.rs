@@ -44,7 +44,7 @@ impl CommittedOffset {
     }
 
     /// Whether the offset belongs to an earlier topic of the same name.
-    pub fn is_of_another(&self, topic_id: TopicId) -> bool {
+    pub(crate) fn is_of_another(&self, topic_id: TopicId) -> bool {
         !self.topic_id.is_zero() && self.topic_id != topic_id
     }
 
@@ -65,10 +65,10 @@ type ByTopic<V> = BTreeMap<Arc<str>, BTreeMap<i32, V>>;
 type ByGroup<V> = BTreeMap<Arc<str>, ByTopic<V>>;
 
 /// The offsets of one group: topic → partition → offset.
-pub type OffsetsByTopic = ByTopic<CommittedOffset>;
+pub(crate) type OffsetsByTopic = ByTopic<CommittedOffset>;
 
 #[derive(Debug, Default)]
-pub struct GroupOffsets {
+pub(crate) struct GroupOffsets {
     committed: ByGroup<CommittedOffset>,
     /// Offsets in open transactions, by producer id. The epoch does not count: the marker that ends
     /// the transaction may have a later one.
@@ -88,7 +88,7 @@ struct GroupPartition<'a> {
 
 impl GroupOffsets {
     /// Applies a record. Without a value it deletes the offset.
-    pub fn replay(
+    pub(crate) fn replay(
         &mut self,
         key: &OffsetCommitKey,
         value: Option<&OffsetCommitValue>,
@@ -119,7 +119,7 @@ impl GroupOffsets {
     }
 
     /// Applies the commit or abort of a transaction.
-    pub fn end_transaction(&mut self, producer: Producer, is_committed: bool) {
+    pub(crate) fn end_transaction(&mut self, producer: Producer, is_committed: bool) {
         for (group, topics) in self.pending.remove(&producer.id).unwrap_or_default() {
             for (topic, partitions) in topics {
                 for (partition, offset) in partitions {
@@ -140,12 +140,17 @@ impl GroupOffsets {
     }
 
     /// The committed offset.
-    pub fn get(&self, group: &str, topic: &str, partition: i32) -> Option<&CommittedOffset> {
+    pub(crate) fn get(&self, group: &str, topic: &str, partition: i32) -> Option<&CommittedOffset> {
         find(&self.committed, GroupPartition { group, topic, partition })
     }
 
     /// The committed offset and those in open transactions.
-    pub fn get_all(&self, group: &str, topic: &str, partition: i32) -> Vec<&CommittedOffset> {
+    pub(crate) fn get_all(
+        &self,
+        group: &str,
+        topic: &str,
+        partition: i32,
+    ) -> Vec<&CommittedOffset> {
         let at = GroupPartition { group, topic, partition };
         let producers = find(&self.producers, at).into_iter().flatten();
         let pending = producers.filter_map(|producer_id| find(self.pending.get(producer_id)?, at));
@@ -153,29 +158,29 @@ impl GroupOffsets {
     }
 
     /// The committed offsets of a group.
-    pub fn of_group(&self, group: &str) -> Option<&OffsetsByTopic> {
+    pub(crate) fn of_group(&self, group: &str) -> Option<&OffsetsByTopic> {
         self.committed.get(group)
     }
 
     /// All groups with offsets, committed or in open transactions.
-    pub fn groups(&self) -> impl Iterator<Item = &Arc<str>> {
+    pub(crate) fn groups(&self) -> impl Iterator<Item = &Arc<str>> {
         let is_new = move |group: &&Arc<str>| !self.committed.contains_key(*group);
         let pending = self.producers.keys().filter(is_new);
         self.committed.keys().chain(pending)
     }
 
     /// Whether an open transaction has an offset of this partition.
-    pub fn is_pending(&self, group: &str, topic: &str, partition: i32) -> bool {
+    pub(crate) fn is_pending(&self, group: &str, topic: &str, partition: i32) -> bool {
         find(&self.producers, GroupPartition { group, topic, partition }).is_some()
     }
 
     /// Whether an open transaction has an offset of this group.
-    pub fn has_open_transaction(&self, group: &str) -> bool {
+    pub(crate) fn has_open_transaction(&self, group: &str) -> bool {
         self.producers.contains_key(group)
     }
 
     /// All partitions with an offset of this group, committed or in an open transaction, in order.
-    pub fn partitions(&self, group: &str) -> Vec<(Arc<str>, i32)> {
+    pub(crate) fn partitions(&self, group: &str) -> Vec<(Arc<str>, i32)> {
         let committed = partitions_of(self.committed.get(group));
         let mut partitions: Vec<_> =
             committed.chain(partitions_of(self.producers.get(group))).collect();

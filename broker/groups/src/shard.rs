@@ -74,7 +74,7 @@ impl Group {
     }
 
     /// Whether members consume a topic, as far as the broker can tell.
-    pub fn is_subscribed(&self, topic: &str) -> bool {
+    pub(crate) fn is_subscribed(&self, topic: &str) -> bool {
         match self {
             Self::Classic(group) => group.is_subscribed(topic),
             Self::Consumer(group) => group.is_subscribed(topic),

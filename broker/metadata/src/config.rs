@@ -26,14 +26,14 @@ pub mod client_metrics;
 pub mod describe;
 pub mod dynamic;
 mod java_pattern;
-pub mod keys;
+pub(crate) mod keys;
 pub mod listeners;
 pub mod loggers;
 pub mod principal_mapping;
 pub mod quotas;
 pub mod reference;
 mod refusal;
-pub mod relations;
+pub(crate) mod relations;
 pub mod topic;
 
 pub use broker::{
@@ -94,7 +94,7 @@ impl<'a> BrokerLayers<'a> {
 
     /// The value from the first layer that sets the key. Skips invalid values, which can only exist
     /// if they were written without the checks of [`dynamic`].
-    pub fn set_value(&self, key: &ConfigKey) -> Option<Value> {
+    pub(crate) fn set_value(&self, key: &ConfigKey) -> Option<Value> {
         self.iter().find_map(|(_, layer)| key.parse(layer.get(key.name)?).ok())
     }
 
@@ -104,7 +104,7 @@ impl<'a> BrokerLayers<'a> {
     }
 
     /// The effective value of a topic config for topics that do not set it.
-    pub fn topic_default(&self, topic_key: &ConfigKey) -> Option<Value> {
+    pub(crate) fn topic_default(&self, topic_key: &ConfigKey) -> Option<Value> {
         for name in keys::broker_synonyms_of_topic_key(topic_key.name) {
             let broker_key = keys::broker_key(name)?;
             if let Some(value) = self.set_value(broker_key) {
@@ -131,7 +131,11 @@ fn to_unit_of_topic_key(broker_name: &str, topic_name: &str, value: Value) -> Va
 }
 
 /// The effective value of a topic config, from the topic's own settings and those of its broker.
-pub fn topic_value(key: &ConfigKey, topic: &Overrides, layers: &BrokerLayers<'_>) -> Option<Value> {
+pub(crate) fn topic_value(
+    key: &ConfigKey,
+    topic: &Overrides,
+    layers: &BrokerLayers<'_>,
+) -> Option<Value> {
     let own = topic.get(key.name).and_then(|text| key.parse(text).ok());
     own.or_else(|| layers.topic_default(key))
 }

@@ -13,7 +13,7 @@ use ottla_common::types::BrokerId;
 
 /// The smallest ISR with which records are committed: `min.insync.replicas`, but at most the number
 /// of replicas.
-pub fn effective_min_insync(min_insync_replicas: usize, replicas: usize) -> usize {
+pub(crate) fn effective_min_insync(min_insync_replicas: usize, replicas: usize) -> usize {
     min_insync_replicas.min(replicas)
 }
 

@@ -76,7 +76,7 @@ impl FinalizedLevels {
     }
 
     /// Applies a broker's registration.
-    pub fn broker_registered(
+    pub(crate) fn broker_registered(
         &mut self,
         broker_id: BrokerId,
         supported: &BTreeMap<String, SupportedFeature>,
@@ -88,7 +88,7 @@ impl FinalizedLevels {
         }
     }
 
-    pub fn broker_removed(&mut self, broker_id: BrokerId) {
+    pub(crate) fn broker_removed(&mut self, broker_id: BrokerId) {
         self.without_transactions.remove(&broker_id);
     }
 

@@ -218,7 +218,7 @@ impl MetadataImage {
         self.topic_configs.get(name).map(|config| config.value.clone()).unwrap_or_default()
     }
 
-    pub fn broker_overrides(&self, id: BrokerId) -> Arc<Overrides> {
+    pub(crate) fn broker_overrides(&self, id: BrokerId) -> Arc<Overrides> {
         let config = self.broker_configs.get(&id.to_string());
         config.map(|config| config.value.clone()).unwrap_or_default()
     }

@@ -17,13 +17,13 @@ use super::waiting::CoordinatorWait;
 use crate::error::Error;
 
 /// What a broker learns from the coordinator before it opens its logs.
-pub struct ClusterFacts {
+pub(crate) struct ClusterFacts {
     pub cluster_id: Uuid,
     /// The broker's configs with the dynamic ones, which no image shows yet.
     pub stored_config: BrokerConfig,
 }
 
-pub async fn meet_cluster(
+pub(crate) async fn meet_cluster(
     config: &BrokerConfig,
     coordinator: &CoordinatorWait<'_>,
 ) -> Result<ClusterFacts, Error> {
@@ -39,7 +39,7 @@ pub async fn meet_cluster(
 
 /// Deletes the registration of an earlier process instead of waiting for its session to expire.
 /// The caller holds the locks of the log directories, so a process that used them is dead.
-pub async fn end_previous_registration(
+pub(crate) async fn end_previous_registration(
     config: &BrokerConfig,
     coordinator: &CoordinatorWait<'_>,
 ) -> Result<(), Error> {
@@ -48,7 +48,7 @@ pub async fn end_previous_registration(
     other.map_or(Ok(()), |holder| Err(id_in_use(&holder)))
 }
 
-pub fn client(config: &BrokerConfig) -> Result<Client, Error> {
+pub(crate) fn client(config: &BrokerConfig) -> Result<Client, Error> {
     let get = |key: &str| Some(config.access.coordinator_login.get(key)?.expose().to_owned());
     let login = CoordinatorLogin::from_properties(&get).map_err(Error::Config)?;
     let sets_acls = login.has_identity() && config.access.coordinator_set_acl;
@@ -62,7 +62,10 @@ pub fn client(config: &BrokerConfig) -> Result<Client, Error> {
     }))
 }
 
-pub fn previous_registration(config: &BrokerConfig, client: &Client) -> PreviousRegistration {
+pub(crate) fn previous_registration(
+    config: &BrokerConfig,
+    client: &Client,
+) -> PreviousRegistration {
     PreviousRegistration {
         client: client.clone(),
         broker_id: config.broker_id,
@@ -73,7 +76,7 @@ pub fn previous_registration(config: &BrokerConfig, client: &Client) -> Previous
 /// Fails if another process is registered under this broker's ID and its session does not expire.
 /// Runs before the logs are opened, because recovering a copy of a live broker's folder may take
 /// long.
-pub async fn refuse_taken_id(
+pub(crate) async fn refuse_taken_id(
     config: &BrokerConfig,
     coordinator: &CoordinatorWait<'_>,
 ) -> Result<(), Error> {

@@ -14,7 +14,7 @@ use crate::handlers::shared::context::Parts;
 
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 
-pub fn start(parts: &Arc<Parts>, background: &Shutdown) {
+pub(crate) fn start(parts: &Arc<Parts>, background: &Shutdown) {
     background.spawn(confirm_deletions(parts.clone(), background.clone()));
     let (parts, shutdown) = (parts.clone(), background.clone());
     background.spawn(async move {

@@ -39,7 +39,7 @@ const COMPARISON_TIMEOUT: Duration = Duration::from_secs(2);
 /// Leaves the ISRs of logs that lost records, corrects what the tree has lost, then starts to
 /// record the generations of the log directories. This precedes the registration: otherwise this
 /// broker could be elected, and the other replicas would truncate to its logs.
-pub async fn give_up_lost(
+pub(crate) async fn give_up_lost(
     parts: &Parts,
     kept: &KeptLogs,
     broker_epoch: &watch::Receiver<Option<i64>>,
@@ -74,7 +74,7 @@ pub async fn give_up_lost(
     Ok(directories)
 }
 
-pub fn registrar(
+pub(crate) fn registrar(
     config: &BrokerConfig,
     client: &Client,
     image: &ImageHandle,
@@ -102,7 +102,7 @@ pub fn registrar(
 
 /// Starts the tasks that write to the coordinator: as a leader of partitions, as a candidate for
 /// the controller, and as a holder of producer IDs and of logs to delete.
-pub fn take_up_duties(
+pub(crate) fn take_up_duties(
     parts: &Arc<Parts>,
     client: &Client,
     seen: &ImageHandle,
@@ -135,7 +135,7 @@ pub fn take_up_duties(
 
 /// Waits until the cluster's metadata shows this broker and a controller, which has elected
 /// leaders.
-pub async fn until_ready(
+pub(crate) async fn until_ready(
     config: &BrokerConfig,
     coordinator: &CoordinatorWait<'_>,
     image: &ImageHandle,

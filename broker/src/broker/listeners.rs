@@ -28,7 +28,7 @@ use crate::network::transport::ListenerTls;
 use crate::replication::peer::Dialler;
 
 /// A listener whose socket is bound, but whose connections are not accepted until [`serve_all`].
-pub struct Bound {
+pub(crate) struct Bound {
     pub name: String,
     protocol: SecurityProtocol,
     tls: Option<Arc<ListenerTls>>,
@@ -38,7 +38,7 @@ pub struct Bound {
     pub address: SocketAddr,
 }
 
-pub async fn bind(config: &BrokerConfig) -> Result<Vec<Bound>, Error> {
+pub(crate) async fn bind(config: &BrokerConfig) -> Result<Vec<Bound>, Error> {
     let mut bound = Vec::new();
     let options = SocketOptions {
         backlog: config.network.socket_listen_backlog_size.max(BACKLOG_MIN),
@@ -63,7 +63,7 @@ pub async fn bind(config: &BrokerConfig) -> Result<Vec<Bound>, Error> {
 /// Applies protected mode: a listener without a login serves only its own machine, unless
 /// `insecure.listeners` names it. Brokers with data from a build without that mode stay open, so
 /// this must run before the logs are opened, while new log directories are still recognizable.
-pub fn guard(config: &BrokerConfig, listeners: &mut [Bound]) -> Arc<ProtectedMode> {
+pub(crate) fn guard(config: &BrokerConfig, listeners: &mut [Bound]) -> Arc<ProtectedMode> {
     let insecure = &config.access.insecure_listeners;
     for name in insecure.iter().flatten() {
         let mut known = listeners.iter().map(|bound| &*bound.name).chain([protected_mode::HTTP]);
@@ -92,7 +92,7 @@ fn tls_error(listener: &str, error: &TlsError) -> Error {
 
 /// Builds the connector to other brokers, with the key and trust stores of the inter-broker
 /// listener if that uses TLS.
-pub fn dialler(config: &BrokerConfig, bound: &[Bound]) -> Result<Dialler, Error> {
+pub(crate) fn dialler(config: &BrokerConfig, bound: &[Bound]) -> Result<Dialler, Error> {
     let rules = &config.replication;
     let response_max = usize::try_from(rules.replica_fetch_response_max_bytes).unwrap_or(0);
     let defaults = ClientOptions::default();
@@ -114,7 +114,7 @@ pub fn dialler(config: &BrokerConfig, bound: &[Bound]) -> Result<Dialler, Error>
 
 /// Spawns the accept loop of each listener, to run until `serving` stops. The listeners share one
 /// memory budget for requests and one for unread responses.
-pub fn serve_all(
+pub(crate) fn serve_all(
     listeners: Vec<Bound>,
     limits: ListenerLimits,
     config: &BrokerConfig,

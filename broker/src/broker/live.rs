@@ -44,7 +44,7 @@ const OWN_LIMIT_KEYS: LimitKeys =
 
 /// The limits that all listeners share, and those of each.
 #[derive(Clone, Debug)]
-pub struct ListenerLimits {
+pub(crate) struct ListenerLimits {
     pub connections: SharedLimits,
     /// By listener name in lower case.
     pub each: Arc<BTreeMap<String, OwnLimits>>,
@@ -70,7 +70,7 @@ impl ListenerLimits {
 
 /// The limits of one listener. Clones share their state, so a change reaches the running listener.
 #[derive(Clone, Debug)]
-pub struct OwnLimits {
+pub(crate) struct OwnLimits {
     pub connections: SharedLimits,
     pub creation_rate: CreationRate,
 }
@@ -82,7 +82,7 @@ impl Default for OwnLimits {
     }
 }
 
-pub struct LiveConfig {
+pub(crate) struct LiveConfig {
     dynamic: DynamicConfig,
     replicas: Arc<ReplicaManager>,
     quotas: Arc<Quotas>,
@@ -96,7 +96,7 @@ pub struct LiveConfig {
 
 impl LiveConfig {
     /// Must be called within a Tokio runtime.
-    pub fn new(
+    pub(crate) fn new(
         dynamic: DynamicConfig,
         replicas: Arc<ReplicaManager>,
         quotas: Arc<Quotas>,
@@ -114,12 +114,12 @@ impl LiveConfig {
         Self { dynamic, replicas, quotas, listeners, network, runtime, background }
     }
 
-    pub fn listeners(&self) -> ListenerLimits {
+    pub(crate) fn listeners(&self) -> ListenerLimits {
         self.listeners.clone()
     }
 
     /// Applies what has changed. May block.
-    pub fn apply(&self, image: &MetadataImage, delta: &Delta) {
+    pub(crate) fn apply(&self, image: &MetadataImage, delta: &Delta) {
         if delta.quotas {
             self.quotas.apply(image);
         }
@@ -208,7 +208,7 @@ fn connection_limits(network: &NetworkConfig) -> ConnectionLimits {
     }
 }
 
-pub fn cleaner_config(logs: &LogsConfig) -> CleanerConfig {
+pub(crate) fn cleaner_config(logs: &LogsConfig) -> CleanerConfig {
     let threads = usize::try_from(logs.log_cleaner_threads).unwrap_or(1);
     // The conversion saturates.
     let rate = logs.log_cleaner_io_max_bytes_per_second as u64;
@@ -226,7 +226,7 @@ pub fn cleaner_config(logs: &LogsConfig) -> CleanerConfig {
 ///
 /// # Errors
 /// If the coordinator does not answer.
-pub async fn stored(
+pub(crate) async fn stored(
     config: &BrokerConfig,
     client: &Client,
 ) -> Result<BrokerConfig, CoordinationClientError> {

@@ -20,7 +20,7 @@ use crate::handlers::shared::context::Parts;
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Fails if the keys of an OAuth provider cannot be loaded, or an initial user cannot be created.
-pub async fn start(parts: &Arc<Parts>, background: &Shutdown) -> Result<(), Error> {
+pub(crate) async fn start(parts: &Arc<Parts>, background: &Shutdown) -> Result<(), Error> {
     for provider in parts.logins.authenticator.providers() {
         provider.load().await.map_err(Error::Config)?;
         background.spawn(provider.clone().keep_fresh(background.clone()));

@@ -20,11 +20,14 @@ use crate::error::Error;
 const FLUSH_THREADS_PER_DIR: usize = 4;
 
 /// Must come before anything is written to a log directory, the mark of protected mode included.
-pub fn refuse_foreign(config: &BrokerConfig) -> Result<(), Error> {
+pub(crate) fn refuse_foreign(config: &BrokerConfig) -> Result<(), Error> {
     Ok(ownership::refuse_foreign(&FileSystem::real(), &config.log_dirs)?)
 }
 
-pub async fn open_logs(config: &BrokerConfig, cluster_id: Uuid) -> Result<Arc<LogManager>, Error> {
+pub(crate) async fn open_logs(
+    config: &BrokerConfig,
+    cluster_id: Uuid,
+) -> Result<Arc<LogManager>, Error> {
     let recovery_threads = usize::try_from(config.logs.num_recovery_threads_per_data_dir);
     let interval = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
     let producer_check_ms = config.logs.producer_id_expiration_check_interval_ms;

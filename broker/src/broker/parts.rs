@@ -36,7 +36,7 @@ use crate::transactions::verification::Verifier;
 use crate::{groups, transactions};
 
 /// What the earlier phases have made.
-pub struct Foundation<'a> {
+pub(crate) struct Foundation<'a> {
     pub config: &'a Arc<BrokerConfig>,
     pub client: &'a Client,
     pub logs: Arc<LogManager>,
@@ -45,7 +45,7 @@ pub struct Foundation<'a> {
     pub problems: Problems,
 }
 
-pub struct Built {
+pub(crate) struct Built {
     pub parts: Arc<Parts>,
     pub limits: ListenerLimits,
     /// The newest state of the tree, whether or not this broker has applied it.
@@ -54,7 +54,10 @@ pub struct Built {
     pub seen: ImageHandle,
 }
 
-pub async fn build(foundation: Foundation<'_>, background: &Shutdown) -> Result<Built, Error> {
+pub(crate) async fn build(
+    foundation: Foundation<'_>,
+    background: &Shutdown,
+) -> Result<Built, Error> {
     let Foundation { config, client, logs, dialler, lease, problems } = foundation;
     let dynamic = DynamicConfig::new(config.clone());
     // Two pairs of publisher and reader; `Built::seen` explains the difference.

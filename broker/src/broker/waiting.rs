@@ -19,7 +19,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 const SILENCE_MIN: Duration = Duration::from_secs(1);
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
-pub struct CoordinatorWait<'a> {
+pub(crate) struct CoordinatorWait<'a> {
     pub client: &'a Client,
     pub shutdown: &'a Shutdown,
 }
@@ -48,7 +48,7 @@ impl CoordinatorWait<'_> {
     ///
     /// # Errors
     /// If the coordinator rejects the request, or the broker stops.
-    pub async fn until_answered<T>(
+    pub(crate) async fn until_answered<T>(
         &self,
         mut ask: impl AsyncFnMut() -> Result<T, CoordinationClientError>,
     ) -> Result<T, Error> {
@@ -93,7 +93,7 @@ impl CoordinatorWait<'_> {
     ///
     /// # Errors
     /// If the broker stops.
-    pub async fn until_shown<T>(
+    pub(crate) async fn until_shown<T>(
         &self,
         what: &str,
         mut wait: impl AsyncFnMut() -> Option<T>,

@@ -79,7 +79,7 @@ impl ClusterAdmin {
     }
 
     /// The time since this broker last heard from the coordinators.
-    pub fn since_contact(&self) -> Duration {
+    pub(crate) fn since_contact(&self) -> Duration {
         self.client.since_renewal()
     }
 
@@ -195,7 +195,7 @@ impl ClusterAdmin {
 
     /// Whether a topic of this name exists. If the image lacks it, asks the coordinator, since
     /// another broker may just have created it, and waits for the image to catch up.
-    pub async fn has_topic(&self, name: &str) -> Result<bool, AdminError> {
+    pub(crate) async fn has_topic(&self, name: &str) -> Result<bool, AdminError> {
         if self.image.load().topic(name).is_some() {
             return Ok(true);
         }
@@ -285,7 +285,7 @@ impl ClusterAdmin {
 
     /// Removes this broker from a topic's tombstone once its logs are deleted; the last broker
     /// removes the tombstone.
-    pub async fn confirm_dropped(
+    pub(crate) async fn confirm_dropped(
         &self,
         id: TopicId,
         broker_id: BrokerId,

@@ -24,7 +24,7 @@ const WRITES_IN_FLIGHT_MAX: usize = 64;
 const IMAGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs until shutdown. Failed writes are repeated with the next image.
-pub async fn mark_configs(
+pub(crate) async fn mark_configs(
     client: Client,
     broker_id: BrokerId,
     images: ImageHandle,

@@ -53,7 +53,7 @@ impl ClusterAdmin {
     }
 
     /// Changes the dynamic configs of one broker, or the default of all if `broker` is `None`.
-    pub async fn alter_broker_config(
+    pub(crate) async fn alter_broker_config(
         &self,
         broker: Option<BrokerId>,
         change: &ConfigChange,
@@ -87,7 +87,7 @@ impl ClusterAdmin {
     }
 
     /// Changes the configs of a group, which need not exist.
-    pub async fn alter_group_config(
+    pub(crate) async fn alter_group_config(
         &self,
         group: &str,
         change: &ConfigChange,
@@ -103,7 +103,7 @@ impl ClusterAdmin {
     }
 
     /// Changes a client metrics subscription, which need not exist.
-    pub async fn alter_client_metrics_config(
+    pub(crate) async fn alter_client_metrics_config(
         &self,
         name: &str,
         change: &ConfigChange,

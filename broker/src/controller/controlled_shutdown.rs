@@ -21,7 +21,7 @@ use super::leaders::{Election, PartitionScan, rules_of};
 impl ClusterAdmin {
     /// Announces the shutdown and waits up to `timeout` for the controller to move leaders and ISR
     /// places.
-    pub async fn controlled_shutdown(&self, timeout: Duration) {
+    pub(crate) async fn controlled_shutdown(&self, timeout: Duration) {
         let broker_id = self.config.broker_id;
         let image = self.image.load();
         let Some(registered) = image.brokers.get(&broker_id) else { return };

@@ -105,7 +105,11 @@ impl ClusterAdmin {
     ///
     /// # Errors
     /// `DELEGATION_TOKEN_NOT_FOUND` if the token to be changed is gone.
-    pub async fn set_token_expiry(&self, id: &str, at_ms: Option<i64>) -> Result<(), AdminError> {
+    pub(crate) async fn set_token_expiry(
+        &self,
+        id: &str,
+        at_ms: Option<i64>,
+    ) -> Result<(), AdminError> {
         let edit = |data: Option<&[u8]>, _| match (data, at_ms) {
             (_, None) => Ok(Edit::Delete),
             (Some(data), Some(expires_at_ms)) => {
@@ -118,7 +122,7 @@ impl ClusterAdmin {
     }
 
     /// Deletes the tokens that have expired, unless they were renewed meanwhile.
-    pub async fn delete_expired_tokens(&self, now_ms: i64) -> Result<(), AdminError> {
+    pub(crate) async fn delete_expired_tokens(&self, now_ms: i64) -> Result<(), AdminError> {
         let edit = |data: Option<&[u8]>, _| match data.map(DelegationToken::decode) {
             Some(Ok(token)) if token.has_expired(now_ms) => Ok(Edit::Delete),
             _ => Ok(Edit::Keep),

@@ -38,7 +38,7 @@ const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl ClusterAdmin {
     /// `log.trash.retention.ms`.
-    pub fn trash_retention_ms(&self) -> i64 {
+    pub(crate) fn trash_retention_ms(&self) -> i64 {
         self.dynamic.at(&self.image.load()).config.logs.log_trash_retention_ms
     }
 
@@ -48,7 +48,11 @@ impl ClusterAdmin {
     }
 
     /// Deletes a topic; with `purge`, for good.
-    pub async fn remove_topic(&self, topic: &TopicImage, purge: bool) -> Result<(), AdminError> {
+    pub(crate) async fn remove_topic(
+        &self,
+        topic: &TopicImage,
+        purge: bool,
+    ) -> Result<(), AdminError> {
         let mut topic = Arc::new(topic.clone());
         for attempt in 0..ATTEMPTS_MAX {
             let image = self.image.load();
@@ -108,7 +112,7 @@ impl ClusterAdmin {
     }
 
     /// Removes a deleted topic from the trash of all brokers. Succeeds if it is not there.
-    pub async fn purge_topic(&self, id: TopicId) -> Result<(), AdminError> {
+    pub(crate) async fn purge_topic(&self, id: TopicId) -> Result<(), AdminError> {
         self.until_discarded(id).await;
         for _ in 0..ATTEMPTS_MAX {
             let image = self.image.load();
@@ -133,7 +137,7 @@ impl ClusterAdmin {
     }
 
     /// Waits until the running brokers have moved the logs of a deleted topic to their trash.
-    pub async fn until_discarded(&self, id: TopicId) {
+    pub(crate) async fn until_discarded(&self, id: TopicId) {
         let is_done = |image: &MetadataImage| {
             let pending = image.deleted_topics.get(&id).map(|tombstone| &tombstone.value.pending);
             pending.into_iter().flatten().all(|broker| !image.brokers.contains_key(broker))

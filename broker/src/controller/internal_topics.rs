@@ -102,7 +102,7 @@ impl ClusterAdmin {
 /// has to complete first. Partitions without a leader are skipped, since there is no replica to
 /// copy from. Brokers that are shutting down or cordoned (`cordoned.log.dirs=*`) get no new
 /// replicas.
-pub fn missing_replicas(
+pub(crate) fn missing_replicas(
     image: &MetadataImage,
     name: &str,
     replication_factor: usize,

@@ -10,18 +10,18 @@ use ottla_protocol::error_code::ErrorCode;
 
 use super::admin_error::AdminError;
 
-pub struct KnownBrokers<'a> {
+pub(crate) struct KnownBrokers<'a> {
     pub image: &'a MetadataImage,
     /// Brokers that have been part of the cluster, but are down or shutting down.
     pub away: Vec<BrokerId>,
 }
 
 /// The replicas of each partition.
-pub type Placed = Result<Vec<Vec<BrokerId>>, AdminError>;
+pub(crate) type Placed = Result<Vec<Vec<BrokerId>>, AdminError>;
 
 impl KnownBrokers<'_> {
     /// Places partitions. The first replica of each is on a live broker.
-    pub fn place(
+    pub(crate) fn place(
         &self,
         first_partition: usize,
         partitions: usize,
@@ -64,7 +64,7 @@ impl KnownBrokers<'_> {
     }
 
     /// Checks the replicas that a client assigns to a partition.
-    pub fn check(&self, partition: usize, replicas: &[BrokerId]) -> Result<(), AdminError> {
+    pub(crate) fn check(&self, partition: usize, replicas: &[BrokerId]) -> Result<(), AdminError> {
         let refused =
             |text: String| Err(AdminError::new(ErrorCode::InvalidReplicaAssignment, text));
         if replicas.is_empty() {

@@ -164,7 +164,7 @@ fn rules_for_all_changed(seen: &MetadataImage, image: &MetadataImage) -> bool {
 }
 
 /// The effective election configs of a topic.
-pub fn rules_of(config: &BrokerConfig, image: &MetadataImage, topic: &str) -> ElectionRules {
+pub(crate) fn rules_of(config: &BrokerConfig, image: &MetadataImage, topic: &str) -> ElectionRules {
     let all = image.default_broker_overrides();
     // Without this broker's own dynamic configs: they must not decide for the whole cluster.
     let own = Overrides::new();

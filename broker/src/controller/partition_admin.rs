@@ -45,12 +45,12 @@ pub enum ElectionType {
 }
 
 /// A value per partition, by topic and partition number.
-pub type PerPartition<T> = BTreeMap<Arc<str>, BTreeMap<i32, T>>;
+pub(crate) type PerPartition<T> = BTreeMap<Arc<str>, BTreeMap<i32, T>>;
 
-pub type Outcomes = PerPartition<Result<(), AdminError>>;
+pub(crate) type Outcomes = PerPartition<Result<(), AdminError>>;
 
 /// The target replicas, or `None` to cancel the reassignment.
-pub type Move = Option<Vec<BrokerId>>;
+pub(crate) type Move = Option<Vec<BrokerId>>;
 
 impl ClusterAdmin {
     pub async fn elect_leaders(&self, wanted: ElectionType, asked: PerPartition<()>) -> Outcomes {

@@ -48,7 +48,7 @@ impl ProducerIds {
     }
 
     /// Has all further blocks begin above these IDs.
-    pub fn continue_above(&self, used: impl Iterator<Item = i64>) {
+    pub(crate) fn continue_above(&self, used: impl Iterator<Item = i64>) {
         let last = used.filter(|id| *id < ISSUED_ID_MAX).max().unwrap_or(-1);
         self.last_in_logs.fetch_max(last, Ordering::Relaxed);
     }

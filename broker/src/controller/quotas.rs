@@ -20,7 +20,7 @@ impl ClusterAdmin {
     ///
     /// # Errors
     /// `INVALID_REQUEST` if a change is invalid.
-    pub async fn alter_quotas(
+    pub(crate) async fn alter_quotas(
         &self,
         entity: &QuotaEntity,
         ops: &[QuotaOp],

@@ -16,7 +16,7 @@ use ottla_metadata::image::{PartitionImage, TopicImage};
 pub struct NoneInSync;
 
 /// Whether a reassignment is in progress.
-pub fn is_reassigning(partition: &PartitionImage) -> bool {
+pub(crate) fn is_reassigning(partition: &PartitionImage) -> bool {
     !partition.adding.is_empty() || !partition.removing.is_empty()
 }
 
@@ -85,7 +85,7 @@ pub fn reassigned_state(
 }
 
 /// The write of a topic's assignment; partitions that are not in `placed` keep theirs.
-pub fn assignment_op(topic: &TopicImage, placed: &[(i32, PartitionAssignment)]) -> Op {
+pub(crate) fn assignment_op(topic: &TopicImage, placed: &[(i32, PartitionAssignment)]) -> Op {
     let present = topic.partitions.iter().map(|partition| PartitionAssignment {
         replicas: partition.replicas.clone(),
         adding: partition.adding.clone(),
@@ -105,7 +105,7 @@ pub fn assignment_op(topic: &TopicImage, placed: &[(i32, PartitionAssignment)]) 
     }
 }
 
-pub fn state_op(topic: &TopicImage, number: i32, state: &PartitionState) -> Op {
+pub(crate) fn state_op(topic: &TopicImage, number: i32, state: &PartitionState) -> Op {
     Op::SetData {
         path: PartitionState::path(&topic.name, number),
         data: state.encode(),

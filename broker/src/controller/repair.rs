@@ -52,7 +52,7 @@ const ATTEMPTS_PER_LOG: usize = 20;
 
 /// Writes a broker's last image back to the tree.
 #[derive(Clone)]
-pub struct TreeRepair {
+pub(crate) struct TreeRepair {
     pub client: Client,
     pub broker_id: BrokerId,
 }
@@ -96,7 +96,7 @@ impl Progress {
 
 impl TreeRepair {
     /// The callback that the metadata watcher calls when it finds that the tree has gone back.
-    pub fn into_callback(self) -> RepairTree {
+    pub(crate) fn into_callback(self) -> RepairTree {
         let repair = Arc::new(self);
         Arc::new(move |known| {
             let repair = repair.clone();
@@ -105,7 +105,7 @@ impl TreeRepair {
     }
 
     /// Returns when the tree has everything that the image `known` shows.
-    pub async fn run(&self, known: &MetadataImage) {
+    pub(crate) async fn run(&self, known: &MetadataImage) {
         error!(
             zxid = known.zxid.0,
             "the coordinator's tree is older than this broker's metadata, as after a restore from \

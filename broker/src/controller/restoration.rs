@@ -166,7 +166,7 @@ impl ClusterAdmin {
     }
 }
 
-pub fn not_in_trash() -> AdminError {
+pub(crate) fn not_in_trash() -> AdminError {
     AdminError::new(ErrorCode::UnknownTopicId, "No deleted topic with this ID is in the trash.")
 }
 

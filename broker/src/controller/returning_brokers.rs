@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use tracing::warn;
 
 #[derive(Debug)]
-pub struct ReturningBrokers {
+pub(crate) struct ReturningBrokers {
     timeout: Duration,
     /// The last metadata image. When the tree goes back, its brokers are the ones to wait for.
     seen: Arc<MetadataImage>,
@@ -25,12 +25,12 @@ pub struct ReturningBrokers {
 
 impl ReturningBrokers {
     /// Waits for no broker until the tree goes back.
-    pub fn new(timeout: Duration) -> Self {
+    pub(crate) fn new(timeout: Duration) -> Self {
         Self { timeout, seen: Arc::default(), missing: BTreeSet::new(), deadline: None }
     }
 
     /// Whether elections have to wait. Call this with every new image, and again after a pause.
-    pub fn are_awaited(&mut self, image: &Arc<MetadataImage>) -> bool {
+    pub(crate) fn are_awaited(&mut self, image: &Arc<MetadataImage>) -> bool {
         // `rewinds` counts how often the coordinator's tree was found restored from an older copy.
         if image.rewinds > self.seen.rewinds {
             self.missing = self.seen.brokers.keys().copied().collect();

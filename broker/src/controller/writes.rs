@@ -31,7 +31,7 @@ pub struct TreeChange {
 }
 
 /// Checks that a broker is registered at the epoch that the image shows.
-pub fn broker_epoch_check(image: &MetadataImage, broker: Option<BrokerId>) -> Vec<Op> {
+pub(crate) fn broker_epoch_check(image: &MetadataImage, broker: Option<BrokerId>) -> Vec<Op> {
     let found = broker.and_then(|id| image.brokers.get(&id));
     let check = found.map(|broker| Op::Check {
         path: BrokerRegistration::path(broker.id),
@@ -43,13 +43,13 @@ pub fn broker_epoch_check(image: &MetadataImage, broker: Option<BrokerId>) -> Ve
 
 /// Checks that a topic is the one that the image shows. Node versions cannot tell: they restart at
 /// 0 when a topic is created again under the same name.
-pub fn topic_check(topic: &TopicImage) -> Op {
+pub(crate) fn topic_check(topic: &TopicImage) -> Op {
     Op::Check { path: TopicAssignment::path(&topic.name), version: None, czxid: Some(topic.czxid) }
 }
 
 /// The outcome of [`write`]. Changes that are not in `lost` were applied.
 #[derive(Debug, Default)]
-pub struct WriteOutcome {
+pub(crate) struct WriteOutcome {
     /// The zxid of the newest change.
     pub zxid: Zxid,
     /// The changes that lost a race. The caller must decide them again on newer state.
@@ -68,7 +68,7 @@ impl WriteOutcome {
 ///
 /// # Errors
 /// A refusal if `guard` does not hold. Some of the changes may have been applied.
-pub async fn write(
+pub(crate) async fn write(
     client: &Client,
     guard: &Op,
     changes: Vec<TreeChange>,

@@ -29,7 +29,7 @@ use crate::transactions::TransactionalProducer;
 /// The first version with PRODUCER_FENCED.
 const FENCED_FROM: i16 = 2;
 
-pub fn handle(context: Context, request: AddOffsetsToTxnRequest) -> Served {
+pub(crate) fn handle(context: Context, request: AddOffsetsToTxnRequest) -> Served {
     if let Err(error) = authorize(&context, &request) {
         return Served::Now(context.reply(respond(error, context.version())));
     }

@@ -40,7 +40,7 @@ const FENCED_FROM: i16 = 2;
 /// The first version that only brokers send.
 const BROKERS_FROM: i16 = 4;
 
-pub fn handle(context: Context, request: AddPartitionsToTxnRequest) -> Result<Reply, Close> {
+pub(crate) fn handle(context: Context, request: AddPartitionsToTxnRequest) -> Result<Reply, Close> {
     let is_from_client = context.version() < BROKERS_FROM;
     if !is_from_client && !context.is_authorized(Operation::ClusterAction, Resource::Cluster) {
         return context.reply(AddPartitionsToTxnResponse {

@@ -25,7 +25,7 @@ use super::shared::context::Context;
 use super::shared::dedup::keep_first;
 use crate::controller::admin::AdminError;
 
-pub async fn handle(
+pub(crate) async fn handle(
     context: Context,
     request: AlterClientQuotasRequest,
 ) -> AlterClientQuotasResponse {

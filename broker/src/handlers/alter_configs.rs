@@ -20,7 +20,7 @@ use super::shared::context::Context;
 use super::shared::dedup::duplicates;
 use crate::controller::configs::ConfigChange;
 
-pub async fn handle(context: Context, request: AlterConfigsRequest) -> AlterConfigsResponse {
+pub(crate) async fn handle(context: Context, request: AlterConfigsRequest) -> AlterConfigsResponse {
     let key = |asked: &AlterConfigsResource| (asked.resource_type, asked.resource_name.clone());
     let duplicates = duplicates(request.resources.iter().map(key));
     let mut responses = Vec::with_capacity(request.resources.len());

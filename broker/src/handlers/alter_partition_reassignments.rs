@@ -24,7 +24,7 @@ use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
 use crate::controller::partition_admin::{Move, PerPartition};
 
-pub async fn handle(
+pub(crate) async fn handle(
     context: Context,
     request: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {

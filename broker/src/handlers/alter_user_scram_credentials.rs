@@ -37,7 +37,7 @@ struct Change<'a> {
     upsertion: Option<&'a ScramCredentialUpsertion>,
 }
 
-pub async fn handle(
+pub(crate) async fn handle(
     context: Context,
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {

@@ -39,7 +39,7 @@ const CLIENT_SOFTWARE_FROM: i16 = 3;
 /// The first version that may include features with minimum version 0 (KAFKA-17011).
 const MINIMUM_ZERO_FROM: i16 = 4;
 
-pub fn handle(context: &Context, request: ApiVersionsRequest) -> ApiVersionsResponse {
+pub(crate) fn handle(context: &Context, request: ApiVersionsRequest) -> ApiVersionsResponse {
     if let Err(error) = check(context, &request) {
         return ApiVersionsResponse { error_code: error.code(), ..ApiVersionsResponse::default() };
     }
@@ -90,7 +90,7 @@ fn finalized_features(context: &Context) -> Vec<FinalizedFeatureKey> {
 }
 
 /// Answers a request with an unknown version of ApiVersions.
-pub fn refuse_version(header: &RequestHeader) -> Result<Reply, Close> {
+pub(crate) fn refuse_version(header: &RequestHeader) -> Result<Reply, Close> {
     let own = APIS.iter().filter(|api| api.key == ApiKey::ApiVersions);
     let response = ApiVersionsResponse {
         error_code: ErrorCode::UnsupportedVersion.code(),

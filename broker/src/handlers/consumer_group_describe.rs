@@ -25,7 +25,10 @@ use super::shared::dedup::keep_first;
 use super::shared::groups::{Pending, reply_when_all};
 use crate::network::{Close, Reply};
 
-pub fn handle(context: Context, mut request: ConsumerGroupDescribeRequest) -> Result<Reply, Close> {
+pub(crate) fn handle(
+    context: Context,
+    mut request: ConsumerGroupDescribeRequest,
+) -> Result<Reply, Close> {
     keep_first(&mut request.group_ids, Clone::clone);
     let asking = request.include_authorized_operations.then(|| context.clone());
     let operations = move |id: &str| {

@@ -29,7 +29,10 @@ use super::shared::context::Context;
 use super::shared::groups::reply_when;
 use crate::network::{Close, Reply};
 
-pub fn handle(context: Context, request: ConsumerGroupHeartbeatRequest) -> Result<Reply, Close> {
+pub(crate) fn handle(
+    context: Context,
+    request: ConsumerGroupHeartbeatRequest,
+) -> Result<Reply, Close> {
     let version = context.version();
     let client = GroupClient { viewer: context.topic_viewer(), ..context.group_client() };
     let pending = authorize(&context, &request).and_then(|()| {

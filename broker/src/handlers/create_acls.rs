@@ -30,7 +30,7 @@ use super::shared::context::Context;
 use crate::controller::acls::AclChange;
 use crate::controller::admin::AdminError;
 
-pub async fn handle(context: Context, request: CreateAclsRequest) -> CreateAclsResponse {
+pub(crate) async fn handle(context: Context, request: CreateAclsRequest) -> CreateAclsResponse {
     let results = match create(&context, &request.creations).await {
         Ok(results) => results,
         Err(error) => vec![result(Some(&error)); request.creations.len()],

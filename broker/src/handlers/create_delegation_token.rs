@@ -30,7 +30,7 @@ use super::shared::delegation_tokens::{admit, audit, limited, shown_requester};
 const TOKEN_SIZE_MAX: usize = 16 * 1024;
 const TOKENS_PER_REQUESTER_MAX: usize = 1_000;
 
-pub async fn handle(
+pub(crate) async fn handle(
     context: Context,
     request: CreateDelegationTokenRequest,
 ) -> CreateDelegationTokenResponse {

@@ -29,7 +29,7 @@ use crate::controller::admin::AdminError;
 /// (KIP-599) is exceeded. Clients of older versions are only throttled.
 const STRICT_FROM: i16 = 3;
 
-pub async fn handle(
+pub(crate) async fn handle(
     context: Context,
     mut request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {

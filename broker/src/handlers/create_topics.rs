@@ -42,7 +42,10 @@ const DETAILS_FROM: i16 = 5;
 /// exceeded. Older clients are only throttled.
 const STRICT_FROM: i16 = 6;
 
-pub async fn handle(context: Context, mut request: CreateTopicsRequest) -> CreateTopicsResponse {
+pub(crate) async fn handle(
+    context: Context,
+    mut request: CreateTopicsRequest,
+) -> CreateTopicsResponse {
     // The limit for one topic also applies to the request as a whole.
     let is_excessive = partitions_in_all(&request.topics) > PARTITIONS_PER_TOPIC_MAX;
     let duplicates = keep_first(&mut request.topics, |topic| topic.name.clone());

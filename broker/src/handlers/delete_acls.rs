@@ -28,7 +28,7 @@ use super::shared::context::Context;
 use crate::controller::acls::{AclChange, ChangedAcls};
 use crate::controller::admin::AdminError;
 
-pub async fn handle(context: Context, request: DeleteAclsRequest) -> DeleteAclsResponse {
+pub(crate) async fn handle(context: Context, request: DeleteAclsRequest) -> DeleteAclsResponse {
     let filter_results = match delete(&context, &request.filters).await {
         Ok(results) => results,
         Err(error) => vec![refusal(&error); request.filters.len()],

@@ -18,7 +18,7 @@ use super::shared::context::Context;
 use super::shared::groups::{Pending, reply_when_all};
 use crate::network::{Close, Reply};
 
-pub fn handle(context: Context, request: DeleteGroupsRequest) -> Result<Reply, Close> {
+pub(crate) fn handle(context: Context, request: DeleteGroupsRequest) -> Result<Reply, Close> {
     let deleting = request.groups_names.iter().map(|id| {
         let pending = if context.is_authorized(Operation::Delete, Resource::Group(id)) {
             context.write_group(id, |shard, turn| shard.delete_group(id, turn))

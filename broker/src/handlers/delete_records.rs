@@ -35,7 +35,10 @@ const ALL_COMMITTED: i64 = -1;
 /// The longest wait, whatever the request asks for.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
-pub async fn handle(context: Context, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
+pub(crate) async fn handle(
+    context: Context,
+    request: DeleteRecordsRequest,
+) -> DeleteRecordsResponse {
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let (now, timeout) = (Instant::now(), timeout.min(WAIT_MAX));
     let commit_deadline = now + timeout.min(TAIL_COMMIT_TIMEOUT);

@@ -40,7 +40,7 @@ const TOPIC_IDS_FROM: i16 = 6;
 /// The first version that returns an error when the quota is exceeded.
 const STRICT_FROM: i16 = 5;
 
-pub async fn handle(context: Context, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
+pub(crate) async fn handle(context: Context, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
     if let Some(asked) = TrashRequest::of(&request) {
         let reply = match asked {
             Ok(asked) => trash::serve(&context, asked).await,

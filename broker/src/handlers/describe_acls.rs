@@ -17,7 +17,7 @@ use super::shared::acls::{WireFilter, authorize};
 use super::shared::authorization::Operation;
 use super::shared::context::Context;
 
-pub fn handle(context: &Context, request: DescribeAclsRequest) -> DescribeAclsResponse {
+pub(crate) fn handle(context: &Context, request: DescribeAclsRequest) -> DescribeAclsResponse {
     let filter = WireFilter {
         resource_type: request.resource_type_filter,
         name: request.resource_name_filter.as_deref(),

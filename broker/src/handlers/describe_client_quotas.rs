@@ -39,7 +39,7 @@ const IP: &str = "ip";
 
 type Refusal = (ErrorCode, String);
 
-pub fn handle(
+pub(crate) fn handle(
     context: &Context,
     request: DescribeClientQuotasRequest,
 ) -> DescribeClientQuotasResponse {

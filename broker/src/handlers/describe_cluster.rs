@@ -31,7 +31,7 @@ const CONTROLLERS: i8 = 2;
 /// How long another broker's request waits for the change that it names.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub fn handle(context: Context, request: DescribeClusterRequest) -> Served {
+pub(crate) fn handle(context: Context, request: DescribeClusterRequest) -> Served {
     let is_peer = context.connection.peer_broker.get().is_some();
     let Some(zxid) = peer_images::zxid(&request).filter(|_| is_peer) else {
         return Served::Now(context.reply(describe(&context, &request)));

@@ -34,7 +34,10 @@ use super::shared::config_resources::{
 use super::shared::context::Context;
 use super::shared::dedup::keep_first;
 
-pub fn handle(context: &Context, mut request: DescribeConfigsRequest) -> DescribeConfigsResponse {
+pub(crate) fn handle(
+    context: &Context,
+    mut request: DescribeConfigsRequest,
+) -> DescribeConfigsResponse {
     keep_first(&mut request.resources, identity);
     let results = request.resources.iter().map(|asked| {
         let result = DescribeConfigsResult {

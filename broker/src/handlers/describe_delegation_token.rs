@@ -26,7 +26,7 @@ use super::shared::context::Context;
 use super::shared::delegation_tokens::{admit, shown_requester};
 use crate::security::delegation::TokenKey;
 
-pub fn handle(
+pub(crate) fn handle(
     context: &Context,
     request: DescribeDelegationTokenRequest,
 ) -> DescribeDelegationTokenResponse {

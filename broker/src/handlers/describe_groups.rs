@@ -29,7 +29,7 @@ use crate::network::{Close, Reply};
 /// The first version with an error for groups that do not exist.
 const NOT_FOUND_FROM: i16 = 6;
 
-pub fn handle(context: Context, mut request: DescribeGroupsRequest) -> Result<Reply, Close> {
+pub(crate) fn handle(context: Context, mut request: DescribeGroupsRequest) -> Result<Reply, Close> {
     keep_first(&mut request.groups, Clone::clone);
     let version = context.version();
     let asking = request.include_authorized_operations.then(|| context.clone());

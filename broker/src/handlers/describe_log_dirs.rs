@@ -29,7 +29,10 @@ use ottla_storage::log::Log;
 use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
 
-pub fn handle(context: &Context, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
+pub(crate) fn handle(
+    context: &Context,
+    request: DescribeLogDirsRequest,
+) -> DescribeLogDirsResponse {
     if !context.is_authorized(Operation::Describe, Resource::Cluster) {
         return DescribeLogDirsResponse {
             error_code: ErrorCode::ClusterAuthorizationFailed.code(),

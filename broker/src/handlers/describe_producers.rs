@@ -19,7 +19,7 @@ use super::shared::context::Context;
 use super::shared::dedup::keep_first_partitions;
 use super::shared::topics::UNKNOWN_TOPIC;
 
-pub fn handle(
+pub(crate) fn handle(
     context: &Context,
     mut request: DescribeProducersRequest,
 ) -> DescribeProducersResponse {

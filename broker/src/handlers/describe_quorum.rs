@@ -39,7 +39,10 @@ const LISTENER: &str = "COORDINATOR";
 /// The first version with the voters' endpoints.
 const NODES_FROM: i16 = 2;
 
-pub async fn handle(context: Context, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
+pub(crate) async fn handle(
+    context: Context,
+    request: DescribeQuorumRequest,
+) -> DescribeQuorumResponse {
     let refused = |code: ErrorCode| DescribeQuorumResponse {
         error_code: code.code(),
         ..DescribeQuorumResponse::default()

@@ -27,7 +27,7 @@ use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
 use super::shared::topics::{PartitionView, numbers};
 
-pub fn handle(
+pub(crate) fn handle(
     context: &Context,
     request: DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {

@@ -24,7 +24,10 @@ use super::shared::groups::{Pending, reply_when_all};
 use crate::network::{Close, Reply};
 use crate::transactions::{DescribedTransaction, TransactionState};
 
-pub fn handle(context: Context, mut request: DescribeTransactionsRequest) -> Result<Reply, Close> {
+pub(crate) fn handle(
+    context: Context,
+    mut request: DescribeTransactionsRequest,
+) -> Result<Reply, Close> {
     keep_first(&mut request.transactional_ids, Clone::clone);
     let looking = request.transactional_ids.iter().map(|id| {
         let pending = if context.is_authorized(Operation::Describe, Resource::TransactionalId(id)) {

@@ -20,7 +20,7 @@ use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
 use super::shared::dedup::keep_first;
 
-pub fn handle(
+pub(crate) fn handle(
     context: &Context,
     request: DescribeUserScramCredentialsRequest,
 ) -> DescribeUserScramCredentialsResponse {

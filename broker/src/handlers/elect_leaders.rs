@@ -28,7 +28,7 @@ use crate::controller::partition_admin::{ElectionType, PerPartition};
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
 
-pub async fn handle(context: Context, request: ElectLeadersRequest) -> ElectLeadersResponse {
+pub(crate) async fn handle(context: Context, request: ElectLeadersRequest) -> ElectLeadersResponse {
     let refused = |code: ErrorCode| ElectLeadersResponse {
         error_code: code.code(),
         ..ElectLeadersResponse::default()

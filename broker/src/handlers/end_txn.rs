@@ -28,7 +28,7 @@ const FENCED_FROM: i16 = 2;
 /// The first version in which each transaction has a producer epoch of its own.
 const BUMPS_EPOCH_FROM: i16 = 5;
 
-pub fn handle(context: Context, request: EndTxnRequest) -> Result<Reply, Close> {
+pub(crate) fn handle(context: Context, request: EndTxnRequest) -> Result<Reply, Close> {
     let version = context.version();
     let id = request.transactional_id.clone();
     if !context.is_authorized(Operation::Write, Resource::TransactionalId(&id)) {

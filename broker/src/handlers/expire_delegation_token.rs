@@ -20,7 +20,7 @@ use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
 use super::shared::delegation_tokens::{audit, expire_after, managed};
 
-pub async fn handle(
+pub(crate) async fn handle(
     context: Context,
     request: ExpireDelegationTokenRequest,
 ) -> ExpireDelegationTokenResponse {

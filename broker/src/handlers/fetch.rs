@@ -59,7 +59,7 @@ const TOP_LEVEL_ERROR_FROM: i16 = 7;
 /// time out after 30 seconds, and fetch again after an empty response.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
-pub fn handle(context: Context, request: FetchRequest) -> Result<Reply, Close> {
+pub(crate) fn handle(context: Context, request: FetchRequest) -> Result<Reply, Close> {
     let answer = context.answer();
     let follower = match follower::of(&context, &request) {
         Ok(follower) => follower,

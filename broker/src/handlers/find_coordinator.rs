@@ -34,7 +34,7 @@ fn topic_of(key_type: i8) -> Option<InternalTopic> {
     }
 }
 
-pub fn handle(context: Context, request: FindCoordinatorRequest) -> Served {
+pub(crate) fn handle(context: Context, request: FindCoordinatorRequest) -> Served {
     match topic_of(request.key_type) {
         Some(topic)
             if context.image.topic(topic.name()).is_none()

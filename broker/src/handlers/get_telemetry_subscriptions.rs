@@ -24,7 +24,7 @@ use crate::telemetry::otlp::shortened;
 /// The software name and version of clients that do not send them.
 const UNKNOWN: &str = "unknown";
 
-pub fn handle(
+pub(crate) fn handle(
     context: &Context,
     request: GetTelemetrySubscriptionsRequest,
 ) -> GetTelemetrySubscriptionsResponse {
@@ -53,7 +53,7 @@ fn refused(error: ErrorCode) -> GetTelemetrySubscriptionsResponse {
 }
 
 /// The client's attributes, against which subscriptions are matched.
-pub fn metadata_of(context: &Context) -> ClientMetadata {
+pub(crate) fn metadata_of(context: &Context) -> ClientMetadata {
     let connection: &ConnectionInfo = &context.connection;
     let software = connection.client_software.get();
     let named = |text: Option<&str>| shortened(text.unwrap_or(UNKNOWN)).to_owned();

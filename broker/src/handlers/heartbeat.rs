@@ -17,7 +17,7 @@ use super::shared::context::Context;
 use crate::internal_topics::UncommittedReply;
 use crate::network::{Close, Reply};
 
-pub fn handle(context: Context, request: HeartbeatRequest) -> Result<Reply, Close> {
+pub(crate) fn handle(context: Context, request: HeartbeatRequest) -> Result<Reply, Close> {
     let group_id = &request.group_id;
     let result = if context.is_authorized(Operation::Read, Resource::Group(group_id)) {
         let pending = context.write_group(group_id, |shard, turn| shard.heartbeat(&request, turn));

@@ -25,7 +25,7 @@ use super::shared::context::Context;
 use super::shared::dedup::duplicates;
 use crate::controller::configs::ConfigChange;
 
-pub async fn handle(
+pub(crate) async fn handle(
     context: Context,
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {

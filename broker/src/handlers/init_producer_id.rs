@@ -29,7 +29,7 @@ use crate::transactions::InitTransactions;
 /// The first version with PRODUCER_FENCED.
 const FENCED_FROM: i16 = 4;
 
-pub fn handle(context: Context, request: InitProducerIdRequest) -> Served {
+pub(crate) fn handle(context: Context, request: InitProducerIdRequest) -> Served {
     if request.transactional_id.is_some() {
         return Served::Now(init_transactions(&context, request));
     }

@@ -24,7 +24,7 @@ use crate::network::{Close, Reply};
 /// The first version in which the reply's protocol may be null.
 const NO_PROTOCOL_FROM: i16 = 7;
 
-pub fn handle(context: Context, request: JoinGroupRequest) -> Result<Reply, Close> {
+pub(crate) fn handle(context: Context, request: JoinGroupRequest) -> Result<Reply, Close> {
     // The member id is copied, so that a waiting reply does not keep the request's frame alive.
     let (group_id, member_id) = (request.group_id.clone(), request.member_id.detached());
     let version = context.version();

@@ -20,7 +20,7 @@ use crate::network::{Close, Reply};
 /// The first version that can name several members.
 const SEVERAL_FROM: i16 = 3;
 
-pub fn handle(context: Context, request: LeaveGroupRequest) -> Result<Reply, Close> {
+pub(crate) fn handle(context: Context, request: LeaveGroupRequest) -> Result<Reply, Close> {
     let group_id = &request.group_id;
     let names_several = context.version() >= SEVERAL_FROM;
     let members = if names_several {

@@ -22,7 +22,7 @@ use super::shared::authorization::{Operation, Resource};
 use super::shared::config_resources::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
 use super::shared::context::Context;
 
-pub fn handle(
+pub(crate) fn handle(
     context: &Context,
     request: ListConfigResourcesRequest,
 ) -> ListConfigResourcesResponse {

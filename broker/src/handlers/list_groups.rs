@@ -24,7 +24,7 @@ use super::shared::context::Context;
 use super::shared::groups::{Pending, reply_when_all};
 use crate::network::{Close, Reply};
 
-pub fn handle(context: Context, request: ListGroupsRequest) -> Result<Reply, Close> {
+pub(crate) fn handle(context: Context, request: ListGroupsRequest) -> Result<Reply, Close> {
     let filters = [&request.states_filter, &request.types_filter].map(|words| Filter::new(words));
     let groups = &context.parts.groups;
     // Each partition of `__consumer_offsets` has its own shard of groups.

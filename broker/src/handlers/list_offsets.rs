@@ -39,7 +39,7 @@ const SPECIAL_TIMESTAMPS: [(i64, i16); 6] = [(-1, 1), (-2, 1), (-3, 7), (-4, 8),
 /// The first version that knows the error for a new leader without a known high watermark.
 const OFFSET_NOT_AVAILABLE_FROM: i16 = 5;
 
-pub fn handle(context: Context, request: ListOffsetsRequest) -> Result<Reply, Close> {
+pub(crate) fn handle(context: Context, request: ListOffsetsRequest) -> Result<Reply, Close> {
     // Request all flushes before waiting for any of them.
     let uncommitted = uncommitted(&context, &request);
     if uncommitted.is_empty() {

@@ -24,7 +24,7 @@ use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
 use crate::controller::reassignment::is_reassigning;
 
-pub fn handle(
+pub(crate) fn handle(
     context: &Context,
     request: ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {

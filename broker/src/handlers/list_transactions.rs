@@ -27,7 +27,7 @@ use super::shared::groups::{Pending, reply_when_all};
 use crate::network::{Close, Reply};
 use crate::transactions::{ListedTransaction, TransactionState};
 
-pub fn handle(context: Context, request: ListTransactionsRequest) -> Result<Reply, Close> {
+pub(crate) fn handle(context: Context, request: ListTransactionsRequest) -> Result<Reply, Close> {
     let transactions = &context.parts.transactions;
     let now_ms = transactions.now().wall_time_ms;
     let filter = match TransactionFilter::new(&request, now_ms) {

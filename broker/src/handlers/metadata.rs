@@ -47,7 +47,7 @@ const TOPIC_IDS_FROM: i16 = 12;
 /// How long a reply waits for topics that it creates.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub fn handle(context: Context, mut request: MetadataRequest) -> Served {
+pub(crate) fn handle(context: Context, mut request: MetadataRequest) -> Served {
     if let Some(topics) = &mut request.topics {
         keep_first(topics, identity);
     }

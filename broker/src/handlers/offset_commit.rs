@@ -27,7 +27,7 @@ use crate::network::{Close, Reply};
 /// The first version that identifies topics by ID.
 const TOPIC_IDS_FROM: i16 = 10;
 
-pub fn handle(context: Context, request: OffsetCommitRequest) -> Result<Reply, Close> {
+pub(crate) fn handle(context: Context, request: OffsetCommitRequest) -> Result<Reply, Close> {
     if !context.is_authorized(Operation::Read, Resource::Group(&request.group_id)) {
         let refused = respond(&request, |_| ErrorCode::GroupAuthorizationFailed);
         return context.reply(refused);

@@ -18,7 +18,7 @@ use super::shared::context::Context;
 use super::shared::groups::reply_when;
 use crate::network::{Close, Reply};
 
-pub fn handle(context: Context, request: OffsetDeleteRequest) -> Result<Reply, Close> {
+pub(crate) fn handle(context: Context, request: OffsetDeleteRequest) -> Result<Reply, Close> {
     let group_id = &request.group_id;
     let refused = |error: ErrorCode| OffsetDeleteResponse {
         error_code: error.code(),

@@ -42,7 +42,7 @@ const BATCHES_FROM: i16 = 8;
 /// The first version that identifies topics by ID.
 const TOPIC_IDS_FROM: i16 = 10;
 
-pub fn handle(context: Context, request: OffsetFetchRequest) -> Result<Reply, Close> {
+pub(crate) fn handle(context: Context, request: OffsetFetchRequest) -> Result<Reply, Close> {
     let version = context.version();
     let require_stable = request.require_stable;
     let mut groups =

@@ -23,7 +23,7 @@ use ottla_protocol::messages::offset_for_leader_epoch::{
 use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
 
-pub fn handle(
+pub(crate) fn handle(
     context: &Context,
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {

@@ -62,7 +62,7 @@ const LEADER_HINTS_FROM: i16 = 10;
 
 /// The positions of a batch's topic and partition in the request, which are those in the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct BatchPlace {
+pub(crate) struct BatchPlace {
     topic: usize,
     partition: usize,
 }
@@ -77,7 +77,7 @@ struct Uncommitted {
     leader_epoch: i32,
 }
 
-pub fn handle(context: Context, request: ProduceRequest) -> Served {
+pub(crate) fn handle(context: Context, request: ProduceRequest) -> Served {
     let Some(transactional_id) = request.transactional_id.clone() else {
         let first_writes = FirstWrites::without_id(&context, &request);
         return Served::Now(append_all(context, request, first_writes));

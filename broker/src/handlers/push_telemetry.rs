@@ -17,7 +17,7 @@ use super::get_telemetry_subscriptions::metadata_of;
 use super::shared::context::Context;
 use crate::telemetry::Push;
 
-pub fn handle(context: &Context, request: PushTelemetryRequest) -> PushTelemetryResponse {
+pub(crate) fn handle(context: &Context, request: PushTelemetryRequest) -> PushTelemetryResponse {
     let push = Push {
         client_instance_id: request.client_instance_id,
         subscription_id: request.subscription_id,

@@ -19,7 +19,7 @@ use ottla_protocol::messages::renew_delegation_token::{
 use super::shared::context::Context;
 use super::shared::delegation_tokens::{expire_after, limited, managed};
 
-pub async fn handle(
+pub(crate) async fn handle(
     context: Context,
     request: RenewDelegationTokenRequest,
 ) -> RenewDelegationTokenResponse {

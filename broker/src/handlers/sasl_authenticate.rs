@@ -23,7 +23,10 @@ use crate::security::inter_broker::{HandshakeError, MECHANISM, Nonce, PendingHan
 use crate::security::mechanism::LoginFailure;
 use crate::security::sessions::LoginAttempt;
 
-pub fn handle(context: &Context, request: SaslAuthenticateRequest) -> SaslAuthenticateResponse {
+pub(crate) fn handle(
+    context: &Context,
+    request: SaslAuthenticateRequest,
+) -> SaslAuthenticateResponse {
     match step(context, &request.auth_bytes) {
         Ok(auth_bytes) => SaslAuthenticateResponse {
             auth_bytes: auth_bytes.into(),

@@ -16,7 +16,7 @@ use super::shared::context::Context;
 use crate::network::PeerHandshake;
 use crate::security::inter_broker::MECHANISM;
 
-pub fn handle(context: &Context, request: SaslHandshakeRequest) -> SaslHandshakeResponse {
+pub(crate) fn handle(context: &Context, request: SaslHandshakeRequest) -> SaslHandshakeResponse {
     let is_known = request.mechanism.as_str() == MECHANISM && context.version() >= 1;
     let is_first = context.connection.peer_broker.get().is_none();
     let error = if is_known && is_first {

@@ -1,12 +1,12 @@
 //! What several handlers need: a request's context, authorization, quotas and common lookups.
 
 pub mod acls;
-pub mod authorization;
-pub mod charging;
-pub mod config_resources;
+pub(crate) mod authorization;
+pub(crate) mod charging;
+pub(crate) mod config_resources;
 pub mod context;
-pub mod dedup;
-pub mod delegation_tokens;
-pub mod groups;
-pub mod topics;
+pub(crate) mod dedup;
+pub(crate) mod delegation_tokens;
+pub(crate) mod groups;
+pub(crate) mod topics;
 pub mod transactions;

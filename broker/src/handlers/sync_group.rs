@@ -24,7 +24,7 @@ use crate::network::{Close, Reply};
 /// The first version in which protocol type and name are mandatory.
 const PROTOCOL_FROM: i16 = 5;
 
-pub fn handle(context: Context, request: SyncGroupRequest) -> Result<Reply, Close> {
+pub(crate) fn handle(context: Context, request: SyncGroupRequest) -> Result<Reply, Close> {
     let group_id = &request.group_id;
     let says_protocol = request.protocol_type.is_some() && request.protocol_name.is_some();
     let waiting = if !context.is_authorized(Operation::Read, Resource::Group(group_id)) {

@@ -45,7 +45,7 @@ const TOPIC_IDS_FROM: i16 = 6;
 /// The first version with GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH.
 const GROUP_ERRORS_FROM: i16 = 6;
 
-pub fn handle(context: Context, request: TxnOffsetCommitRequest) -> Served {
+pub(crate) fn handle(context: Context, request: TxnOffsetCommitRequest) -> Served {
     let transactional_id = Resource::TransactionalId(&request.transactional_id);
     if !context.is_authorized(Operation::Write, transactional_id) {
         let error = ErrorCode::TransactionalIdAuthorizationFailed;

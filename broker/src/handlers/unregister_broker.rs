@@ -21,7 +21,7 @@ use serde_json::json;
 use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
 
-pub async fn handle(
+pub(crate) async fn handle(
     context: Context,
     request: UnregisterBrokerRequest,
 ) -> UnregisterBrokerResponse {

@@ -25,7 +25,10 @@ use super::shared::context::Context;
 /// The prefix of Kafka's error message.
 const FAILED: &str = "The update failed for all features since the following feature had an error:";
 
-pub async fn handle(context: Context, request: UpdateFeaturesRequest) -> UpdateFeaturesResponse {
+pub(crate) async fn handle(
+    context: Context,
+    request: UpdateFeaturesRequest,
+) -> UpdateFeaturesResponse {
     let refused = |code: ErrorCode, message: Option<String>| UpdateFeaturesResponse {
         error_code: code.code(),
         error_message: message.map(Into::into),

@@ -32,7 +32,10 @@ use crate::network::{Close, Reply};
 use crate::replication::partition::TransactionMarker;
 use crate::transactions::marker_sender::{UncommittedMarker, append_markers};
 
-pub fn handle(context: Context, mut request: WriteTxnMarkersRequest) -> Result<Reply, Close> {
+pub(crate) fn handle(
+    context: Context,
+    mut request: WriteTxnMarkersRequest,
+) -> Result<Reply, Close> {
     for marker in &mut request.markers {
         keep_first_partitions(&mut marker.topics, |topic| {
             (topic.name.clone(), &mut topic.partition_indexes)

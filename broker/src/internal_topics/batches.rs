@@ -9,7 +9,7 @@ use ottla_protocol::records::{BatchBuilder, BatchOptions};
 
 /// The options of a batch whose records belong to the transaction of `producer`, if there is one.
 /// The broker's own batches have no sequence number.
-pub fn options_for(producer: Option<Producer>, options: BatchOptions) -> BatchOptions {
+pub(crate) fn options_for(producer: Option<Producer>, options: BatchOptions) -> BatchOptions {
     match producer {
         Some(Producer { id, epoch }) => BatchOptions {
             producer_id: id,
@@ -24,7 +24,7 @@ pub fn options_for(producer: Option<Producer>, options: BatchOptions) -> BatchOp
 
 /// Encodes records as concatenated batches of at most `size_max` bytes each. A single record that
 /// is larger gets its own batch, which the log refuses.
-pub fn encode(
+pub(crate) fn encode(
     records: &[Record],
     options: BatchOptions,
     timestamp_ms: i64,

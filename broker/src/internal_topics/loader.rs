@@ -14,7 +14,7 @@ use ottla_storage::log::Log;
 use ottla_storage::log::reader::{LogReadError, LogReadRequest, read_region};
 
 #[derive(Debug, thiserror::Error)]
-pub enum LoadError {
+pub(crate) enum LoadError {
     #[error(transparent)]
     Log(#[from] LogReadError),
     #[error("cannot read the log: {0}")]
@@ -27,7 +27,7 @@ pub enum LoadError {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Loaded {
+pub(crate) struct Loaded {
     /// How many records were replayed, not counting transaction markers.
     pub records: u64,
     /// The log end offset when the load began.
@@ -38,7 +38,7 @@ pub struct Loaded {
 /// returns false between two reads.
 ///
 /// Records above the high watermark are replayed too: the shard's replies wait for their commit.
-pub fn load<M: StateMachine>(
+pub(crate) fn load<M: StateMachine>(
     machine: &mut M,
     log: &Log,
     read_size: usize,

@@ -42,7 +42,7 @@ impl<T> UncommittedReply<T> {
     }
 
     /// Returns the reply without waiting for the commit, where a wrong reply does no harm.
-    pub fn skip_commit(self) -> T {
+    pub(crate) fn skip_commit(self) -> T {
         self.reply
     }
 
@@ -115,7 +115,7 @@ impl<R> DelayedReply<R> {
 
 /// Translates the error of an append or a commit into one that makes clients retry, here or at the
 /// new leader.
-pub fn reply_error(error: ErrorCode) -> ErrorCode {
+pub(crate) fn reply_error(error: ErrorCode) -> ErrorCode {
     match error {
         ErrorCode::UnknownTopicOrPartition
         | ErrorCode::NotEnoughReplicas

@@ -96,7 +96,7 @@ impl<M: StateMachine> Runtime<M> {
     ///
     /// # Errors
     /// As for [`Runtime::write`]; the request then has no effect on stored state.
-    pub fn park(
+    pub(crate) fn park(
         &self,
         partition: i32,
         decide: impl FnOnce(&mut M, Ticket, &mut TurnOf<M>),
@@ -122,7 +122,7 @@ impl<M: StateMachine> Runtime<M> {
     /// # Errors
     /// NOT_COORDINATOR, COORDINATOR_LOAD_IN_PROGRESS, or the error of the append:
     /// INVALID_PRODUCER_EPOCH and TRANSACTION_COORDINATOR_FENCED are final.
-    pub fn append_marker(
+    pub(crate) fn append_marker(
         &self,
         partition: i32,
         marker: TransactionMarker,
@@ -131,12 +131,13 @@ impl<M: StateMachine> Runtime<M> {
     }
 
     /// Checks, before a turn in a transaction, whether the transaction's coordinator has to confirm
-    /// it first. The result goes to [`Turn::verified_by`](ottla_groups::machine::Turn::verified_by).
+    /// it first. The result goes to
+    /// [`Turn::verified_by`](ottla_groups::machine::Turn::verified_by).
     ///
     /// # Errors
     /// NOT_COORDINATOR, COORDINATOR_LOAD_IN_PROGRESS; INVALID_PRODUCER_EPOCH if the producer was
     /// replaced.
-    pub fn verify_first_write(
+    pub(crate) fn verify_first_write(
         &self,
         partition: i32,
         producer: Producer,
@@ -151,7 +152,7 @@ impl<M: StateMachine> Runtime<M> {
     }
 
     /// The number of partitions; `None` if the topic does not exist.
-    pub fn partition_count(&self) -> Option<i32> {
+    pub(crate) fn partition_count(&self) -> Option<i32> {
         let image = self.image.load();
         let count = image.topic(self.settings.topic)?.partitions.len();
         i32::try_from(count).ok()

@@ -66,26 +66,26 @@ struct Active<M: StateMachine> {
 
 impl<M: StateMachine> Shard<M> {
     /// A shard that is still loading.
-    pub fn new(partition: Arc<Partition>, leader_epoch: i32) -> Self {
+    pub(crate) fn new(partition: Arc<Partition>, leader_epoch: i32) -> Self {
         let state = Mutex::new(State::Loading);
         Self { partition, leader_epoch, state, changed: Notify::new() }
     }
 
     /// Whether the partition is still in the leadership that the shard was loaded for.
-    pub fn is_current(&self) -> bool {
+    pub(crate) fn is_current(&self) -> bool {
         self.partition.leadership() == Some(self.leader_epoch)
     }
 
-    pub fn is_active(&self) -> bool {
+    pub(crate) fn is_active(&self) -> bool {
         matches!(&*self.state.lock(), State::Active(_))
     }
 
-    pub fn is_closed(&self) -> bool {
+    pub(crate) fn is_closed(&self) -> bool {
         matches!(&*self.state.lock(), State::Closed)
     }
 
     /// Starts to serve with a loaded machine, unless the shard was closed while it loaded.
-    pub fn activate(&self, machine: M, end_offset: i64, context: &TurnContext<'_>) {
+    pub(crate) fn activate(&self, machine: M, end_offset: i64, context: &TurnContext<'_>) {
         let mut state = self.state.lock();
         if matches!(&*state, State::Loading) {
             let (timers, parked) = (Timers::default(), HashMap::new());
@@ -100,14 +100,14 @@ impl<M: StateMachine> Shard<M> {
     }
 
     /// Drops the machine. Parked requests are answered with NOT_COORDINATOR.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         let closed = std::mem::replace(&mut *self.state.lock(), State::Closed);
         drop(closed);
         self.changed.notify_one();
     }
 
     /// Runs one turn and carries out its decision.
-    pub fn turn<T>(
+    pub(crate) fn turn<T>(
         &self,
         context: &TurnContext<'_>,
         decide: impl FnOnce(&mut M, &mut TurnOf<M>) -> T,
@@ -116,7 +116,7 @@ impl<M: StateMachine> Shard<M> {
     }
 
     /// Runs the turn of a request that the machine may answer later.
-    pub fn park(
+    pub(crate) fn park(
         &self,
         context: &TurnContext<'_>,
         decide: impl FnOnce(&mut M, Ticket, &mut TurnOf<M>),
@@ -136,7 +136,7 @@ impl<M: StateMachine> Shard<M> {
     }
 
     /// Reads the machine's state. The reply waits for the commit of every record in that state.
-    pub fn read<T>(
+    pub(crate) fn read<T>(
         &self,
         commit_timeout: Duration,
         look: impl FnOnce(&M) -> T,
@@ -148,7 +148,7 @@ impl<M: StateMachine> Shard<M> {
     }
 
     /// Appends the marker that ends a transaction, and applies it.
-    pub fn append_marker(
+    pub(crate) fn append_marker(
         &self,
         marker: TransactionMarker,
         commit_timeout: Duration,
@@ -165,7 +165,7 @@ impl<M: StateMachine> Shard<M> {
 
     /// Whether the transaction coordinator has to confirm a transaction before records of it are
     /// appended.
-    pub fn verify_first_write(
+    pub(crate) fn verify_first_write(
         &self,
         producer: Producer,
         supports_epoch_bump: bool,
@@ -199,7 +199,7 @@ impl<M: StateMachine> Shard<M> {
     }
 
     /// The deadline of the next timer: `u64::MAX` if none is set, `None` if the shard is closed.
-    pub fn next_deadline(&self) -> Option<u64> {
+    pub(crate) fn next_deadline(&self) -> Option<u64> {
         match &*self.state.lock() {
             State::Active(active) => Some(active.timers.next_deadline().unwrap_or(u64::MAX)),
             State::Loading => Some(u64::MAX),
@@ -208,7 +208,7 @@ impl<M: StateMachine> Shard<M> {
     }
 
     /// Moves all deadlines.
-    pub fn postpone(&self, delay_ms: u64) {
+    pub(crate) fn postpone(&self, delay_ms: u64) {
         // A shard that is not active has no timers.
         let _ = self.with_active(|active| {
             active.timers.postpone(delay_ms);
@@ -217,7 +217,7 @@ impl<M: StateMachine> Shard<M> {
     }
 
     /// Fires the earliest timer that is due. Returns false if there is none.
-    pub fn fire_due(&self, context: &TurnContext<'_>) -> bool {
+    pub(crate) fn fire_due(&self, context: &TurnContext<'_>) -> bool {
         let now_ms = context.now.monotonic_ms;
         let fired = self.with_active(|active| {
             let Some(timer) = active.timers.take_due(now_ms) else { return Ok(false) };

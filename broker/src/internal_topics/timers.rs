@@ -48,7 +48,7 @@ impl<T: Clone + Ord> Timers<T> {
     }
 
     /// Moves all deadlines.
-    pub fn postpone(&mut self, delay_ms: u64) {
+    pub(crate) fn postpone(&mut self, delay_ms: u64) {
         self.order.clear();
         for (timer, deadline_ms) in &mut self.deadlines {
             *deadline_ms = deadline_ms.saturating_add(delay_ms);

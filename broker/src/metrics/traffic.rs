@@ -37,7 +37,7 @@ impl TrafficTable {
     }
 
     /// Removes the names without traffic since the last call.
-    pub fn forget_idle(&self) {
+    pub(crate) fn forget_idle(&self) {
         self.0.retain(|_, entry| std::mem::take(&mut entry.is_active));
     }
 

@@ -14,7 +14,7 @@ use crate::telemetry::otlp::MetricKind;
 const ID: &str = "client_id";
 const INSTANCE_ID: &str = "client_instance_id";
 
-pub fn encode(figures: &TelemetryFigures, encoder: &mut DescriptorEncoder) -> fmt::Result {
+pub(crate) fn encode(figures: &TelemetryFigures, encoder: &mut DescriptorEncoder) -> fmt::Result {
     let (name, help) = ("telemetry_clients", "Clients that push their metrics (KIP-714)");
     let mut family = encoder.encode_descriptor(name, help, None, MetricType::Info)?;
     for (id, client) in &figures.clients {

@@ -15,7 +15,7 @@ use super::BrokerPages;
 use crate::error::Error;
 
 /// Serves metrics and health checks if `http.listen` is set.
-pub async fn start(
+pub(crate) async fn start(
     config: &BrokerConfig,
     pages: BrokerPages,
     background: &Shutdown,

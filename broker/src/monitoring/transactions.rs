@@ -10,7 +10,7 @@ use crate::handlers::shared::context::Parts;
 /// commit or abort marker of a late transaction was probably lost.
 const GRACE_MS: i64 = 5 * 60 * 1000;
 
-pub fn gauges(parts: &Parts) -> Vec<GaugeFigure> {
+pub(crate) fn gauges(parts: &Parts) -> Vec<GaugeFigure> {
     let now_ms = wall_time_ms();
     let max_age_ms = i64::from(parts.config.transactions.max_timeout_ms).saturating_add(GRACE_MS);
     let (mut open, mut late, mut producers) = (0, 0, 0);

@@ -12,7 +12,7 @@ use crate::handlers::shared::context::Parts;
 use crate::metrics::ErrorCount;
 
 #[derive(Debug)]
-pub struct UsageFigures {
+pub(crate) struct UsageFigures {
     topics: BTreeMap<String, Traffic>,
     errors: Vec<ErrorCount>,
     disks: Vec<DiskFigures>,
@@ -26,7 +26,7 @@ struct DiskFigures {
 }
 
 impl UsageFigures {
-    pub fn of(parts: &Parts) -> Self {
+    pub(crate) fn of(parts: &Parts) -> Self {
         let disks = parts.replicas.logs().dirs().iter().filter_map(|dir| {
             let (size_bytes, free_bytes) = dir.volume_bytes()?;
             let dir = dir.path().display().to_string();
@@ -36,7 +36,7 @@ impl UsageFigures {
         Self { topics: metrics.topics.all(), errors: metrics.errors(), disks: disks.collect() }
     }
 
-    pub fn encode(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
+    pub(crate) fn encode(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
         type TopicFigure = fn(&Traffic) -> u64;
         let by_topic: [(&str, &str, TopicFigure); 3] = [
             ("topic_produced_bytes", "Bytes appended from producers", |t| t.produced_bytes),

@@ -13,17 +13,17 @@ const BURST: Duration = Duration::from_secs(1);
 
 /// The current limit, shared with the listeners; it may change while they accept.
 #[derive(Clone, Debug, Default)]
-pub struct CreationRate(Arc<AtomicU32>);
+pub(crate) struct CreationRate(Arc<AtomicU32>);
 
 impl CreationRate {
     /// Sets how many connections per second each listener accepts; `None` for no limit.
-    pub fn set(&self, per_second: Option<NonZeroU32>) {
+    pub(crate) fn set(&self, per_second: Option<NonZeroU32>) {
         self.0.store(per_second.map_or(0, NonZeroU32::get), Ordering::Relaxed);
     }
 
     /// The rate limiter for the next connection: the previous one, or a new one if the limit has
     /// changed.
-    pub fn paced(&self, before: Option<AcceptRate>, now: Instant) -> Option<AcceptRate> {
+    pub(crate) fn paced(&self, before: Option<AcceptRate>, now: Instant) -> Option<AcceptRate> {
         let limit = NonZeroU32::new(self.0.load(Ordering::Relaxed))?;
         let share = Duration::from_secs(1) / limit.get();
         let kept = before.filter(|before| before.share == share);
@@ -34,19 +34,19 @@ impl CreationRate {
 /// Spreads connections over time. Each takes its share of a second; up to a second of idle time is
 /// saved for bursts.
 #[derive(Clone, Copy, Debug)]
-pub struct AcceptRate {
+pub(crate) struct AcceptRate {
     share: Duration,
     next_at: Instant,
 }
 
 impl AcceptRate {
-    pub fn per_second(connections: u32, now: Instant) -> Self {
+    pub(crate) fn per_second(connections: u32, now: Instant) -> Self {
         let share = Duration::from_secs(1) / connections.max(1);
         Self { share, next_at: now.checked_sub(BURST).unwrap_or(now) }
     }
 
     /// Reserves the next slot. Returns how long the connection has to wait for it.
-    pub fn take(&mut self, now: Instant) -> Duration {
+    pub(crate) fn take(&mut self, now: Instant) -> Duration {
         let saved_from = now.checked_sub(BURST).unwrap_or(now);
         let place = self.next_at.max(saved_from) + self.share;
         self.next_at = place;

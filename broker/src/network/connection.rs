@@ -32,7 +32,7 @@ use super::{ConnectionInfo, Dispatch};
 
 /// The limits of a connection.
 #[derive(Clone, Debug)]
-pub struct ConnectionRules {
+pub(crate) struct ConnectionRules {
     /// `socket.request.max.bytes`.
     pub frame_size_max: usize,
     /// Requests in flight. At this number, no more are read.
@@ -59,7 +59,7 @@ impl Default for ConnectionRules {
 
 /// What all connections of the broker share.
 #[derive(Clone, Debug)]
-pub struct SharedState {
+pub(crate) struct SharedState {
     /// Limits the memory of requests in flight.
     pub requests: MemoryBudget,
     /// Limits the memory of responses that clients have not read.
@@ -69,7 +69,7 @@ pub struct SharedState {
 }
 
 /// Serves a connection until it closes. Returns the reason.
-pub async fn run<D: Dispatch>(
+pub(crate) async fn run<D: Dispatch>(
     transport: Transport,
     info: Arc<ConnectionInfo>,
     dispatch: Arc<D>,

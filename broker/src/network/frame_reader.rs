@@ -32,7 +32,7 @@ const ROOM_GROWTH: usize = 4;
 
 /// A request's header and body, with the memory that it reserves.
 #[derive(Debug)]
-pub struct Frame {
+pub(crate) struct Frame {
     /// Everything after the size field.
     pub bytes: Bytes,
     /// Drop this when the request is no longer in flight.
@@ -40,7 +40,7 @@ pub struct Frame {
 }
 
 #[derive(Debug)]
-pub struct FrameReader {
+pub(crate) struct FrameReader {
     buffer: BytesMut,
     account: MemoryAccount,
     /// What the request at the head of `buffer` has taken from the memory budget so far.
@@ -57,7 +57,7 @@ pub struct FrameReader {
 }
 
 impl FrameReader {
-    pub fn new(frame_size_max: usize, account: MemoryAccount) -> Self {
+    pub(crate) fn new(frame_size_max: usize, account: MemoryAccount) -> Self {
         Self {
             buffer: BytesMut::new(),
             account,
@@ -72,37 +72,37 @@ impl FrameReader {
     }
 
     /// Changes the allowed sizes, from the next frame on.
-    pub fn set_sizes(&mut self, sizes: RangeInclusive<usize>) {
+    pub(crate) fn set_sizes(&mut self, sizes: RangeInclusive<usize>) {
         self.sizes = sizes;
     }
 
     /// Whether there is data that has not been returned as a request.
-    pub fn has_bytes(&self) -> bool {
+    pub(crate) fn has_bytes(&self) -> bool {
         !self.buffer.is_empty()
     }
 
     /// Whether the client has closed its sending side.
-    pub fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.ended
     }
 
     /// When the incomplete request must be complete.
-    pub fn deadline(&self, timeout: Duration) -> Option<Instant> {
+    pub(crate) fn deadline(&self, timeout: Duration) -> Option<Instant> {
         let earned = Duration::from_secs(self.buffer.len() as u64 / limits::FRAME_RATE_MIN);
         self.started_at.map(|started_at| started_at + timeout + earned)
     }
 
     /// Marks the client as not being read from, which suspends its deadline.
-    pub fn pause(&mut self) {
+    pub(crate) fn pause(&mut self) {
         self.paused_at.get_or_insert_with(Instant::now);
     }
 
-    pub fn is_paused(&self) -> bool {
+    pub(crate) fn is_paused(&self) -> bool {
         self.paused_at.is_some()
     }
 
     /// Marks the client as being read from again.
-    pub fn resume(&mut self) {
+    pub(crate) fn resume(&mut self) {
         if let Some(paused_at) = self.paused_at.take() {
             self.started_at = self.started_at.map(|started_at| started_at + paused_at.elapsed());
         }
@@ -110,7 +110,10 @@ impl FrameReader {
 
     /// The next complete request, or `None` if more data has to be read first. Pending while its
     /// memory is unavailable.
-    pub fn poll_frame(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Frame>, Close>> {
+    pub(crate) fn poll_frame(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<Option<Frame>, Close>> {
         let size = match self.announced() {
             Ok(Some(size)) if self.buffer.len() >= SIZE_SIZE + size => size,
             Ok(_) => return Poll::Ready(Ok(None)),
@@ -139,7 +142,7 @@ impl FrameReader {
     }
 
     /// Reads available data. Ready when data has arrived or the client has closed its sending side.
-    pub fn poll_read<S: AsyncRead + Unpin>(
+    pub(crate) fn poll_read<S: AsyncRead + Unpin>(
         &mut self,
         context: &mut Context<'_>,
         socket: &mut S,

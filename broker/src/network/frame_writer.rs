@@ -35,7 +35,7 @@ thread_local! {
 }
 
 #[derive(Debug)]
-pub struct FrameWriter {
+pub(crate) struct FrameWriter {
     pieces: VecDeque<Piece>,
     /// Responses that are not completely sent.
     frames: usize,
@@ -77,7 +77,7 @@ impl Default for FrameWriter {
 }
 
 /// The memory that a response holds: its bytes and the descriptions of file regions.
-pub fn memory_size(frame: &EncodedFrame) -> usize {
+pub(crate) fn memory_size(frame: &EncodedFrame) -> usize {
     frame.segments.iter().map(segment_size).sum()
 }
 
@@ -90,7 +90,7 @@ fn segment_size(segment: &Segment) -> usize {
 }
 
 impl FrameWriter {
-    pub fn push(&mut self, frame: EncodedFrame) {
+    pub(crate) fn push(&mut self, frame: EncodedFrame) {
         if self.is_empty() {
             self.progress_at = Instant::now();
             self.steady_at = self.progress_at;
@@ -106,32 +106,32 @@ impl FrameWriter {
     }
 
     /// Whether everything has been passed to the kernel.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.pieces.is_empty() && !self.has_encrypted
     }
 
     /// Responses that are not completely sent.
-    pub fn frames(&self) -> usize {
+    pub(crate) fn frames(&self) -> usize {
         self.frames
     }
 
     /// The memory of unsent responses.
-    pub fn memory_size(&self) -> usize {
+    pub(crate) fn memory_size(&self) -> usize {
         self.memory_size
     }
 
     /// When the client last accepted a byte.
-    pub fn progress_at(&self) -> Instant {
+    pub(crate) fn progress_at(&self) -> Instant {
         self.progress_at
     }
 
     /// Since when the client has accepted less than [`limits::STEADY_SIZE`].
-    pub fn steady_at(&self) -> Instant {
+    pub(crate) fn steady_at(&self) -> Instant {
         self.steady_at
     }
 
     /// Writes until everything is sent (ready) or the socket is full (pending).
-    pub fn poll_write(
+    pub(crate) fn poll_write(
         &mut self,
         context: &mut Context<'_>,
         transport: &mut Transport,
@@ -318,7 +318,8 @@ fn send_file(socket: &TcpStream, region: &FileRegion) -> io::Result<usize> {
 
 /// Reads the start of a region, at most [`limits::FILE_COPY_SIZE`] bytes, for platforms without
 /// `sendfile`.
-pub fn read_region(region: &FileRegion) -> io::Result<Bytes> {
+#[cfg(not(target_os = "linux"))]
+fn read_region(region: &FileRegion) -> io::Result<Bytes> {
     let mut bytes = vec![0; region.length.min(limits::FILE_COPY_SIZE)];
     let read = region.file.read_at(&mut bytes, region.position)?;
     bytes.truncate(read);

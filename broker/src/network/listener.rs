@@ -33,10 +33,10 @@ type Failures = KeyedLogThrottle<(IpAddr, Discriminant<Close>)>;
 
 /// Decides whether to accept a connection from an address. `Err` is how long to keep the connection
 /// open before closing it, which slows down clients that reconnect immediately (KIP-612).
-pub type Gate = Arc<dyn Fn(IpAddr) -> Result<(), Duration> + Send + Sync>;
+pub(crate) type Gate = Arc<dyn Fn(IpAddr) -> Result<(), Duration> + Send + Sync>;
 
 #[derive(Clone)]
-pub struct ListenerConfig {
+pub(crate) struct ListenerConfig {
     pub name: Arc<str>,
     pub protocol: SecurityProtocol,
     /// Present if the protocol has TLS.
@@ -58,7 +58,7 @@ pub struct ListenerConfig {
 
 impl ListenerConfig {
     /// A plaintext listener without limits.
-    pub fn new(name: &str, budget: MemoryBudget, unread: UnreadReplies) -> Self {
+    pub(crate) fn new(name: &str, budget: MemoryBudget, unread: UnreadReplies) -> Self {
         let unlimited = || SharedLimits::new(ConnectionLimits::NONE, LimitKeys::NONE);
         let rules = ConnectionRules::default();
         Self {
@@ -78,7 +78,7 @@ impl ListenerConfig {
 }
 
 /// Accepts connections until shutdown. Their tasks belong to `shutdown`.
-pub async fn serve<D: Dispatch>(
+pub(crate) async fn serve<D: Dispatch>(
     config: ListenerConfig,
     listener: TcpListener,
     dispatch: Arc<D>,

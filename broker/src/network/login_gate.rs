@@ -16,7 +16,7 @@ use super::reply::Close;
 
 /// How the next frame of a connection is read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Framing {
+pub(crate) enum Framing {
     #[default]
     Requests,
     /// Small requests of a client that has not logged in.
@@ -28,7 +28,7 @@ pub enum Framing {
 
 impl Framing {
     /// The smallest and the largest frame, given the limit for clients that have logged in.
-    pub fn sizes(self, request_size_max: usize) -> std::ops::RangeInclusive<usize> {
+    pub(crate) fn sizes(self, request_size_max: usize) -> std::ops::RangeInclusive<usize> {
         match self {
             Self::Requests => limits::FRAME_SIZE_MIN..=request_size_max,
             Self::BeforeLogin { size_max } => {
@@ -41,7 +41,7 @@ impl Framing {
     /// Splits a frame into header and body. Before a login, decoding has a small memory budget:
     /// tagged fields take far more memory than bytes on the wire.
     #[inline]
-    pub fn open(self, frame: Bytes) -> Result<(RequestHeader, Reader), WireError> {
+    pub(crate) fn open(self, frame: Bytes) -> Result<(RequestHeader, Reader), WireError> {
         let mut body = match self {
             Self::Requests => Reader::new(frame),
             _ => Reader::with_budget(frame, limits::LOGIN_DECODED_SIZE_MAX),
@@ -71,11 +71,11 @@ pub struct LoginGate {
 }
 
 impl LoginGate {
-    pub fn framing(&self) -> Framing {
+    pub(crate) fn framing(&self) -> Framing {
         *self.framing.lock()
     }
 
-    pub fn set_framing(&self, framing: Framing) {
+    pub(crate) fn set_framing(&self, framing: Framing) {
         *self.framing.lock() = framing;
     }
 
@@ -89,7 +89,7 @@ impl LoginGate {
     }
 
     /// Polled by the connection's task. Ready once `end` has been called.
-    pub fn poll_ended(&self, context: &Context<'_>) -> Poll<Close> {
+    pub(crate) fn poll_ended(&self, context: &Context<'_>) -> Poll<Close> {
         self.waker.register(context.waker());
         self.ended.get().map_or(Poll::Pending, |reason| Poll::Ready(Close::Refused(reason.clone())))
     }

@@ -14,50 +14,57 @@ const UNIT_SIZE: usize = 1024;
 
 /// The shared budget. Clones refer to the same one.
 #[derive(Clone, Debug)]
-pub struct MemoryBudget {
+pub(crate) struct MemoryBudget {
     units: Arc<Semaphore>,
+    #[cfg(test)]
     size: usize,
 }
 
 impl MemoryBudget {
     /// A budget of `size` bytes, but at least 1 KiB.
-    pub fn new(size: usize) -> Self {
+    pub(crate) fn new(size: usize) -> Self {
         let units = (size / UNIT_SIZE).clamp(1, Semaphore::MAX_PERMITS);
-        Self { units: Arc::new(Semaphore::new(units)), size: units * UNIT_SIZE }
+        Self {
+            units: Arc::new(Semaphore::new(units)),
+            #[cfg(test)]
+            size: units * UNIT_SIZE,
+        }
     }
 
     /// A share of this machine's memory.
-    pub fn of_this_machine() -> Self {
+    pub(crate) fn of_this_machine() -> Self {
         Self::new(machine_memory().map_or(limits::REQUEST_MEMORY_MIN, |total| {
             let share = usize::try_from(total / limits::REQUEST_MEMORY_DIVISOR);
             share.unwrap_or(usize::MAX).max(limits::REQUEST_MEMORY_MIN)
         }))
     }
 
-    pub fn available(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn available(&self) -> usize {
         self.units.available_permits() * UNIT_SIZE
     }
 
     /// The total size in bytes.
-    pub fn size(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn size(&self) -> usize {
         self.size
     }
 
-    pub fn account(&self) -> MemoryAccount {
+    pub(crate) fn account(&self) -> MemoryAccount {
         MemoryAccount { units: PollSemaphore::new(Arc::clone(&self.units)) }
     }
 }
 
 /// One connection's access to the budget. It can wait for one reservation at a time.
 #[derive(Debug)]
-pub struct MemoryAccount {
+pub(crate) struct MemoryAccount {
     units: PollSemaphore,
 }
 
 impl MemoryAccount {
     /// Grows a reservation to at least `size` bytes, or registers the task to be woken when memory
     /// is available.
-    pub fn poll_grow(
+    pub(crate) fn poll_grow(
         &mut self,
         context: &mut Context<'_>,
         reservation: &mut Reservation,
@@ -84,7 +91,7 @@ impl MemoryAccount {
 
 /// Memory taken from the budget; returned on drop.
 #[derive(Debug, Default)]
-pub struct Reservation {
+pub(crate) struct Reservation {
     permit: Option<OwnedSemaphorePermit>,
 }
 
@@ -93,7 +100,8 @@ impl Reservation {
         self.permit.as_ref().map_or(0, OwnedSemaphorePermit::num_permits)
     }
 
-    pub fn size(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn size(&self) -> usize {
         self.units() * UNIT_SIZE
     }
 

@@ -8,7 +8,7 @@ use std::pin::Pin;
 use ottla_protocol::frame::EncodedFrame;
 use ottla_protocol::wire::WireError;
 
-pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send + 'static>>;
+pub(crate) type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send + 'static>>;
 
 /// The result of a handler, whose effects are already ordered.
 pub enum Reply {
@@ -82,7 +82,7 @@ pub enum Close {
 
 impl Close {
     /// Whether the reason is routine and deserves only a debug message.
-    pub fn is_ordinary(&self) -> bool {
+    pub(crate) fn is_ordinary(&self) -> bool {
         match self {
             Self::ByClient | Self::Stopping | Self::Socket(_) => true,
             Self::Tls(_) => false,

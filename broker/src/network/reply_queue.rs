@@ -10,7 +10,7 @@ use super::memory::Reservation;
 use super::reply::{BoxFuture, Close};
 
 #[derive(Default)]
-pub struct ReplyQueue {
+pub(crate) struct ReplyQueue {
     waiting: VecDeque<QueuedReply>,
     /// The memory of the responses that are ready.
     memory_size: usize,
@@ -28,28 +28,28 @@ enum ReplyState {
 }
 
 impl ReplyQueue {
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.waiting.len()
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }
 
     /// The memory of the responses that are ready.
-    pub fn memory_size(&self) -> usize {
+    pub(crate) fn memory_size(&self) -> usize {
         self.memory_size
     }
 
     /// Appends a response that is ready. It holds no memory of its request.
-    pub fn push_ready(&mut self, frame: EncodedFrame) {
+    pub(crate) fn push_ready(&mut self, frame: EncodedFrame) {
         self.memory_size += memory_size(&frame);
         let reply = ReplyState::Ready(frame);
         self.waiting.push_back(QueuedReply { reply, _reservation: Reservation::default() });
     }
 
     /// Appends a pending response, with the memory that its request keeps until then.
-    pub fn push_pending(
+    pub(crate) fn push_pending(
         &mut self,
         reply: BoxFuture<Result<EncodedFrame, Close>>,
         reservation: Reservation,
@@ -60,7 +60,7 @@ impl ReplyQueue {
 
     /// Returns the first response when it is ready; `None` if the queue is empty. An error clears
     /// the queue: later responses must not be sent in place of the missing one.
-    pub fn poll_next(
+    pub(crate) fn poll_next(
         &mut self,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<EncodedFrame, Close>>> {

@@ -12,18 +12,18 @@ use tokio::sync::Semaphore;
 /// The limit applies to all connections together. While it is reached, the broker does not read
 /// from connections whose next request has to queue.
 #[derive(Debug)]
-pub struct RequestQueue {
+pub(crate) struct RequestQueue {
     places: Semaphore,
 }
 
 impl RequestQueue {
-    pub fn new(requests_max: u32) -> Self {
+    pub(crate) fn new(requests_max: u32) -> Self {
         let places = usize::try_from(requests_max).unwrap_or(usize::MAX);
         Self { places: Semaphore::new(places.clamp(1, Semaphore::MAX_PERMITS)) }
     }
 
     /// Runs `handler` when there is a place for it: first come, first served.
-    pub async fn run<T>(&self, handler: impl Future<Output = T>) -> T {
+    pub(crate) async fn run<T>(&self, handler: impl Future<Output = T>) -> T {
         // The semaphore is never closed.
         let _place = self.places.acquire().await;
         handler.await

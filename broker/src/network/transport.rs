@@ -15,13 +15,13 @@ use tokio::net::TcpStream;
 use super::{Close, ConnectionInfo, Identity};
 
 #[derive(Debug)]
-pub enum Transport {
+pub(crate) enum Transport {
     Plain(TcpStream),
     Tls(Box<TlsSession>),
 }
 
 impl Transport {
-    pub fn socket(&self) -> &TcpStream {
+    pub(crate) fn socket(&self) -> &TcpStream {
         match self {
             Self::Plain(socket) => socket,
             Self::Tls(session) => session.socket(),
@@ -29,7 +29,7 @@ impl Transport {
     }
 
     /// Whether the client has disconnected. Not detected behind data that has not been read.
-    pub fn has_ended(&mut self, context: &mut Context<'_>) -> bool {
+    pub(crate) fn has_ended(&mut self, context: &mut Context<'_>) -> bool {
         match self {
             Self::Plain(socket) => {
                 let peeked = socket.poll_peek(context, &mut ReadBuf::new(&mut [0]));
@@ -41,14 +41,14 @@ impl Transport {
 
     /// Ends the connection in order. Sends TLS's `close_notify`; without it, OpenSSL reports an
     /// error.
-    pub fn close(self) {
+    pub(crate) fn close(self) {
         if let Self::Tls(mut session) = self {
             session.close();
         }
     }
 
     /// Ends the connection with a TCP reset, which discards what has not been sent.
-    pub fn reset(self) {
+    pub(crate) fn reset(self) {
         let _ = set_socket_linger(self.socket(), Some(Duration::ZERO));
     }
 }
@@ -68,7 +68,7 @@ impl AsyncRead for Transport {
 
 /// What a listener with TLS needs for its handshakes.
 #[derive(Debug)]
-pub struct ListenerTls {
+pub(crate) struct ListenerTls {
     pub acceptor: Acceptor,
     pub principal_mapping: PrincipalMapping,
 }
@@ -76,7 +76,7 @@ pub struct ListenerTls {
 impl ListenerTls {
     /// Performs the handshake. Unless a SASL login follows, the client's certificate becomes the
     /// connection's identity.
-    pub async fn accept(
+    pub(crate) async fn accept(
         &self,
         socket: TcpStream,
         info: &ConnectionInfo,

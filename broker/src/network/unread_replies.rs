@@ -21,7 +21,7 @@ const LOGGED_EVERY: Duration = Duration::from_secs(10);
 
 /// How much memory is left for responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Supply {
+pub(crate) enum Supply {
     /// Less than half is used: only the limits per connection apply.
     Plenty,
     /// Half is used: a connection with a large unread response starts no other request, as in
@@ -34,7 +34,7 @@ pub enum Supply {
 
 /// The shared accounting. Clones refer to the same one.
 #[derive(Clone, Debug)]
-pub struct UnreadReplies(Arc<Accounting>);
+pub(crate) struct UnreadReplies(Arc<Accounting>);
 
 #[derive(Debug)]
 struct Accounting {
@@ -46,7 +46,7 @@ struct Accounting {
 
 impl UnreadReplies {
     /// Limits all connections together to `size_max` bytes.
-    pub fn new(size_max: usize) -> Self {
+    pub(crate) fn new(size_max: usize) -> Self {
         let closings = LogThrottle::new(LOGGED_EVERY);
         Self(Arc::new(Accounting {
             size_max,
@@ -57,22 +57,22 @@ impl UnreadReplies {
     }
 
     /// Limits them to a share of this machine's memory.
-    pub fn of_this_machine() -> Self {
+    pub(crate) fn of_this_machine() -> Self {
         let share = machine_memory().unwrap_or(0) / limits::UNREAD_MEMORY_DIVISOR;
         Self::new(usize::try_from(share).unwrap_or(usize::MAX).max(limits::UNREAD_MEMORY_MIN))
     }
 
     /// Bytes in use.
-    pub fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         self.0.total.size()
     }
 
     /// Connections closed because their clients did not read.
-    pub fn closed(&self) -> u64 {
+    pub(crate) fn closed(&self) -> u64 {
         self.0.closed.load(Ordering::Relaxed)
     }
 
-    pub fn supply(&self) -> Supply {
+    pub(crate) fn supply(&self) -> Supply {
         match self.size() {
             size if size < self.0.size_max / 2 => Supply::Plenty,
             size if size < self.0.size_max => Supply::Scarce,
@@ -81,13 +81,13 @@ impl UnreadReplies {
     }
 
     /// One connection's part.
-    pub fn part(&self) -> HeldMemory {
+    pub(crate) fn part(&self) -> HeldMemory {
         self.0.total.part()
     }
 
     /// Logs a connection that was closed because its client did not read, at most once per
     /// interval.
-    pub fn log_closed(&self, info: &ConnectionInfo, close: &Close) {
+    pub(crate) fn log_closed(&self, info: &ConnectionInfo, close: &Close) {
         self.0.closed.fetch_add(1, Ordering::Relaxed);
         let (peer, listener) = (info.peer, &info.listener);
         match self.0.closings.count() {

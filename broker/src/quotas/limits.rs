@@ -27,7 +27,7 @@ use super::QuotaClient;
 /// The clients that share a quota and are measured together: those of a user, those with a client
 /// ID, or those with both.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct QuotaScope {
+pub(crate) struct QuotaScope {
     /// `None` if the quota applies to all users together.
     pub user: Option<Box<str>>,
     /// `None` if the quota applies to all client IDs together.
@@ -84,7 +84,7 @@ struct UserQuotas {
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct ClientLimits {
+pub(crate) struct ClientLimits {
     users: HashMap<String, UserQuotas>,
     default_user: UserQuotas,
     clients: QuotasByName,
@@ -96,7 +96,7 @@ pub struct ClientLimits {
 
 impl ClientLimits {
     /// Collects the quotas from these configs. Ignores values that are not valid quotas.
-    pub fn new<'a>(configs: impl IntoIterator<Item = (QuotaEntity, &'a Overrides)>) -> Self {
+    pub(crate) fn new<'a>(configs: impl IntoIterator<Item = (QuotaEntity, &'a Overrides)>) -> Self {
         let mut all = Self::default();
         for (entity, overrides) in configs {
             let limits = EntityQuotas::of(overrides);
@@ -127,12 +127,12 @@ impl ClientLimits {
         }
     }
 
-    pub fn is_used(&self, key: QuotaKey) -> bool {
+    pub(crate) fn is_used(&self, key: QuotaKey) -> bool {
         self.is_used.get(key as usize).copied().unwrap_or(false)
     }
 
     /// The quota of a client per second, and the clients that share it.
-    pub fn find(&self, key: QuotaKey, client: QuotaClient<'_>) -> Option<(QuotaScope, f64)> {
+    pub(crate) fn find(&self, key: QuotaKey, client: QuotaClient<'_>) -> Option<(QuotaScope, f64)> {
         if !self.is_used(key) {
             return None;
         }
@@ -150,7 +150,7 @@ impl ClientLimits {
     }
 
     /// The quota of an address, in new connections per second.
-    pub fn connections_of(&self, ip: IpAddr) -> Option<f64> {
+    pub(crate) fn connections_of(&self, ip: IpAddr) -> Option<f64> {
         let key = QuotaKey::ConnectionCreationRate;
         let own = self.ips.get(&ip.to_canonical()).and_then(|limits| limits.get(key));
         own.or_else(|| self.default_ip.get(key))

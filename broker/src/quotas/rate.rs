@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 /// The sampling windows over which usage is averaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Windows {
+pub(crate) struct Windows {
     /// The number of windows, including the current one.
     pub count: u32,
     pub size_ms: u64,
@@ -22,7 +22,7 @@ impl Windows {
 
     /// The usage that fits into all windows but the current one, which may just have begun. More
     /// than that at once always exceeds the quota.
-    pub fn capacity(self, per_second: f64) -> f64 {
+    pub(crate) fn capacity(self, per_second: f64) -> f64 {
         per_second * f64::from(self.count.saturating_sub(1)) * (self.size_ms as f64 / 1000.0)
     }
 }
@@ -35,14 +35,14 @@ struct Window {
 
 /// Usage in windows, each of which begins with the first usage in it.
 #[derive(Clone, Debug, Default)]
-pub struct SampledRate {
+pub(crate) struct SampledRate {
     /// Oldest first.
     windows: VecDeque<Window>,
 }
 
 impl SampledRate {
     /// Records usage. A negative value reverts earlier usage.
-    pub fn record(&mut self, windows: Windows, value: f64, now_ms: u64) {
+    pub(crate) fn record(&mut self, windows: Windows, value: f64, now_ms: u64) {
         self.forget(windows, now_ms);
         match self.windows.back_mut() {
             Some(last) if now_ms.saturating_sub(last.began_ms) < windows.size_ms => {
@@ -58,7 +58,7 @@ impl SampledRate {
     /// The milliseconds until the rate falls to `per_second` if nothing more is used; 0 if it is
     /// not above that now. If O is the rate over the time W, this is the X for which O × W / (W +
     /// X) is the quota.
-    pub fn throttle_ms(&mut self, windows: Windows, per_second: f64, now_ms: u64) -> u64 {
+    pub(crate) fn throttle_ms(&mut self, windows: Windows, per_second: f64, now_ms: u64) -> u64 {
         self.forget(windows, now_ms);
         let elapsed_ms = self.elapsed_ms(windows, now_ms);
         if elapsed_ms == 0 {
@@ -74,7 +74,7 @@ impl SampledRate {
     }
 
     /// Whether nothing was used in any of the windows.
-    pub fn is_at_rest(&mut self, windows: Windows, now_ms: u64) -> bool {
+    pub(crate) fn is_at_rest(&mut self, windows: Windows, now_ms: u64) -> bool {
         self.forget(windows, now_ms);
         self.windows.iter().all(|window| window.sum <= 0.0)
     }
@@ -101,7 +101,7 @@ impl SampledRate {
 /// (KIP-599). A request may take more tokens than there are; then the next ones wait until the debt
 /// is paid.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct TokenBucket {
+pub(crate) struct TokenBucket {
     tokens: f64,
     /// `None` if the bucket was never used: then it is full.
     filled_at_ms: Option<u64>,
@@ -122,13 +122,13 @@ impl TokenBucket {
     }
 
     /// Takes tokens, even if that leaves a debt.
-    pub fn take(&mut self, windows: Windows, per_second: f64, count: f64, now_ms: u64) {
+    pub(crate) fn take(&mut self, windows: Windows, per_second: f64, count: f64, now_ms: u64) {
         let burst = self.fill(windows, per_second, now_ms);
         self.tokens = (self.tokens - count).min(burst);
     }
 
     /// The milliseconds until the debt is paid; 0 if there is none.
-    pub fn throttle_ms(&mut self, windows: Windows, per_second: f64, now_ms: u64) -> u64 {
+    pub(crate) fn throttle_ms(&mut self, windows: Windows, per_second: f64, now_ms: u64) -> u64 {
         self.fill(windows, per_second, now_ms);
         if self.tokens >= 0.0 { 0 } else { whole(-self.tokens / per_second * 1000.0) }
     }

@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use std::hash::Hash;
 
 #[derive(Debug)]
-pub struct Sensors<K, T> {
+pub(crate) struct Sensors<K, T> {
     young: HashMap<K, T>,
     old: HashMap<K, T>,
     young_since_ms: u64,
@@ -19,13 +19,13 @@ pub struct Sensors<K, T> {
 
 impl<K: Eq + Hash, T: Default> Sensors<K, T> {
     /// Holds up to `places_max` entries, and each for at least `idle_ms` unless capacity runs out.
-    pub fn new(places_max: usize, idle_ms: u64) -> Self {
+    pub(crate) fn new(places_max: usize, idle_ms: u64) -> Self {
         let (young, old) = (HashMap::new(), HashMap::new());
         Self { young, old, young_since_ms: 0, places_max, idle_ms }
     }
 
     /// Returns an entry, creating it if necessary.
-    pub fn get(&mut self, key: K, now_ms: u64) -> &mut T {
+    pub(crate) fn get(&mut self, key: K, now_ms: u64) -> &mut T {
         let is_old = now_ms.saturating_sub(self.young_since_ms) >= self.idle_ms;
         let is_full = self.young.len() >= self.places_max / 2 && !self.young.contains_key(&key);
         if is_old || is_full {
@@ -37,12 +37,9 @@ impl<K: Eq + Hash, T: Default> Sensors<K, T> {
         entry.or_insert_with(|| remembered.unwrap_or_default())
     }
 
-    pub fn len(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn len(&self) -> usize {
         self.young.len() + self.old.len()
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
     }
 }
 

@@ -45,7 +45,7 @@ struct Followed {
 }
 
 #[derive(Default)]
-pub struct Assignments {
+pub(crate) struct Assignments {
     followed: BTreeMap<Key, Followed>,
     /// Partitions that may have changes to report.
     changed: BTreeSet<Key>,
@@ -62,18 +62,23 @@ pub struct Assignments {
 
 /// The partitions of one fetch request.
 #[derive(Debug, Default, PartialEq)]
-pub struct Wanted {
+pub(crate) struct Wanted {
     pub topics: Vec<FetchTopic>,
     pub forgotten: Vec<ForgottenTopic>,
 }
 
 impl Assignments {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.followed.is_empty()
     }
 
     /// Starts to follow a partition in this leader epoch. Returns whether anything changed.
-    pub fn follow(&mut self, key: Key, partition: &Arc<Partition>, leader_epoch: i32) -> bool {
+    pub(crate) fn follow(
+        &mut self,
+        key: Key,
+        partition: &Arc<Partition>,
+        leader_epoch: i32,
+    ) -> bool {
         let known = self.followed.get(&key);
         let is_known = known.is_some_and(|known| {
             known.leader_epoch == leader_epoch && Arc::ptr_eq(&known.partition, partition)
@@ -102,7 +107,7 @@ impl Assignments {
     /// Stops following a partition. `elected` is the latest election that this broker knows. If it
     /// is newer than the followed epoch, the next request reports it, so that the old leader stops
     /// serving. Returns whether the partition was followed.
-    pub fn leave(&mut self, key: Key, elected: Successor) -> bool {
+    pub(crate) fn leave(&mut self, key: Key, elected: Successor) -> bool {
         self.end_pause(key);
         self.throttled.remove(&key);
         self.changed.remove(&key);
@@ -118,19 +123,19 @@ impl Assignments {
 
     /// Returns the partition and its leader epoch for the answer to a request; `None` if the answer
     /// belongs to an earlier leader epoch.
-    pub fn answered(&self, key: Key, request_number: u64) -> Option<(Arc<Partition>, i32)> {
+    pub(crate) fn answered(&self, key: Key, request_number: u64) -> Option<(Arc<Partition>, i32)> {
         let found = self.followed.get(&key)?;
         let is_valid = request_number >= found.first_request;
         is_valid.then(|| (Arc::clone(&found.partition), found.leader_epoch))
     }
 
     /// Whether the leader's session contains any partitions.
-    pub fn asks_for_something(&self) -> bool {
+    pub(crate) fn asks_for_something(&self) -> bool {
         self.sent_count > 0
     }
 
     /// Marks a partition as possibly changed.
-    pub fn touch(&mut self, key: Key) {
+    pub(crate) fn touch(&mut self, key: Key) {
         if self.followed.get(&key).is_some_and(|followed| followed.retry_at.is_none()) {
             self.changed.insert(key);
         }
@@ -176,7 +181,7 @@ impl Assignments {
 
     /// Starts a new session, in which the leader knows no partitions. The next request names all
     /// that are not paused.
-    pub fn begin_session(&mut self) {
+    pub(crate) fn begin_session(&mut self) {
         self.forgotten.clear();
         let is_asked = |followed: &Followed| followed.retry_at.is_none();
         let asked = self.followed.iter().filter(|(_, followed)| is_asked(followed));
@@ -186,7 +191,7 @@ impl Assignments {
     }
 
     /// Called when the leader's answer for a partition was applied.
-    pub fn succeeded(&mut self, key: Key) {
+    pub(crate) fn succeeded(&mut self, key: Key) {
         self.end_pause(key);
         self.throttled.remove(&key);
         if let Some(followed) = self.followed.get_mut(&key) {
@@ -196,7 +201,7 @@ impl Assignments {
     }
 
     /// Pauses a partition whose answer could not be applied, with exponential backoff.
-    pub fn failed(&mut self, key: Key, pause_max: Duration, now: Instant) {
+    pub(crate) fn failed(&mut self, key: Key, pause_max: Duration, now: Instant) {
         let Some(followed) = self.followed.get_mut(&key) else { return };
         let factor = 1_u32 << followed.failures.min(16);
         followed.failures += 1;
@@ -205,7 +210,7 @@ impl Assignments {
     }
 
     /// Pauses a partition because of its throttle.
-    pub fn pause(&mut self, key: Key, pause: Duration, now: Instant) {
+    pub(crate) fn pause(&mut self, key: Key, pause: Duration, now: Instant) {
         if !pause.is_zero() && self.followed.contains_key(&key) {
             self.pause_until(key, now + pause);
             self.throttled.insert(key);
@@ -226,22 +231,22 @@ impl Assignments {
     }
 
     /// Whether a throttled partition is ready to be fetched.
-    pub fn has_throttled(&self, now: Instant) -> bool {
+    pub(crate) fn has_throttled(&self, now: Instant) -> bool {
         self.held(now).next().is_some()
     }
 
     /// Extends the pauses of throttled partitions, because others have used up the bandwidth.
-    pub fn extend_pauses(&mut self, until: Instant, now: Instant) {
+    pub(crate) fn extend_pauses(&mut self, until: Instant, now: Instant) {
         let held: Vec<Key> = self.held(now).collect();
         held.into_iter().for_each(|key| self.pause_until(key, until));
     }
 
-    pub fn next_retry(&self) -> Option<Instant> {
+    pub(crate) fn next_retry(&self) -> Option<Instant> {
         self.paused.first().map(|(at, _)| *at)
     }
 
     /// Whether there are changes to send to the leader now.
-    pub fn has_news(&mut self, now: Instant) -> bool {
+    pub(crate) fn has_news(&mut self, now: Instant) -> bool {
         self.end_pauses(now);
         if !self.forgotten.is_empty() {
             return true;
@@ -257,7 +262,7 @@ impl Assignments {
     }
 
     /// Returns the changes for the next request and records them as sent.
-    pub fn take_news(
+    pub(crate) fn take_news(
         &mut self,
         partition_max_bytes: i32,
         request_number: u64,

@@ -66,7 +66,7 @@ pub(super) async fn put(
 }
 
 #[derive(Clone)]
-pub struct DirectoryRecord {
+pub(crate) struct DirectoryRecord {
     pub client: Client,
     pub broker_id: BrokerId,
     pub logs: Arc<LogManager>,
@@ -75,14 +75,17 @@ pub struct DirectoryRecord {
 impl DirectoryRecord {
     /// Advances the generations of all directories: first in their files, then in the tree, so that
     /// a directory is never behind its record. Call it before the broker registers.
-    pub async fn advance(&self) -> Result<(), CoordinationClientError> {
+    pub(crate) async fn advance(&self) -> Result<(), CoordinationClientError> {
         self.write(LastEnds::new()).await
     }
 
     /// [`Self::advance`] for a broker that appends nothing any more. Also records where the logs
     /// end of which it is the last in-sync replica: if it loses them, another replica that has as
     /// much can take over.
-    pub async fn record_stop(&self, image: &MetadataImage) -> Result<(), CoordinationClientError> {
+    pub(crate) async fn record_stop(
+        &self,
+        image: &MetadataImage,
+    ) -> Result<(), CoordinationClientError> {
         let mut last_ends = LastEnds::new();
         let last_end = |name: &TopicPartition| {
             let topic = image.topic(&name.topic)?;
@@ -139,7 +142,7 @@ impl DirectoryRecord {
     }
 
     /// Advances the generations periodically until shutdown.
-    pub async fn run(self, shutdown: Shutdown) {
+    pub(crate) async fn run(self, shutdown: Shutdown) {
         loop {
             tokio::select! {
                 () = shutdown.stopped() => return,

@@ -31,26 +31,26 @@ fn data_of(fields: &[UnknownTaggedField], tag: u32) -> Option<&[u8]> {
     fields.iter().find(|field| field.tag == tag).map(|field| field.data.as_ref())
 }
 
-pub fn set_flushed_offset(partition: &mut FetchPartition, flushed_offset: i64) {
+pub(crate) fn set_flushed_offset(partition: &mut FetchPartition, flushed_offset: i64) {
     let data = Bytes::copy_from_slice(&flushed_offset.to_be_bytes());
     partition.unknown_tagged_fields = vec![UnknownTaggedField { tag: FLUSHED_OFFSET_TAG, data }];
 }
 
 /// The follower's flushed offset; -1 if it is missing, so that nothing counts as flushed.
-pub fn flushed_offset(partition: &FetchPartition) -> i64 {
+pub(crate) fn flushed_offset(partition: &FetchPartition) -> i64 {
     let data = data_of(&partition.unknown_tagged_fields, FLUSHED_OFFSET_TAG);
     data.and_then(|data| data.try_into().ok()).map_or(-1, i64::from_be_bytes)
 }
 
 /// Adds the field after those that a partition has.
-pub fn add_cleaned_offset(fields: &mut Vec<UnknownTaggedField>, cleaned_offset: i64) {
+pub(crate) fn add_cleaned_offset(fields: &mut Vec<UnknownTaggedField>, cleaned_offset: i64) {
     if cleaned_offset > 0 {
         let data = Bytes::copy_from_slice(&cleaned_offset.to_be_bytes());
         fields.push(UnknownTaggedField { tag: CLEANED_OFFSET_TAG, data });
     }
 }
 
-pub fn cleaned_offset(fields: &[UnknownTaggedField]) -> i64 {
+pub(crate) fn cleaned_offset(fields: &[UnknownTaggedField]) -> i64 {
     let data = data_of(fields, CLEANED_OFFSET_TAG);
     data.and_then(|data| data.try_into().ok()).map_or(0, i64::from_be_bytes)
 }
@@ -64,25 +64,25 @@ fn time_of(fields: &[UnknownTaggedField]) -> Option<u64> {
     data_of(fields, ANSWERED_AT_TAG)?.try_into().ok().map(u64::from_be_bytes)
 }
 
-pub fn set_answered_at(response: &mut FetchResponse, time_ms: u64) {
+pub(crate) fn set_answered_at(response: &mut FetchResponse, time_ms: u64) {
     response.unknown_tagged_fields = time_field(time_ms);
 }
 
-pub fn answered_at(response: &FetchResponse) -> Option<u64> {
+pub(crate) fn answered_at(response: &FetchResponse) -> Option<u64> {
     time_of(&response.unknown_tagged_fields)
 }
 
 /// Sets the time of the last response that the follower received on this connection.
-pub fn set_last_answer(request: &mut FetchRequest, time_ms: Option<u64>) {
+pub(crate) fn set_last_answer(request: &mut FetchRequest, time_ms: Option<u64>) {
     request.unknown_tagged_fields = time_ms.map(time_field).unwrap_or_default();
 }
 
-pub fn last_answer(request: &FetchRequest) -> Option<u64> {
+pub(crate) fn last_answer(request: &FetchRequest) -> Option<u64> {
     time_of(&request.unknown_tagged_fields)
 }
 
 /// Adds a partition to the forgotten ones, with the election because of which the follower left it.
-pub fn forget(topic: &mut ForgottenTopic, partition: i32, successor: Option<Successor>) {
+pub(crate) fn forget(topic: &mut ForgottenTopic, partition: i32, successor: Option<Successor>) {
     let leader_epoch = successor.map_or(-1, |successor| successor.leader_epoch);
     let leader = successor.and_then(|successor| successor.leader).map_or(-1, |leader| leader.0);
     let data = data_of(&topic.unknown_tagged_fields, SUCCESSORS_TAG).unwrap_or_default();
@@ -92,7 +92,7 @@ pub fn forget(topic: &mut ForgottenTopic, partition: i32, successor: Option<Succ
 }
 
 /// The forgotten partitions that the follower left because of a later leader epoch.
-pub fn successors(topic: &ForgottenTopic) -> impl Iterator<Item = (i32, Successor)> {
+pub(crate) fn successors(topic: &ForgottenTopic) -> impl Iterator<Item = (i32, Successor)> {
     let data = data_of(&topic.unknown_tagged_fields, SUCCESSORS_TAG).unwrap_or_default();
     let (pairs, _) = data.as_chunks::<8>();
     topic.partitions.iter().zip(pairs).filter_map(|(partition, pair)| {

@@ -22,13 +22,13 @@ use ottla_protocol::error_code::ErrorCode;
 use parking_lot::Mutex;
 
 /// The session ID of a fetch without a session.
-pub const NO_SESSION: i32 = 0;
+pub(crate) const NO_SESSION: i32 = 0;
 
 /// The epoch of a full fetch that opens a session.
-pub const INITIAL_EPOCH: i32 = 0;
+pub(crate) const INITIAL_EPOCH: i32 = 0;
 
 /// The epoch of a full fetch without a session; it closes the current one, if any.
-pub const FINAL_EPOCH: i32 = -1;
+pub(crate) const FINAL_EPOCH: i32 = -1;
 
 /// A topic in a Fetch request: by name before version 13, by ID since.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -37,7 +37,7 @@ pub enum TopicKey {
     Id(TopicId),
 }
 
-pub type PartitionKey = (TopicKey, i32);
+pub(crate) type PartitionKey = (TopicKey, i32);
 
 /// A partition as the client wants to fetch it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -225,7 +225,7 @@ impl FetchSessions {
     /// Ends a throttled fetch, whose response is empty. Returns the session ID for the response. A
     /// client that asked for a new session has to ask again (KIP-219). Returns an error for the
     /// whole response if a later fetch of the same session has arrived.
-    pub fn end_throttled(&self, context: &FetchContext) -> Result<i32, ErrorCode> {
+    pub(crate) fn end_throttled(&self, context: &FetchContext) -> Result<i32, ErrorCode> {
         let Some(session) = &context.session else { return Ok(NO_SESSION) };
         let (id, epoch) = {
             let session = session.lock();

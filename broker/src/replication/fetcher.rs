@@ -68,7 +68,7 @@ pub struct Fetching {
     pub broker_epoch: watch::Receiver<Option<i64>>,
 }
 
-pub struct Fetcher {
+pub(crate) struct Fetcher {
     leader: BrokerId,
     fetching: Arc<Fetching>,
     assignments: Mutex<Assignments>,
@@ -106,11 +106,11 @@ struct Session {
 }
 
 impl Fetcher {
-    pub fn new(leader: BrokerId, fetching: Arc<Fetching>) -> Arc<Self> {
+    pub(crate) fn new(leader: BrokerId, fetching: Arc<Fetching>) -> Arc<Self> {
         Arc::new(Self { leader, fetching, assignments: Mutex::default(), news: Notify::new() })
     }
 
-    pub fn follow(self: &Arc<Self>, partition: &Arc<Partition>, leader_epoch: i32) {
+    pub(crate) fn follow(self: &Arc<Self>, partition: &Arc<Partition>, leader_epoch: i32) {
         let key = key_of(partition);
         if !self.assignments.lock().follow(key, partition, leader_epoch) {
             return;
@@ -126,7 +126,7 @@ impl Fetcher {
         self.news.notify_one();
     }
 
-    pub fn leave(&self, partition: &Partition) {
+    pub(crate) fn leave(&self, partition: &Partition) {
         // Read before locking `assignments`, to avoid a deadlock: `elected` locks the partition's
         // role, and a flush may hold that lock while its callback waits for `assignments`.
         let elected = partition.elected();
@@ -136,7 +136,7 @@ impl Fetcher {
     }
 
     /// Fetches until shutdown.
-    pub async fn run(self: Arc<Self>, shutdown: Shutdown) {
+    pub(crate) async fn run(self: Arc<Self>, shutdown: Shutdown) {
         loop {
             tokio::select! {
                 () = shutdown.stopped() => return,

@@ -43,7 +43,7 @@ impl FetcherPool {
 
     /// Changes the number of fetchers for each leader. Returns whether it differs from before; if
     /// so, all partitions must be assigned again.
-    pub fn set_fetchers_per_leader(&self, fetchers: usize) -> bool {
+    pub(crate) fn set_fetchers_per_leader(&self, fetchers: usize) -> bool {
         let fetchers = fetchers.max(1);
         self.fetchers_per_leader.swap(fetchers, Ordering::AcqRel) != fetchers
     }

@@ -24,11 +24,11 @@ use super::divergence::LogEnd;
 use super::fetch_sessions::{FINAL_EPOCH, INITIAL_EPOCH};
 use super::partition::Partition;
 
-pub type Key = (TopicId, i32);
+pub(crate) type Key = (TopicId, i32);
 
 /// A partition's state in a follower's fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Position {
+pub(crate) struct Position {
     /// The follower's current leader epoch.
     pub current_leader_epoch: i32,
     pub fetch_offset: i64,
@@ -39,7 +39,7 @@ pub struct Position {
 }
 
 /// A partition in a follower's fetch; an error if it is not on this broker.
-pub type Listed = (Key, Position, Result<Arc<Partition>, ErrorCode>);
+pub(crate) type Listed = (Key, Position, Result<Arc<Partition>, ErrorCode>);
 
 /// What to notify followers of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +51,7 @@ pub(super) enum FollowerNews {
 }
 
 /// The fetch session of one follower connection.
-pub struct FollowerSession {
+pub(crate) struct FollowerSession {
     id: i32,
     follower: BrokerId,
     state: Mutex<State>,
@@ -90,23 +90,23 @@ impl State {
 }
 
 impl FollowerSession {
-    pub fn new(follower: BrokerId, id: i32) -> Arc<Self> {
+    pub(crate) fn new(follower: BrokerId, id: i32) -> Arc<Self> {
         let (state, changed) = Default::default();
         Arc::new(Self { id, follower, state, changed })
     }
 
-    pub fn follower(&self) -> BrokerId {
+    pub(crate) fn follower(&self) -> BrokerId {
         self.follower
     }
 
-    pub fn id(&self) -> i32 {
+    pub(crate) fn id(&self) -> i32 {
         self.id
     }
 
     /// Begins a fetch: applies its partitions to the session and returns the session's new epoch,
     /// for [`Self::is_overtaken`]. Returns INVALID_FETCH_SESSION_EPOCH if it is not the next fetch
     /// of this session.
-    pub fn begin(
+    pub(crate) fn begin(
         self: &Arc<Self>,
         epoch: i32,
         listed: Vec<Listed>,
@@ -148,7 +148,7 @@ impl FollowerSession {
 
     /// Records the send time of the last response that the follower received, which it echoes in
     /// its fetch.
-    pub fn had_answer_of(&self, answered_at_ms: u64) {
+    pub(crate) fn had_answer_of(&self, answered_at_ms: u64) {
         let mut state = self.state.lock();
         state.answered_at_ms = state.answered_at_ms.max(Some(answered_at_ms));
     }
@@ -156,7 +156,7 @@ impl FollowerSession {
     /// The last time at which the follower certainly followed a partition in this leader epoch;
     /// `None` if unknown. A leader whose coordinator session may have expired uses this as evidence
     /// that it still leads.
-    pub fn followed_at_ms(&self, key: Key, leader_epoch: i32) -> Option<u64> {
+    pub(crate) fn followed_at_ms(&self, key: Key, leader_epoch: i32) -> Option<u64> {
         let state = self.state.lock();
         let entry = state.entries.get(&key).filter(|entry| entry.partition.is_ok())?;
         let is_same = entry.position.current_leader_epoch == leader_epoch;
@@ -164,18 +164,18 @@ impl FollowerSession {
     }
 
     /// Whether a later fetch has arrived since the one with this epoch.
-    pub fn is_overtaken(&self, epoch: i32) -> bool {
+    pub(crate) fn is_overtaken(&self, epoch: i32) -> bool {
         self.state.lock().epoch != epoch
     }
 
     /// Marks a partition that may have something to send.
-    pub fn mark(&self, key: Key) {
+    pub(crate) fn mark(&self, key: Key) {
         self.state.lock().make_due(key);
         self.changed.notify_one();
     }
 
     /// Sends the follower an error for a partition, so that it reports its position again.
-    pub fn ask_again(&self, key: Key) {
+    pub(crate) fn ask_again(&self, key: Key) {
         let mut state = self.state.lock();
         if let Some(entry) = state.entries.get_mut(&key) {
             entry.partition = Err(ErrorCode::ReplicaNotAvailable);
@@ -186,7 +186,7 @@ impl FollowerSession {
     }
 
     /// Marks a partition whose high watermark advanced.
-    pub fn mark_committed(&self, key: Key) {
+    pub(crate) fn mark_committed(&self, key: Key) {
         let mut state = self.state.lock();
         if state.entries.contains_key(&key) {
             state.committed.insert(key);
@@ -194,7 +194,7 @@ impl FollowerSession {
     }
 
     /// Takes the next partition that may have something to send.
-    pub fn next_due(&self) -> Option<Listed> {
+    pub(crate) fn next_due(&self) -> Option<Listed> {
         let mut state = self.state.lock();
         loop {
             let key = state.due.pop_front()?;
@@ -209,7 +209,7 @@ impl FollowerSession {
     }
 
     /// Returns a partition that did not fit into the response. It will be the first one next time.
-    pub fn put_back(&self, key: Key) {
+    pub(crate) fn put_back(&self, key: Key) {
         let mut state = self.state.lock();
         if let Some(entry) = state.entries.get_mut(&key)
             && !std::mem::replace(&mut entry.is_due, true)
@@ -220,7 +220,7 @@ impl FollowerSession {
 
     /// Takes the partitions with a new high watermark for the follower. Skips those where the
     /// follower still has to truncate its log: it would consider its diverging records committed.
-    pub fn take_committed(&self) -> Vec<(Key, Arc<Partition>)> {
+    pub(crate) fn take_committed(&self) -> Vec<(Key, Arc<Partition>)> {
         let mut state = self.state.lock();
         let keys = std::mem::take(&mut state.committed);
         let partition = |key: &Key| {
@@ -232,7 +232,7 @@ impl FollowerSession {
     }
 
     /// Waits until there may be something to send, or another fetch has arrived.
-    pub async fn changed(&self) {
+    pub(crate) async fn changed(&self) {
         self.changed.notified().await;
     }
 }

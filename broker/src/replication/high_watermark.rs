@@ -10,13 +10,13 @@
 //! replicas are in sync (the strict rule of KIP-966).
 
 #[derive(Debug)]
-pub struct HighWatermark {
+pub(crate) struct HighWatermark {
     offset: i64,
 }
 
 /// What the high watermark is computed from.
 #[derive(Clone, Copy, Debug)]
-pub struct ReplicaEnds {
+pub(crate) struct ReplicaEnds {
     /// The leader's own flushed or written end, depending on the partition's durability.
     pub leader_end_offset: i64,
     /// The smallest end of the other in-sync replicas and of those that a pending ISR change would
@@ -29,17 +29,17 @@ pub struct ReplicaEnds {
 }
 
 impl HighWatermark {
-    pub fn new(offset: i64) -> Self {
+    pub(crate) fn new(offset: i64) -> Self {
         Self { offset }
     }
 
     /// The first offset that is not committed.
-    pub fn offset(&self) -> i64 {
+    pub(crate) fn offset(&self) -> i64 {
         self.offset
     }
 
     /// Advances as far as the replicas' ends allow. Returns the new offset if it changed.
-    pub fn advance(&mut self, ends: ReplicaEnds) -> Option<i64> {
+    pub(crate) fn advance(&mut self, ends: ReplicaEnds) -> Option<i64> {
         if ends.in_sync_count < ends.min_insync {
             return None;
         }

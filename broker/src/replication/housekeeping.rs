@@ -18,7 +18,7 @@ use super::replica_manager::ReplicaManager;
 
 const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(1);
 
-pub fn start(
+pub(crate) fn start(
     replicas: &Arc<ReplicaManager>,
     config: &LogsConfig,
     client: &Client,

@@ -42,7 +42,7 @@ const ROUND_MAX: Duration = Duration::from_secs(5);
 const READ_BACK_PAUSE: Duration = Duration::from_millis(100);
 
 /// The task that maintains the ISRs of the partitions that this broker leads.
-pub struct IsrKeeper {
+pub(crate) struct IsrKeeper {
     pub client: Client,
     pub broker_id: BrokerId,
     pub broker_epoch: watch::Receiver<Option<i64>>,
@@ -60,7 +60,7 @@ struct IsrChange {
 }
 
 impl IsrKeeper {
-    pub async fn run(self, shutdown: Shutdown) {
+    pub(crate) async fn run(self, shutdown: Shutdown) {
         let lag_time = Duration::from_millis(self.lag_time_max_ms);
         let interval = (lag_time / ROUNDS_PER_LAG_TIME).clamp(ROUND_MIN, ROUND_MAX);
         let mut rounds = tokio::time::interval(interval);

@@ -12,13 +12,13 @@ use super::partition::Partition;
 
 /// Partitions with a replica that has caught up and may join the ISR.
 #[derive(Default)]
-pub struct Candidates {
+pub(crate) struct Candidates {
     partitions: Mutex<BTreeMap<TopicPartition, Arc<Partition>>>,
     pub(super) added: Notify,
 }
 
 impl Candidates {
-    pub fn add(&self, partition: &Arc<Partition>) {
+    pub(crate) fn add(&self, partition: &Arc<Partition>) {
         let name = partition.topic_partition().clone();
         self.partitions.lock().insert(name, Arc::clone(partition));
         self.added.notify_one();

@@ -240,14 +240,14 @@ impl Leadership {
     }
 
     /// The in-sync followers, each with its log end offset.
-    pub fn in_sync_followers(&self) -> Vec<(BrokerId, i64)> {
+    pub(crate) fn in_sync_followers(&self) -> Vec<(BrokerId, i64)> {
         let known = self.record.isr.iter().filter_map(|id| Some((*id, self.followers.get(id)?)));
         known.map(|(id, follower)| (id, follower.ends.log_end_offset)).collect()
     }
 
     /// The lowest log start offset of the followers that are in sync or about to join; -1 if one of
     /// them has not fetched yet, `None` if there are no such followers.
-    pub fn lowest_follower_start(&self) -> Option<i64> {
+    pub(crate) fn lowest_follower_start(&self) -> Option<i64> {
         let joining = match &self.change {
             Change::UnderWay(proposal) => proposal.state.isr.as_slice(),
             Change::None | Change::Overtaken => &[],
@@ -323,14 +323,14 @@ impl Leadership {
     }
 
     /// Records how far a follower's log is compacted. Returns whether that has changed.
-    pub fn note_cleaned(&mut self, broker_id: BrokerId, cleaned_offset: i64) -> bool {
+    pub(crate) fn note_cleaned(&mut self, broker_id: BrokerId, cleaned_offset: i64) -> bool {
         self.followers.get_mut(&broker_id).is_some_and(|follower| {
             std::mem::replace(&mut follower.cleaned_offset, cleaned_offset) != cleaned_offset
         })
     }
 
     /// How far all other replicas are compacted, in sync or not; 0 until each has reported it.
-    pub fn cleaned_elsewhere(&self) -> i64 {
+    pub(crate) fn cleaned_elsewhere(&self) -> i64 {
         let others = self.replicas.iter().filter(|id| **id != self.broker_id);
         let cleaned = |id| self.followers.get(id).map_or(0, |follower| follower.cleaned_offset);
         others.map(cleaned).min().unwrap_or(i64::MAX)
@@ -381,7 +381,7 @@ impl Leadership {
     }
 
     /// Whether a replica that has just fetched is ready to join the ISR.
-    pub fn should_join(&self, broker_id: BrokerId, durability: Durability) -> bool {
+    pub(crate) fn should_join(&self, broker_id: BrokerId, durability: Durability) -> bool {
         let Some(follower) = self.followers.get(&broker_id) else { return false };
         let end = follower.ends.of(durability);
         matches!(self.change, Change::None)

@@ -5,7 +5,8 @@
 //!   log that has come back ([`corrections`]);
 //! - reports the logs of partitions without a leader, so that the most complete one is elected, and
 //!   the topics that the tree has lost;
-//! - tells the operator what is wrong with the metadata, and what elections wait for ([`warnings`]).
+//! - tells the operator what is wrong with the metadata, and what elections wait for
+//!   ([`warnings`]).
 
 mod corrections;
 mod warnings;
@@ -39,7 +40,7 @@ const WRITES_IN_FLIGHT_MAX: usize = 64;
 /// The pause after a failed round, and the longest wait for an image that shows our own writes.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-pub struct AuditInputs {
+pub(crate) struct AuditInputs {
     pub client: Client,
     pub broker_id: BrokerId,
     pub broker_epoch: watch::Receiver<Option<i64>>,
@@ -48,7 +49,7 @@ pub struct AuditInputs {
     pub problems: Problems,
 }
 
-pub struct LogAudit {
+pub(crate) struct LogAudit {
     inputs: AuditInputs,
     /// The replicas that have not been in sync under a leader since the start, or since they were
     /// found to be newer than the tree.
@@ -68,12 +69,12 @@ pub(super) fn position_of(log: &Log) -> LogPosition {
 }
 
 impl LogAudit {
-    pub fn new(inputs: AuditInputs, at_start: BTreeMap<TopicPartition, LogAtStart>) -> Self {
+    pub(crate) fn new(inputs: AuditInputs, at_start: BTreeMap<TopicPartition, LogAtStart>) -> Self {
         Self { inputs, unconfirmed: at_start, leaderless: BTreeSet::new(), seen: Arc::default() }
     }
 
     /// Runs until shutdown.
-    pub async fn run(mut self, shutdown: Shutdown) {
+    pub(crate) async fn run(mut self, shutdown: Shutdown) {
         let mut images = self.inputs.image.changed();
         let mut broker_epochs = self.inputs.broker_epoch.clone();
         let rounds = async {
@@ -96,7 +97,7 @@ impl LogAudit {
     }
 
     /// Handles the newest image. The first round must complete before the broker registers.
-    pub async fn round(&mut self) -> Result<(), CoordinationClientError> {
+    pub(crate) async fn round(&mut self) -> Result<(), CoordinationClientError> {
         let (image, seen) = (self.inputs.image.load(), self.seen.clone());
         let mut due = Vec::new();
         for change in image.topic_changes(&seen) {

@@ -14,7 +14,7 @@ use tracing::{error, warn};
 use super::partition::{MoveStep, Partition};
 
 /// The maximum copy rate in bytes per second (`replica.alter.log.dirs.io.max.bytes.per.second`).
-pub type RateSource = Arc<dyn Fn() -> u64 + Send + Sync>;
+pub(crate) type RateSource = Arc<dyn Fn() -> u64 + Send + Sync>;
 
 /// The longest wait before the rate is read again.
 const WAIT_MAX: Duration = Duration::from_secs(1);
@@ -40,7 +40,7 @@ struct State {
     is_stopping: bool,
 }
 
-pub struct LogDirMoves {
+pub(crate) struct LogDirMoves {
     logs: Arc<LogManager>,
     rate: RateSource,
     clock: Clock,
@@ -49,14 +49,14 @@ pub struct LogDirMoves {
 }
 
 impl LogDirMoves {
-    pub fn new(logs: Arc<LogManager>, rate: RateSource) -> Arc<Self> {
+    pub(crate) fn new(logs: Arc<LogManager>, rate: RateSource) -> Arc<Self> {
         let clock = Clock::system();
         Arc::new(Self { logs, rate, clock, state: Mutex::default(), changed: Condvar::new() })
     }
 
     /// Queues a replica after [`LogManager::begin_move`], or one whose move was interrupted by a
     /// restart.
-    pub fn add(self: &Arc<Self>, partition: &Arc<Partition>) {
+    pub(crate) fn add(self: &Arc<Self>, partition: &Arc<Partition>) {
         let mut state = self.state.lock();
         let is_known = |known: &Weak<Partition>| known.as_ptr() == Arc::as_ptr(partition);
         if state.is_stopping || state.queue.iter().any(is_known) {
@@ -75,7 +75,7 @@ impl LogDirMoves {
     }
 
     /// Stops the thread. Unfinished moves resume at the next start.
-    pub fn stop(&self) {
+    pub(crate) fn stop(&self) {
         let mut state = self.state.lock();
         state.is_stopping = true;
         self.changed.notify_all();

@@ -10,13 +10,13 @@ use crate::error::append_error_code;
 use crate::replication::divergence::DivergingEpoch;
 
 /// ListOffsets timestamp for the end offset: the high watermark or last stable offset.
-pub const LATEST: i64 = -1;
+pub(crate) const LATEST: i64 = -1;
 /// ListOffsets timestamp for the log start offset.
-pub const EARLIEST: i64 = -2;
+pub(crate) const EARLIEST: i64 = -2;
 /// ListOffsets timestamp for the record with the largest timestamp (KIP-734).
-pub const MAX_TIMESTAMP: i64 = -3;
+pub(crate) const MAX_TIMESTAMP: i64 = -3;
 /// ListOffsets timestamp for the first offset on the broker's own disk (KIP-405).
-pub const EARLIEST_LOCAL: i64 = -4;
+pub(crate) const EARLIEST_LOCAL: i64 = -4;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Isolation {
@@ -29,7 +29,7 @@ pub enum Isolation {
 
 impl Isolation {
     /// Reads the wire's `isolation_level`; unknown levels mean read_uncommitted, as in Kafka.
-    pub fn from_wire(level: i8) -> Self {
+    pub(crate) fn from_wire(level: i8) -> Self {
         if level == 1 { Self::ReadCommitted } else { Self::ReadUncommitted }
     }
 }
@@ -79,7 +79,7 @@ impl AppendRefused {
         Self { code, message: None, record_errors: Vec::new(), log_start_offset }
     }
 
-    pub fn from_storage(error: AppendError, log_start_offset: i64) -> Self {
+    pub(crate) fn from_storage(error: AppendError, log_start_offset: i64) -> Self {
         let code = append_error_code(&error);
         let message = Some(error.to_string());
         let record_errors = match error {

@@ -13,9 +13,9 @@
 
 mod compaction;
 mod deleting;
-pub mod following;
+pub(crate) mod following;
 mod leadership_status;
-pub mod leading;
+pub(crate) mod leading;
 mod moving;
 mod reading;
 mod transactions;
@@ -47,14 +47,14 @@ pub use ottla_common::verification::{Verification, VerificationGuard};
 pub use ottla_storage::log::producers::verification::FirstWrite;
 
 /// The `acks` value of a produce that waits for all in-sync replicas.
-pub const ACKS_ALL: i16 = -1;
+pub(crate) const ACKS_ALL: i16 = -1;
 
 /// Whether the session in which this broker registered with the given broker epoch is certainly
 /// alive. If so, no other leader can have been elected without this broker's knowledge.
 pub type Lease = Arc<dyn Fn(i64) -> bool + Send + Sync>;
 
 /// Called when more of a follower's log is on disk, so that the fetcher reports it to the leader.
-pub type FlushSignal = Arc<dyn Fn() + Send + Sync>;
+pub(crate) type FlushSignal = Arc<dyn Fn() + Send + Sync>;
 
 /// State shared by all partitions of a broker.
 pub struct Shared {
@@ -187,12 +187,12 @@ impl Partition {
 
     /// The zxid at which the topic's node was created. Writes to the partition's state check it, so
     /// that they cannot affect a later topic of the same name.
-    pub fn topic_czxid(&self) -> Zxid {
+    pub(crate) fn topic_czxid(&self) -> Zxid {
         Zxid(self.topic_czxid.load(Ordering::Relaxed))
     }
 
     /// Called when the topic's node was created again, in a tree that had lost it.
-    pub fn set_topic_czxid(&self, czxid: Zxid) {
+    pub(crate) fn set_topic_czxid(&self, czxid: Zxid) {
         self.topic_czxid.store(czxid.0, Ordering::Relaxed);
     }
 
@@ -237,7 +237,7 @@ impl Partition {
     }
 
     /// Whether this replica's fetches are throttled while it is not in sync.
-    pub fn is_throttled_as_follower(&self) -> bool {
+    pub(crate) fn is_throttled_as_follower(&self) -> bool {
         self.throttled.1.load(Ordering::Relaxed)
     }
 
@@ -339,7 +339,7 @@ impl Partition {
     }
 
     /// Takes the partition out of service and fails all waiting requests.
-    pub fn retire(&self) {
+    pub(crate) fn retire(&self) {
         let mut role = self.role.write();
         *role = Role::Follower { leader_epoch: role.leader_epoch(), leader: None };
         drop(role);
@@ -348,12 +348,12 @@ impl Partition {
     }
 
     /// Fails all waiting requests, because the partition's disk has failed.
-    pub fn disk_failed(&self) {
+    pub(crate) fn disk_failed(&self) {
         self.waiters.fail(ErrorCode::KafkaStorageError);
     }
 
     /// Checks the leader epoch that a client sent (KIP-320); -1 skips the check.
-    pub fn check_leader_epoch(&self, current_leader_epoch: i32) -> Result<(), ErrorCode> {
+    pub(crate) fn check_leader_epoch(&self, current_leader_epoch: i32) -> Result<(), ErrorCode> {
         check_epoch(self.leader_epoch(), current_leader_epoch)
     }
 

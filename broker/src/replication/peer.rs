@@ -42,7 +42,7 @@ pub struct Dialler {
 
 impl Dialler {
     /// A copy whose client ID tells other brokers what its connections are for.
-    pub fn for_purpose(&self, purpose: &str) -> Self {
+    pub(crate) fn for_purpose(&self, purpose: &str) -> Self {
         let mut dialler = self.clone();
         dialler.options.client_id = format!("broker-{}-{purpose}", self.broker_id);
         dialler

@@ -42,7 +42,7 @@ fn set_zxid(request: &mut DescribeClusterRequest, zxid: Zxid) {
 }
 
 /// The zxid that the image must reach before the request is answered.
-pub fn zxid(request: &DescribeClusterRequest) -> Option<Zxid> {
+pub(crate) fn zxid(request: &DescribeClusterRequest) -> Option<Zxid> {
     let field = request.unknown_tagged_fields.iter().find(|field| field.tag == ZXID_TAG)?;
     field.data.as_ref().try_into().ok().map(|bytes| Zxid(i64::from_be_bytes(bytes)))
 }
@@ -64,7 +64,7 @@ impl PeerImages {
 
     /// Waits until all other live brokers know what this image contains. Skips brokers that cannot
     /// be reached.
-    pub async fn catch_up_with(&self, image: &MetadataImage) {
+    pub(crate) async fn catch_up_with(&self, image: &MetadataImage) {
         let peers = image.brokers.keys().filter(|peer| **peer != self.dialler.broker_id);
         join_all(peers.map(|peer| self.wait_for(*peer, image))).await;
     }

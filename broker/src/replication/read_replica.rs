@@ -4,12 +4,12 @@ use ottla_common::types::BrokerId;
 use ottla_metadata::image::MetadataImage;
 
 /// An in-sync follower and its log end offset.
-pub type Candidate = (BrokerId, i64);
+pub(crate) type Candidate = (BrokerId, i64);
 
 /// The follower that a consumer in `rack` should read from: the one in that rack with the highest
 /// log end offset, if it has `offset`. `None` if the leader is in the same rack, or no follower
 /// qualifies.
-pub fn preferred(
+pub(crate) fn preferred(
     image: &MetadataImage,
     leader: BrokerId,
     in_sync: &[Candidate],

@@ -39,7 +39,7 @@ use super::settings::{PartitionSettings, log_config};
 use super::throttle::{self, Throttles};
 
 /// Computes a topic's effective configs from its overrides in an image.
-pub type TopicConfigSource = Arc<dyn Fn(&MetadataImage, &str) -> TopicConfig + Send + Sync>;
+pub(crate) type TopicConfigSource = Arc<dyn Fn(&MetadataImage, &str) -> TopicConfig + Send + Sync>;
 
 /// The partitions of one topic, indexed by partition number; `None` for those without a replica on
 /// this broker.
@@ -234,7 +234,7 @@ impl ReplicaManager {
     /// [`ErrorCode::KafkaStorageError`] if one of the two is offline,
     /// [`ErrorCode::ReplicaNotAvailable`] if the replica is not on this broker,
     /// [`ErrorCode::UnknownTopicOrPartition`] if the partition does not exist.
-    pub fn move_to_dir(&self, name: &TopicPartition, path: &Path) -> Result<(), ErrorCode> {
+    pub(crate) fn move_to_dir(&self, name: &TopicPartition, path: &Path) -> Result<(), ErrorCode> {
         if !can_be_moved(name) {
             return Err(ErrorCode::InvalidTopicException);
         }
@@ -265,7 +265,7 @@ impl ReplicaManager {
     }
 
     /// Stops the moves between log directories; they resume at the next start.
-    pub fn stop_moves(&self) {
+    pub(crate) fn stop_moves(&self) {
         self.moves.stop();
     }
 
@@ -283,7 +283,7 @@ impl ReplicaManager {
     }
 
     /// Partitions with a replica that should join the ISR.
-    pub fn candidates(&self) -> &Candidates {
+    pub(crate) fn candidates(&self) -> &Candidates {
         &self.candidates
     }
 
@@ -293,7 +293,7 @@ impl ReplicaManager {
     }
 
     /// Waits until no log directory is online. Supports a single waiting task.
-    pub async fn every_dir_failed(&self) {
+    pub(crate) async fn every_dir_failed(&self) {
         while self.logs.has_online_dir() {
             self.dir_failed.notified().await;
         }
@@ -304,7 +304,7 @@ impl ReplicaManager {
     }
 
     /// Changes `num.replica.fetchers`, and reassigns all partitions if the number differs.
-    pub fn set_fetchers_per_leader(&self, count: usize) {
+    pub(crate) fn set_fetchers_per_leader(&self, count: usize) {
         let Some(fetchers) = &self.fetchers else { return };
         if !fetchers.set_fetchers_per_leader(count) {
             return;
@@ -685,7 +685,11 @@ impl ReplicaManager {
     }
 
     /// The tombstones that name this broker and changed since an earlier image.
-    pub fn new_deletions(&self, image: &MetadataImage, earlier: &MetadataImage) -> Vec<TopicId> {
+    pub(crate) fn new_deletions(
+        &self,
+        image: &MetadataImage,
+        earlier: &MetadataImage,
+    ) -> Vec<TopicId> {
         let names_this_broker = |id: &TopicId| {
             let tombstone = image.deleted_topics.get(id);
             tombstone.is_some_and(|found| found.value.pending.contains(&self.broker_id))

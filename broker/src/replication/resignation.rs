@@ -39,7 +39,7 @@ use super::ownership::{Ownership, ownership};
 const WRITES_UNDER_WAY_MAX: usize = 64;
 
 /// The logs that existed when the directories were opened, before any new one was created.
-pub struct KeptLogs {
+pub(crate) struct KeptLogs {
     /// The generations of all directories found, including those whose disk fails.
     directories: BTreeMap<Uuid, i64>,
     logs: BTreeMap<TopicPartition, KeptLog>,
@@ -65,7 +65,7 @@ struct KeptLog {
 
 /// A replica as the start found it.
 #[derive(Clone, Copy, Debug)]
-pub struct LogAtStart {
+pub(crate) struct LogAtStart {
     pub(super) topic_id: TopicId,
     pub(super) history: LogHistory,
     /// The latest one in the log.
@@ -94,7 +94,7 @@ enum Found {
 }
 
 impl KeptLogs {
-    pub fn of(logs: &LogManager) -> Self {
+    pub(crate) fn of(logs: &LogManager) -> Self {
         let opened = logs.logs();
         let (online, offline): (Vec<_>, Vec<_>) =
             opened.iter().partition(|log| log.dir().offline_reason().is_none());
@@ -244,7 +244,7 @@ impl Resignation {
     /// Call it at startup, before this broker registers and after any earlier process's
     /// registration has ended: a leader that remembers the earlier process's position would add
     /// this broker to the ISR again. Returns what is known of each replica.
-    pub async fn leave_lost(
+    pub(crate) async fn leave_lost(
         &self,
         kept: &KeptLogs,
         image: &MetadataImage,

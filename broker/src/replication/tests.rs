@@ -49,7 +49,7 @@ fn settings(durability: Durability) -> PartitionSettings {
 }
 
 /// Broker 1 leads, and another replica is in sync.
-pub fn led_for_two() -> PartitionImage {
+pub(crate) fn led_for_two() -> PartitionImage {
     let both = vec![BROKER, BrokerId(2)];
     PartitionImage { replicas: both.clone(), isr: both, ..led_here() }
 }
@@ -349,12 +349,12 @@ fn a_later_session_proves_nothing_of_a_leadership_of_an_earlier_life() {
 }
 
 /// A partition in the follower role, with an empty log.
-pub fn followed(folder: &tempfile::TempDir) -> Arc<Partition> {
+pub(crate) fn followed(folder: &tempfile::TempDir) -> Arc<Partition> {
     leased(folder, Arc::new(|_| true))
 }
 
 /// As [`followed`], with this lease.
-pub fn leased(folder: &tempfile::TempDir, lease: Lease) -> Arc<Partition> {
+pub(crate) fn leased(folder: &tempfile::TempDir, lease: Lease) -> Arc<Partition> {
     let logs = logs_in(folder);
     let topic_partition = TopicPartition::new("t", 0);
     let topic_id = TopicId::random().unwrap();

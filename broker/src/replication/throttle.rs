@@ -17,10 +17,10 @@ use parking_lot::Mutex;
 use super::log_dir_moves::RateSource;
 
 /// The topic config that lists the replicas to throttle on their leaders.
-pub const LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
+pub(crate) const LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
 
 /// The topic config that lists the replicas to throttle on the followers.
-pub const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
+pub(crate) const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
 
 /// The longest wait before the rate is read again.
 const WAIT_MAX: Duration = Duration::from_secs(1);
@@ -50,7 +50,7 @@ impl Throttle {
     }
 
     /// Whether earlier bytes are not paid for yet, so that nothing should be sent now.
-    pub fn is_exceeded(&self) -> bool {
+    pub(crate) fn is_exceeded(&self) -> bool {
         self.count(0) > Duration::ZERO
     }
 }
@@ -74,7 +74,7 @@ impl Throttles {
 }
 
 /// Whether a list of replicas (`partition:broker,…` or `*`) contains this one.
-pub fn names(list: Option<&String>, partition: i32, broker_id: BrokerId) -> bool {
+pub(crate) fn names(list: Option<&String>, partition: i32, broker_id: BrokerId) -> bool {
     let Some(list) = list.map(|list| list.trim()).filter(|list| !list.is_empty()) else {
         return false;
     };

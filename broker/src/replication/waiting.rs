@@ -70,13 +70,13 @@ impl Waiters {
 
     /// Wakes all fetches after another change that they may wait for: the leader, the ISR, or the
     /// log start offset of a follower.
-    pub fn look_again(&self) {
+    pub(crate) fn look_again(&self) {
         let readers: Vec<_> = self.lists.lock().readers.values().cloned().collect();
         readers.iter().for_each(|reader| reader.notify_one());
     }
 
     /// Whether any fetch is waiting.
-    pub fn has_readers(&self) -> bool {
+    pub(crate) fn has_readers(&self) -> bool {
         !self.lists.lock().readers.is_empty()
     }
 }

@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::error::Error;
 
 /// `None` if `audit.log.file` is not set.
-pub fn start(config: &BrokerConfig) -> Result<Option<AuditLog>, Error> {
+pub(crate) fn start(config: &BrokerConfig) -> Result<Option<AuditLog>, Error> {
     let Some(file) = config.authorization.audit_log_file.clone() else { return Ok(None) };
     let events = config.authorization.audit_log_events.clone();
     let started = AuditLog::start(&AuditConfig { file, events });
@@ -20,7 +20,7 @@ pub fn start(config: &BrokerConfig) -> Result<Option<AuditLog>, Error> {
 
 /// A change, a denial or an allowed operation.
 #[derive(Debug, Serialize)]
-pub struct AuditEvent<'a> {
+pub(crate) struct AuditEvent<'a> {
     pub broker: i32,
     pub principal: String,
     pub host: IpAddr,

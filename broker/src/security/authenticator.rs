@@ -31,7 +31,7 @@ pub struct SaslListener {
 
 /// The progress of a mechanism's exchange.
 #[derive(Debug)]
-pub enum Exchange {
+pub(crate) enum Exchange {
     /// The client's first message is next.
     Opening,
     Scram(Box<ScramChallenge>),
@@ -67,7 +67,7 @@ impl Authenticator {
 }
 
 impl SaslListener {
-    pub fn mechanism_names(&self) -> impl Iterator<Item = &'static str> {
+    pub(crate) fn mechanism_names(&self) -> impl Iterator<Item = &'static str> {
         self.config.mechanisms.iter().map(|mechanism| mechanism.kind.name())
     }
 

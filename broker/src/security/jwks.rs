@@ -92,7 +92,7 @@ impl ProviderKeys {
         }
     }
 
-    pub async fn keep_fresh(self: Arc<Self>, shutdown: Shutdown) {
+    pub(crate) async fn keep_fresh(self: Arc<Self>, shutdown: Shutdown) {
         let period = Duration::from_millis(self.config.refresh_ms).max(Duration::from_secs(1));
         let pause = REFRESH_PAUSE.min(period);
         let refreshing = async {

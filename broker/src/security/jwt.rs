@@ -39,7 +39,7 @@ pub enum JwtError {
 
 /// The keys with which a provider signs.
 #[derive(Debug, Default)]
-pub struct KeySet(Vec<Jwk>);
+pub(crate) struct KeySet(Vec<Jwk>);
 
 #[derive(Debug)]
 struct Jwk {
@@ -64,7 +64,7 @@ enum Material {
 impl KeySet {
     /// Skips keys of other types and uses. None may be left: the provider has then withdrawn all
     /// that were in use.
-    pub fn parse(json: &[u8]) -> Result<Self, String> {
+    pub(crate) fn parse(json: &[u8]) -> Result<Self, String> {
         let set: Value =
             serde_json::from_slice(json).map_err(|error| format!("no JSON: {error}"))?;
         let keys =
@@ -81,7 +81,7 @@ impl KeySet {
     }
 
     /// `now_ms` is wall time.
-    pub fn verify(
+    pub(crate) fn verify(
         &self,
         token: &str,
         config: &OauthConfig,

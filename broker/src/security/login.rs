@@ -23,7 +23,7 @@ const REAUTHENTICATION_INTERVAL_MS: u64 = 1000;
 
 /// The moment of an event.
 #[derive(Clone, Copy, Debug)]
-pub struct Moment {
+pub(crate) struct Moment {
     pub monotonic_ms: u64,
     /// Credentials expire in wall time.
     pub wall_ms: i64,
@@ -36,7 +36,7 @@ impl Moment {
 }
 
 #[derive(Debug)]
-pub struct LoginSession {
+pub(crate) struct LoginSession {
     state: State,
     /// The last login. It stays during a re-authentication. `None` before the first login, and
     /// after the inter-broker handshake.
@@ -75,7 +75,7 @@ struct Granted {
 
 /// Why a SaslHandshake is refused.
 #[derive(Debug, PartialEq, Eq)]
-pub enum HandshakeRefusal {
+pub(crate) enum HandshakeRefusal {
     /// No re-authentication is possible now. The session continues.
     NotNow,
     /// The mechanism is not offered, or differs from the last login's. The connection closes.
@@ -86,7 +86,7 @@ pub enum HandshakeRefusal {
 
 /// The answer to a message of the mechanism.
 #[derive(Debug)]
-pub struct Answered {
+pub(crate) struct Answered {
     pub reply: Vec<u8>,
     /// Set when the login is complete.
     pub login: Option<Login>,
@@ -97,7 +97,7 @@ pub struct Answered {
 }
 
 impl LoginSession {
-    pub fn new(now_ms: u64) -> Self {
+    pub(crate) fn new(now_ms: u64) -> Self {
         Self {
             state: State::Greeting { has_versions: false },
             granted: None,
@@ -124,31 +124,31 @@ impl LoginSession {
     }
 
     /// Whether ordinary requests are served. Reads the clock only if the session has a lifetime.
-    pub fn is_open(&self, now_ms: impl FnOnce() -> u64) -> bool {
+    pub(crate) fn is_open(&self, now_ms: impl FnOnce() -> u64) -> bool {
         let ends_at_ms = self.granted.as_ref().and_then(|granted| granted.ends_at_ms);
         self.is_ready() && ends_at_ms.is_none_or(|end_ms| now_ms() < end_ms)
     }
 
     /// Whether the last login is complete, even if its lifetime is over.
-    pub fn is_ready(&self) -> bool {
+    pub(crate) fn is_ready(&self) -> bool {
         matches!(self.state, State::Ready)
     }
 
-    pub fn is_exchanging(&self) -> bool {
+    pub(crate) fn is_exchanging(&self) -> bool {
         matches!(self.state, State::Exchanging { .. })
     }
 
-    pub fn is_proving_broker(&self) -> bool {
+    pub(crate) fn is_proving_broker(&self) -> bool {
         matches!(self.state, State::ProvingBroker)
     }
 
-    pub fn end(&mut self) {
+    pub(crate) fn end(&mut self) {
         self.state = State::Ended;
     }
 
     /// Whether ApiVersions may be answered before the login. A request in an unsupported version
     /// does not count, since the client has to ask again.
-    pub fn ask_versions(&mut self, is_supported: bool) -> bool {
+    pub(crate) fn ask_versions(&mut self, is_supported: bool) -> bool {
         let State::Greeting { has_versions: has_versions @ false } = &mut self.state else {
             return false;
         };
@@ -157,7 +157,7 @@ impl LoginSession {
     }
 
     /// Starts the inter-broker handshake, which is possible only instead of a first login.
-    pub fn begin_broker(&mut self) -> bool {
+    pub(crate) fn begin_broker(&mut self) -> bool {
         let is_first = matches!(self.state, State::Greeting { .. });
         if is_first {
             self.state = State::ProvingBroker;
@@ -166,7 +166,7 @@ impl LoginSession {
     }
 
     /// The peer has proved to be a broker. Its session does not end.
-    pub fn accept_broker(&mut self) {
+    pub(crate) fn accept_broker(&mut self) {
         if self.is_proving_broker() {
             self.state = State::Ready;
         }
@@ -174,7 +174,7 @@ impl LoginSession {
 
     /// Starts a login. `is_bare` if its messages come without request headers, as they do after
     /// SaslHandshake version 0.
-    pub fn begin(
+    pub(crate) fn begin(
         &mut self,
         listener: &SaslListener,
         name: &str,
@@ -211,7 +211,7 @@ impl LoginSession {
     }
 
     /// Passes a message of the client to the mechanism.
-    pub fn step(
+    pub(crate) fn step(
         &mut self,
         listener: &SaslListener,
         image: &MetadataImage,
@@ -256,7 +256,7 @@ impl LoginSession {
 
     /// Ends the session if its credential is gone or its first login takes too long, and returns
     /// the reason. A re-authentication has no time limit: it may wait behind a long request.
-    pub fn review(
+    pub(crate) fn review(
         &mut self,
         listener: &SaslListener,
         image: &MetadataImage,

@@ -9,7 +9,7 @@ const SHOWN_CHARS_MAX: usize = 100;
 
 /// The result of a message from the client.
 #[derive(Debug)]
-pub enum Step {
+pub(crate) enum Step {
     /// The client has to answer these bytes.
     Challenge(Vec<u8>),
     /// The login has failed, but the client has to acknowledge these bytes before it learns so.
@@ -47,7 +47,7 @@ pub enum LoginSource {
 
 /// Why a login failed. Neither text contains a secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LoginFailure {
+pub(crate) struct LoginFailure {
     /// For the client, who must not learn whether a user exists.
     pub told: String,
     /// For the operator.
@@ -58,7 +58,7 @@ pub struct LoginFailure {
 
 impl LoginFailure {
     /// A failure whose cause the client may know.
-    pub fn open(cause: &str) -> Self {
+    pub(crate) fn open(cause: &str) -> Self {
         Self {
             told: format!("Authentication failed: {cause}"),
             logged: cause.to_owned(),
@@ -67,7 +67,7 @@ impl LoginFailure {
     }
 
     /// A wrong name or password. The client is not told which.
-    pub fn credentials(user: &str, cause: &str) -> Self {
+    pub(crate) fn credentials(user: &str, cause: &str) -> Self {
         Self {
             told: "Authentication failed: Invalid username or password".to_owned(),
             logged: format!("user {}: {cause}", shown(user)),
@@ -75,12 +75,12 @@ impl LoginFailure {
         }
     }
 
-    pub fn other_authzid() -> Self {
+    pub(crate) fn other_authzid() -> Self {
         Self::open("the authorization ID differs from the user name")
     }
 }
 
 /// A client's text for the log: short, quoted and escaped.
-pub fn shown(text: &str) -> String {
+pub(crate) fn shown(text: &str) -> String {
     format!("{:?}", text.chars().take(SHOWN_CHARS_MAX).collect::<String>())
 }

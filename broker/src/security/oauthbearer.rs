@@ -8,17 +8,17 @@ use ottla_common::scram::unescape_name;
 
 use super::mechanism::LoginFailure;
 
-pub const INVALID_TOKEN: &str = r#"{"status":"invalid_token"}"#;
+pub(crate) const INVALID_TOKEN: &str = r#"{"status":"invalid_token"}"#;
 
 /// The client's first message: `n,[a=AUTHZID],^Aauth=Bearer TOKEN^A[key=value^A…]^A`.
-pub struct BearerMessage<'a> {
+pub(crate) struct BearerMessage<'a> {
     pub authzid: Option<String>,
     pub token: &'a str,
 }
 
 impl<'a> BearerMessage<'a> {
     /// Ignores extensions (KIP-342): nothing here would read them.
-    pub fn parse(message: &'a [u8]) -> Result<Self, LoginFailure> {
+    pub(crate) fn parse(message: &'a [u8]) -> Result<Self, LoginFailure> {
         let parse = || {
             let text = str::from_utf8(message).ok()?.strip_prefix("n,")?;
             let (authzid, pairs) = text.strip_suffix("\x01\x01")?.split_once(",\x01")?;

@@ -9,7 +9,10 @@ use ottla_common::principal::Principal;
 
 use super::mechanism::{Login, LoginFailure, LoginSource};
 
-pub fn verify(users: &BTreeMap<String, Secret>, message: &[u8]) -> Result<Login, LoginFailure> {
+pub(crate) fn verify(
+    users: &BTreeMap<String, Secret>,
+    message: &[u8],
+) -> Result<Login, LoginFailure> {
     let parts: Vec<&str> = str::from_utf8(message).unwrap_or_default().splitn(4, '\0').collect();
     let [authzid, user, password] = parts[..] else {
         return Err(LoginFailure::open("a PLAIN message has three parts, separated by NUL"));

@@ -22,7 +22,7 @@ const FIRST_SIZE_MAX: usize = 8 * 1024;
 
 /// The client's first message.
 #[derive(Debug)]
-pub struct ClientFirst {
+pub(crate) struct ClientFirst {
     /// A user's name, or the ID of a token.
     pub name: String,
     pub is_token: bool,
@@ -44,7 +44,7 @@ pub struct ScramAccount {
 
 /// An exchange that waits for the client's proof.
 #[derive(Debug)]
-pub struct ScramChallenge {
+pub(crate) struct ScramChallenge {
     mechanism: ScramMechanism,
     first: ClientFirst,
     account: ScramAccount,
@@ -58,7 +58,7 @@ fn malformed() -> LoginFailure {
 }
 
 impl ClientFirst {
-    pub fn parse(message: &[u8]) -> Result<Self, LoginFailure> {
+    pub(crate) fn parse(message: &[u8]) -> Result<Self, LoginFailure> {
         let text = str::from_utf8(message).ok().filter(|text| text.len() <= FIRST_SIZE_MAX);
         let (flag, rest) = text.and_then(|text| text.split_once(',')).ok_or_else(malformed)?;
         // `y` is a client that could bind the channel and sees that this server cannot.
@@ -86,7 +86,7 @@ impl ClientFirst {
 }
 
 impl ScramChallenge {
-    pub fn new(
+    pub(crate) fn new(
         mechanism: ScramMechanism,
         first: ClientFirst,
         account: ScramAccount,
@@ -99,12 +99,12 @@ impl ScramChallenge {
     }
 
     /// The server's first message.
-    pub fn message(&self) -> Vec<u8> {
+    pub(crate) fn message(&self) -> Vec<u8> {
         self.message.clone().into_bytes()
     }
 
     /// Verifies the client's final message.
-    pub fn verify(self, message: &[u8]) -> Result<Step, LoginFailure> {
+    pub(crate) fn verify(self, message: &[u8]) -> Result<Step, LoginFailure> {
         let text = str::from_utf8(message).map_err(|_| malformed())?;
         let (unproven, proof) = text.rsplit_once(",p=").ok_or_else(malformed)?;
         let proof = STANDARD.decode(proof).map_err(|_| malformed())?;

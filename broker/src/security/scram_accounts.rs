@@ -105,7 +105,7 @@ impl ScramAccounts {
     }
 
     /// Drops the credentials of tokens that are gone.
-    pub fn prune(&self, image: &MetadataImage) {
+    pub(crate) fn prune(&self, image: &MetadataImage) {
         self.token_credentials.retain(|(id, _), _| image.delegation_tokens.contains_key(id));
     }
 

@@ -27,7 +27,7 @@ const FAILED_PROOF_LOG_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) const CERTIFICATE: &str = "SSL";
 
 /// The login of one connection. Its task owns it, and [`Logins::review`] looks at it.
-pub type SharedSession = Arc<Mutex<LoginSession>>;
+pub(crate) type SharedSession = Arc<Mutex<LoginSession>>;
 
 /// The logins of all listeners.
 pub struct Logins {
@@ -90,7 +90,7 @@ impl Logins {
     }
 
     /// Closes the connections whose credential is gone, or that take too long to log in.
-    pub fn review(&self, image: &ImageHandle) {
+    pub(crate) fn review(&self, image: &ImageHandle) {
         // Taken out, so that new connections need not wait for the review.
         let mut clients = std::mem::take(&mut *self.clients.lock());
         let now = Moment::now();

@@ -49,7 +49,7 @@ struct StoredValue {
 }
 
 #[derive(Debug)]
-pub struct TelemetryClient {
+pub(crate) struct TelemetryClient {
     id: Uuid,
     metadata: ClientMetadata,
     /// The version of the subscriptions that `subscription` was computed from.
@@ -87,7 +87,7 @@ pub struct TelemetryFigures {
 }
 
 #[derive(Debug, Default)]
-pub struct Clients {
+pub(crate) struct Clients {
     clients: HashMap<Uuid, TelemetryClient>,
     /// Of all clients together; at most `TELEMETRY_SERIES_MAX`.
     series_count: usize,
@@ -111,7 +111,7 @@ impl ClientMetadata {
 impl Clients {
     /// Returns a client, creating it if it is unknown. Updates its subscription if the configs
     /// changed.
-    pub fn client(
+    pub(crate) fn client(
         &mut self,
         id: Uuid,
         metadata: ClientMetadata,
@@ -150,7 +150,7 @@ impl Clients {
         client
     }
 
-    pub fn forget_silent(&mut self, now_ms: u64) {
+    pub(crate) fn forget_silent(&mut self, now_ms: u64) {
         let silent = self.clients.values().filter(|client| {
             let interval_ms = u64::try_from(client.subscription.wanted.interval_ms).unwrap_or(0);
             now_ms.saturating_sub(client.seen_ms) > SILENCE_MS_MIN.max(interval_ms * 3)
@@ -166,7 +166,7 @@ impl Clients {
     }
 
     /// Replaces a client's stored metrics. Adds deltas to the stored totals.
-    pub fn store(&mut self, id: Uuid, points: Vec<Point>) {
+    pub(crate) fn store(&mut self, id: Uuid, points: Vec<Point>) {
         let Some(client) = self.clients.get_mut(&id) else { return };
         let before = std::mem::take(&mut client.series);
         let others = self.series_count - before.len();
@@ -191,14 +191,14 @@ impl Clients {
     }
 
     /// Remembers why a push failed.
-    pub fn note_error(&mut self, id: Uuid, error: ErrorCode) {
+    pub(crate) fn note_error(&mut self, id: Uuid, error: ErrorCode) {
         if let Some(client) = self.clients.get_mut(&id) {
             client.last_error = error;
         }
     }
 
     /// All clients and their series, ordered by ID.
-    pub fn figures(&self) -> TelemetryFigures {
+    pub(crate) fn figures(&self) -> TelemetryFigures {
         let mut clients: Vec<&TelemetryClient> = self.clients.values().collect();
         clients.sort_unstable_by_key(|client| client.id.0);
         let mut figures = TelemetryFigures { left_out: self.left_out, ..Default::default() };
@@ -224,7 +224,7 @@ impl TelemetryClient {
     ///
     /// # Errors
     /// THROTTLING_QUOTA_EXCEEDED.
-    pub fn take_get(&mut self, now_ms: u64) -> Result<ClientSubscription, ErrorCode> {
+    pub(crate) fn take_get(&mut self, now_ms: u64) -> Result<ClientSubscription, ErrorCode> {
         let last_ms = self.last_get_ms.max(self.last_push_ms);
         if self.is_interval_over(last_ms, now_ms) {
             self.last_get_ms = Some(now_ms);
@@ -242,7 +242,7 @@ impl TelemetryClient {
     ///
     /// # Errors
     /// Why the push is rejected.
-    pub fn take_push(
+    pub(crate) fn take_push(
         &mut self,
         push: &Push,
         size_max: usize,

@@ -25,7 +25,7 @@ pub enum MetricKind {
 
 /// One value of a series.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Point {
+pub(crate) struct Point {
     /// The metric's name for Prometheus.
     pub name: String,
     /// Labels for Prometheus, sorted by name.
@@ -40,7 +40,7 @@ pub struct Point {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("malformed OTLP metrics")]
-pub struct Malformed;
+pub(crate) struct Malformed;
 
 /// A protobuf field's value.
 #[derive(Clone, Copy, Debug)]
@@ -127,7 +127,7 @@ impl<'a> Iterator for Message<'a> {
 ///
 /// # Errors
 /// If the bytes are not a valid message.
-pub fn read(bytes: &[u8], series_max: usize) -> Result<Vec<Point>, Malformed> {
+pub(crate) fn read(bytes: &[u8], series_max: usize) -> Result<Vec<Point>, Malformed> {
     let mut points = Points { list: Vec::new(), count_max: series_max };
     for field in Message(bytes) {
         if let (1, resource_metrics) = field? {
@@ -256,7 +256,7 @@ fn any_value(bytes: &[u8]) -> Result<Option<String>, Malformed> {
 }
 
 /// Cuts a text to the maximum length.
-pub fn shortened(text: &str) -> &str {
+pub(crate) fn shortened(text: &str) -> &str {
     let ends = (0..=TELEMETRY_TEXT_SIZE_MAX.min(text.len())).rev();
     ends.filter_map(|end| text.get(..end)).next().unwrap_or_default()
 }

@@ -34,7 +34,7 @@ pub struct RequestedMetrics {
 }
 
 #[derive(Debug, Default)]
-pub struct Subscriptions {
+pub(crate) struct Subscriptions {
     /// The name and znode version of each config that `all` was built from, to detect changes.
     read: Vec<(String, i32)>,
     all: Vec<MetricsSubscription>,
@@ -43,7 +43,7 @@ pub struct Subscriptions {
 
 impl Subscriptions {
     /// Reads the subscriptions from a snapshot of the cluster metadata, unless they are unchanged.
-    pub fn refresh(&mut self, image: &MetadataImage) {
+    pub(crate) fn refresh(&mut self, image: &MetadataImage) {
         let first = (ConfigKind::ClientMetrics, String::new());
         let configs = image.other_configs.range(first..);
         let configs = configs.take_while(|((kind, _), _)| *kind == ConfigKind::ClientMetrics);
@@ -65,12 +65,15 @@ impl Subscriptions {
     }
 
     /// Grows with each change.
-    pub fn version(&self) -> u64 {
+    pub(crate) fn version(&self) -> u64 {
         self.version
     }
 
     /// Combines all subscriptions that match a client. `attribute` returns the client's attributes.
-    pub fn wanted<'a>(&self, attribute: &dyn Fn(&str) -> Option<Cow<'a, str>>) -> RequestedMetrics {
+    pub(crate) fn wanted<'a>(
+        &self,
+        attribute: &dyn Fn(&str) -> Option<Cow<'a, str>>,
+    ) -> RequestedMetrics {
         let mut wanted = RequestedMetrics { metrics: Vec::new(), interval_ms: PUSH_INTERVAL_MS };
         for subscription in self.all.iter().filter(|each| each.matches(attribute)) {
             wanted.interval_ms = wanted.interval_ms.min(subscription.interval_ms);

@@ -46,7 +46,7 @@ use crate::metrics::Metrics;
 use crate::replication::replica_manager::ReplicaManager;
 use queues::{Delivery, MarkerQueues, QueueSizes};
 
-pub use local::{LocalMarkers, UncommittedMarker, append_markers, write_markers};
+pub(crate) use local::{LocalMarkers, UncommittedMarker, append_markers};
 
 /// Delay before a failed request to a shard is repeated. The shard may still be loading.
 const SHARD_RETRY: Duration = Duration::from_millis(100);
@@ -54,7 +54,7 @@ const SHARD_RETRY: Duration = Duration::from_millis(100);
 /// Delay after a failed attempt to get the id of a new producer.
 const PRODUCER_ID_RETRY: Duration = Duration::from_secs(1);
 
-pub struct MarkerSender {
+pub(crate) struct MarkerSender {
     pub broker_id: BrokerId,
     pub image: ImageHandle,
     pub transactions: Transactions,
@@ -86,7 +86,7 @@ enum ShardReply {
 
 impl MarkerSender {
     /// Writes markers until shutdown.
-    pub async fn run(self, shutdown: Shutdown) {
+    pub(crate) async fn run(self, shutdown: Shutdown) {
         let mut changed = self.image.changed();
         let mut state = EventLoop::new(Arc::new(self));
         state.image_changed();

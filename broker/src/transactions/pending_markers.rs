@@ -12,10 +12,10 @@ use super::requests::WrittenMarkers;
 use super::transaction::Transaction;
 
 /// The most transactions in one answer to the marker sender.
-pub const MARKER_JOBS_MAX: usize = 1000;
+pub(crate) const MARKER_JOBS_MAX: usize = 1000;
 
 #[derive(Debug, Default)]
-pub struct PendingMarkers {
+pub(crate) struct PendingMarkers {
     /// All prepared transactions.
     transactions: BTreeMap<Arc<str>, PreparedTransaction>,
     /// Those that the marker sender has not received yet.
@@ -34,7 +34,7 @@ struct PreparedTransaction {
 
 impl PendingMarkers {
     /// Applies the record at `offset`, which has the new state of a transactional id.
-    pub fn replay(&mut self, id: &Arc<str>, transaction: Option<&Transaction>, offset: i64) {
+    pub(crate) fn replay(&mut self, id: &Arc<str>, transaction: Option<&Transaction>, offset: i64) {
         match transaction.filter(|transaction| transaction.state.is_prepared()) {
             Some(transaction) => {
                 let partitions = transaction.partitions.clone();
@@ -50,24 +50,24 @@ impl PendingMarkers {
     }
 
     /// The partitions of a prepared transaction that have no marker yet.
-    pub fn partitions(&self, id: &str) -> Option<&BTreeSet<TopicPartition>> {
+    pub(crate) fn partitions(&self, id: &str) -> Option<&BTreeSet<TopicPartition>> {
         self.transactions.get(id).map(|unmarked| &unmarked.partitions)
     }
 
     /// The offset of the record that prepared the transaction.
-    pub fn prepared_offset(&self, id: &str) -> Option<i64> {
+    pub(crate) fn prepared_offset(&self, id: &str) -> Option<i64> {
         self.transactions.get(id).map(|unmarked| unmarked.prepared_offset)
     }
 
     /// Prepared transactions that have all their markers.
-    pub fn finished(&self) -> impl Iterator<Item = &Arc<str>> {
+    pub(crate) fn finished(&self) -> impl Iterator<Item = &Arc<str>> {
         let finished = self.transactions.iter().filter(|(_, left)| left.partitions.is_empty());
         finished.map(|(id, _)| id)
     }
 
     /// Removes partitions that have their marker. Ignores those of an earlier transaction. Returns
     /// whether the transaction has all its markers now.
-    pub fn remove(&mut self, written: &WrittenMarkers<'_>) -> bool {
+    pub(crate) fn remove(&mut self, written: &WrittenMarkers<'_>) -> bool {
         let Some(unmarked) = self.transactions.get_mut(written.transactional_id) else {
             return false;
         };
@@ -80,12 +80,12 @@ impl PendingMarkers {
         unmarked.partitions.is_empty()
     }
 
-    pub fn has_unsent(&self) -> bool {
+    pub(crate) fn has_unsent(&self) -> bool {
         !self.unsent.is_empty()
     }
 
     /// Takes the transactions for the next answer to the marker sender.
-    pub fn take_unsent(&mut self) -> Vec<Arc<str>> {
+    pub(crate) fn take_unsent(&mut self) -> Vec<Arc<str>> {
         self.last_sent.clear();
         while self.last_sent.len() < MARKER_JOBS_MAX
             && let Some(id) = self.unsent.pop_first()
@@ -96,7 +96,7 @@ impl PendingMarkers {
     }
 
     /// Puts the transactions of the last answer back: it did not reach the marker sender.
-    pub fn return_last(&mut self) {
+    pub(crate) fn return_last(&mut self) {
         for id in self.last_sent.drain(..) {
             if self.transactions.contains_key(&id) {
                 self.unsent.insert(id);

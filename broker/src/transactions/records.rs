@@ -22,7 +22,7 @@ const LAST_EPOCH_TAG: u32 = 10_004;
 
 /// A decoded record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TransactionRecord {
+pub(crate) struct TransactionRecord {
     pub transactional_id: Arc<str>,
     /// `None` in a tombstone.
     pub transaction: Option<Transaction>,
@@ -33,7 +33,7 @@ impl TransactionRecord {
     ///
     /// # Errors
     /// Damaged bytes, or a later version.
-    pub fn decode(record: &Record) -> Result<Option<Self>, WireError> {
+    pub(crate) fn decode(record: &Record) -> Result<Option<Self>, WireError> {
         let mut key = Reader::new(record.key.clone());
         if key.i16()? != TransactionLogKey::TYPE {
             return Ok(None);
@@ -53,7 +53,7 @@ impl TransactionRecord {
 ///
 /// # Errors
 /// A text that is too long, which requests cannot carry.
-pub fn encode(
+pub(crate) fn encode(
     transactional_id: &str,
     transaction: &Transaction,
     finalized_version: i16,
@@ -71,7 +71,7 @@ pub fn encode(
 ///
 /// # Errors
 /// As for [`encode`].
-pub fn tombstone(transactional_id: &str) -> Result<Record, WireError> {
+pub(crate) fn tombstone(transactional_id: &str) -> Result<Record, WireError> {
     Record::tombstone(TransactionLogKey::TYPE, &key(transactional_id))
 }
 

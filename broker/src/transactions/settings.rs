@@ -31,7 +31,7 @@ impl TransactionSettings {
     }
 
     /// Whether a client may ask for this timeout. `i32::MAX` is that of two-phase commits.
-    pub fn allows_timeout(&self, timeout_ms: i32) -> bool {
+    pub(crate) fn allows_timeout(&self, timeout_ms: i32) -> bool {
         let is_endless = self.two_phase_commit && timeout_ms == i32::MAX;
         is_endless || (1..=self.max_timeout_ms).contains(&timeout_ms)
     }

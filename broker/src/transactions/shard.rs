@@ -176,7 +176,7 @@ impl TransactionShard {
     }
 
     /// Puts the last work back, because its answer did not arrive: the next answer includes it.
-    pub fn return_marker_work(&mut self) {
+    pub(crate) fn return_marker_work(&mut self) {
         self.markers.return_last();
     }
 

@@ -61,12 +61,12 @@ impl TransactionState {
         self as i8
     }
 
-    pub fn from_id(id: i8) -> Option<Self> {
+    pub(crate) fn from_id(id: i8) -> Option<Self> {
         Self::ALL.into_iter().find(|state| state.id() == id)
     }
 
     /// Whether the outcome is decided, but not every partition has its marker yet.
-    pub fn is_prepared(self) -> bool {
+    pub(crate) fn is_prepared(self) -> bool {
         matches!(self, Self::PrepareCommit | Self::PrepareAbort)
     }
 

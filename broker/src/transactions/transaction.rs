@@ -24,14 +24,14 @@ use super::state::TransactionState;
 use crate::replication::partition::TransactionMarker;
 
 /// The highest epoch that a client gets.
-pub const LAST_CLIENT_EPOCH: i16 = i16::MAX - 1;
+pub(crate) const LAST_CLIENT_EPOCH: i16 = i16::MAX - 1;
 
 /// Kafka creates an id with this epoch, before its first InitProducerId is committed.
 const NO_EPOCH: i16 = -1;
 
 /// The state of a transactional id, as its last record has it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Transaction {
+pub(crate) struct Transaction {
     pub(super) state: TransactionState,
     /// The producer id and epoch of the client; while markers are written, those in the markers.
     pub(super) producer: Producer,
@@ -54,7 +54,7 @@ pub struct Transaction {
 
 /// What a decision depends on besides the transaction.
 #[derive(Clone, Copy, Debug)]
-pub struct TransactionContext {
+pub(crate) struct TransactionContext {
     /// Milliseconds since 1970.
     pub now_ms: i64,
     /// The finalized `transaction.version`.
@@ -67,7 +67,7 @@ pub struct TransactionContext {
 /// What a transaction has decided about a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
-pub struct TransactionDecision<R> {
+pub(crate) struct TransactionDecision<R> {
     /// Sent once the record is committed.
     pub response: Result<R, TransactionRefusal>,
     /// The new state, to be written to the log.
@@ -90,7 +90,10 @@ impl<R> TransactionDecision<R> {
 
 impl Transaction {
     /// Creates a transactional id for its first InitProducerId.
-    pub fn create(timeout_ms: i32, context: TransactionContext) -> TransactionDecision<Producer> {
+    pub(crate) fn create(
+        timeout_ms: i32,
+        context: TransactionContext,
+    ) -> TransactionDecision<Producer> {
         let Some(id) = context.spare_producer_id else {
             return TransactionDecision::refuse(TransactionRefusal::NeedsProducerId);
         };
@@ -112,7 +115,7 @@ impl Transaction {
 
     /// Decides an InitProducerId: gives the client an epoch that fences all earlier clients. An
     /// open transaction is aborted first, and the client has to try again.
-    pub fn init(
+    pub(crate) fn init(
         &self,
         request: &InitTransactions<'_>,
         context: TransactionContext,
@@ -177,7 +180,7 @@ impl Transaction {
     }
 
     /// Decides an AddPartitionsToTxn or AddOffsetsToTxn. The first one begins the transaction.
-    pub fn add_partitions(
+    pub(crate) fn add_partitions(
         &self,
         producer: Producer,
         partitions: &[TopicPartition],
@@ -206,7 +209,7 @@ impl Transaction {
     /// # Errors
     /// As for [`Transaction::add_partitions`], but a fenced producer learns it at once: no client
     /// whose partitions are only verified gets a new id or epoch when its transaction ends.
-    pub fn verify_partitions(
+    pub(crate) fn verify_partitions(
         &self,
         producer: Producer,
         partitions: &[TopicPartition],
@@ -242,7 +245,7 @@ impl Transaction {
     }
 
     /// Decides an EndTxn. The response is the producer of the next transaction.
-    pub fn end(
+    pub(crate) fn end(
         &self,
         producer: Producer,
         end: EndOfTransaction,
@@ -338,7 +341,7 @@ impl Transaction {
     ///
     /// # Errors
     /// [`TransactionRefusal::NeedsProducerId`].
-    pub fn fence(&self, context: TransactionContext) -> Result<Self, TransactionRefusal> {
+    pub(crate) fn fence(&self, context: TransactionContext) -> Result<Self, TransactionRefusal> {
         if context.version >= EPOCH_BUMPS_FROM {
             return self.prepare_with_bump(false, context);
         }
@@ -396,7 +399,7 @@ impl Transaction {
     }
 
     /// The state after a prepared transaction, once all its markers are written.
-    pub fn complete(&self, now_ms: i64) -> Self {
+    pub(crate) fn complete(&self, now_ms: i64) -> Self {
         let state = match self.state {
             TransactionState::PrepareCommit => TransactionState::CompleteCommit,
             _ => TransactionState::CompleteAbort,
@@ -417,12 +420,12 @@ impl Transaction {
     }
 
     /// Whether this state uses an id that was spare until now.
-    pub fn uses_producer_id(&self, id: i64) -> bool {
+    pub(crate) fn uses_producer_id(&self, id: i64) -> bool {
         self.producer.id == id || self.next_producer_id == Some(id)
     }
 
     /// How long an open transaction may still take; `None` if none is open or it never times out.
-    pub fn time_left_ms(&self, now_ms: i64) -> Option<u64> {
+    pub(crate) fn time_left_ms(&self, now_ms: i64) -> Option<u64> {
         if self.state != TransactionState::Ongoing || self.timeout_ms == i32::MAX {
             return None;
         }
@@ -432,13 +435,13 @@ impl Transaction {
     }
 
     /// Whether the transactional id was unused for so long that it can be deleted.
-    pub fn is_expired(&self, now_ms: i64, expiration_ms: i64) -> bool {
+    pub(crate) fn is_expired(&self, now_ms: i64, expiration_ms: i64) -> bool {
         let is_idle = self.state == TransactionState::Empty || self.state.is_complete();
         is_idle && now_ms.saturating_sub(self.updated_at_ms) >= expiration_ms
     }
 
     /// The marker of a prepared transaction.
-    pub fn marker(&self, coordinator_epoch: i32) -> TransactionMarker {
+    pub(crate) fn marker(&self, coordinator_epoch: i32) -> TransactionMarker {
         TransactionMarker {
             producer_id: self.producer.id,
             producer_epoch: self.producer.epoch,

@@ -123,7 +123,7 @@ impl Verifier {
 
     /// The delay before another attempt to add partitions, after the error `code`. `None` if the
     /// client should get the error.
-    pub fn retry_delay(&self, code: ErrorCode, elapsed: Duration) -> Option<Duration> {
+    pub(crate) fn retry_delay(&self, code: ErrorCode, elapsed: Duration) -> Option<Duration> {
         self.retries.delay(true, &[code], elapsed)
     }
 
@@ -226,7 +226,7 @@ fn results(
 /// The error that a producer gets for the result of a verification. Producers do not know the
 /// coordinator's errors in a response of a partition's leader, and repeat the request without new
 /// metadata after NOT_ENOUGH_REPLICAS.
-pub fn produce_error(code: ErrorCode, api_version: i16) -> ErrorCode {
+pub(crate) fn produce_error(code: ErrorCode, api_version: i16) -> ErrorCode {
     match code {
         ErrorCode::NetworkException
         | ErrorCode::CoordinatorLoadInProgress
@@ -248,7 +248,7 @@ pub fn produce_error(code: ErrorCode, api_version: i16) -> ErrorCode {
 
 /// The error that a client gets for the result of a verification when it commits offsets in a
 /// transaction.
-pub fn offset_commit_error(code: ErrorCode, api_version: i16) -> ErrorCode {
+pub(crate) fn offset_commit_error(code: ErrorCode, api_version: i16) -> ErrorCode {
     match code {
         ErrorCode::NetworkException => ErrorCode::CoordinatorLoadInProgress,
         ErrorCode::TransactionAbortable if api_version < OFFSET_COMMIT_ABORTABLE_FROM => {

@@ -39,14 +39,14 @@
 //! broker restarts, which is logged once.
 
 mod batch_writer;
-pub mod filter;
-pub mod key_map;
+pub(crate) mod filter;
+pub(crate) mod key_map;
 pub mod pace;
-pub mod pass;
+pub(crate) mod pass;
 pub(crate) mod progress;
-pub mod selection;
-pub mod transactions;
-pub mod worker;
+pub(crate) mod selection;
+pub(crate) mod transactions;
+pub(crate) mod worker;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CleanerConfig {

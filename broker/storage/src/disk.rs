@@ -2,11 +2,11 @@
 //! can make fail or lose power.
 
 pub mod discard;
-pub mod disk_space;
+pub(crate) mod disk_space;
 pub mod files;
-pub mod folder_names;
-pub mod open_files;
-pub mod parallel;
-pub mod reserve;
-pub mod trash;
-pub mod volume;
+pub(crate) mod folder_names;
+pub(crate) mod open_files;
+pub(crate) mod parallel;
+pub(crate) mod reserve;
+pub(crate) mod trash;
+pub(crate) mod volume;

@@ -64,7 +64,7 @@ impl StorageError {
 
     /// Whether the error is a shortage of space or file handles. It is temporary and damages no
     /// data, so the directory stays online and writes are retried.
-    pub fn is_shortage(&self) -> bool {
+    pub(crate) fn is_shortage(&self) -> bool {
         matches!(self, Self::Io { source, .. } if is_shortage(source))
     }
 

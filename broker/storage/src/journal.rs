@@ -126,7 +126,7 @@ pub(super) struct Journal {
 }
 
 impl Journal {
-    pub fn new(file_system: &FileSystem, dir: &Path, volume: Option<Arc<Volume>>) -> Self {
+    pub(crate) fn new(file_system: &FileSystem, dir: &Path, volume: Option<Arc<Volume>>) -> Self {
         Self {
             file_system: file_system.clone(),
             dir: dir.to_owned(),
@@ -138,7 +138,7 @@ impl Journal {
     }
 
     /// Brings a commit with batches of `segments` to disk, if a file is ready.
-    pub fn commit<'a>(
+    pub(crate) fn commit<'a>(
         &self,
         buffer: &mut CommitBuffer,
         segments: impl Iterator<Item = &'a JournaledSegment>,
@@ -176,7 +176,7 @@ impl Journal {
     }
 
     /// Tries the journal again after an error.
-    pub fn resume(&self) {
+    pub(crate) fn resume(&self) {
         self.laps.lock().is_paused = false;
     }
 
@@ -185,7 +185,7 @@ impl Journal {
     ///
     /// # Errors
     /// Here and below: if a lap could not be retired. The directory must then go offline.
-    pub fn maintain(&self, size_max: u64) -> Result<(), StorageError> {
+    pub(crate) fn maintain(&self, size_max: u64) -> Result<(), StorageError> {
         // One lap for each hold of the lock, so that `retire_through` gets its turn under load.
         let retire_next = || {
             let _maintaining = self.maintaining.lock();
@@ -228,7 +228,7 @@ impl Journal {
     }
 
     /// When this returns, the laps up to number `lap` are retired.
-    pub fn retire_through(&self, lap: u64) -> Result<(), StorageError> {
+    pub(crate) fn retire_through(&self, lap: u64) -> Result<(), StorageError> {
         if lap <= self.retired.load(Ordering::Acquire) {
             return Ok(());
         }
@@ -248,7 +248,7 @@ impl Journal {
     }
 
     /// Retires all laps and removes the files. No commit may be in progress or follow.
-    pub fn close(&self) -> Result<(), StorageError> {
+    pub(crate) fn close(&self) -> Result<(), StorageError> {
         self.retire_through(u64::MAX)?;
         let _maintaining = self.maintaining.lock();
         let mut laps = self.laps.lock();

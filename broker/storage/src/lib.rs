@@ -92,7 +92,7 @@ pub mod log_config;
 pub mod log_manager;
 mod log_manager_config;
 pub mod offsets;
-pub mod recovery;
+mod recovery;
 pub mod segment;
 pub mod trusted_clock;
 

@@ -1,26 +1,26 @@
 //! The limits of storage that are not configuration keys.
 
 /// Log files that stay open without recent use.
-pub const IDLE_FILES_MAX: usize = 16 * 1024;
+pub(crate) const IDLE_FILES_MAX: usize = 16 * 1024;
 
 /// Idle log files take at most one in this many of the process's file descriptors.
-pub const IDLE_FILES_DIVISOR: usize = 4;
+pub(crate) const IDLE_FILES_DIVISOR: usize = 4;
 
 /// The share of file descriptors, as a divisor, above which logs are flushed so that files can be
 /// closed.
-pub const LOG_FILES_DIVISOR: usize = 2;
+pub(crate) const LOG_FILES_DIVISOR: usize = 2;
 const _: () = assert!(LOG_FILES_DIVISOR < IDLE_FILES_DIVISOR);
 
 /// Replicas for which a log directory has been chosen before they exist here.
-pub const PREFERRED_DIRECTORIES_MAX: usize = 100_000;
+pub(crate) const PREFERRED_DIRECTORIES_MAX: usize = 100_000;
 
 /// The difference at which two clocks disagree. Machines with a time service stay far below it, and
 /// it is small compared to the hours and days for which records are kept.
-pub const CLOCK_DIFFERENCE_MAX_MS: u64 = 5 * 60 * 1000;
+pub(crate) const CLOCK_DIFFERENCE_MAX_MS: u64 = 5 * 60 * 1000;
 
 /// How long the new time must persist after this machine's clock has jumped before it is used again
 /// to delete records: enough for an operator to notice.
-pub const CLOCK_JUMP_HOLD_MS: u64 = 60 * 60 * 1000;
+pub(crate) const CLOCK_JUMP_HOLD_MS: u64 = 60 * 60 * 1000;
 
 /// The time between two warnings about the same clock.
-pub const CLOCK_WARNING_INTERVAL_MS: u64 = 10 * 60 * 1000;
+pub(crate) const CLOCK_WARNING_INTERVAL_MS: u64 = 10 * 60 * 1000;

@@ -18,19 +18,19 @@
 //! Batches are **flushed** once they are on disk, if only in the journal that the logs of a
 //! directory share, and **synced** once they are on disk in their segment files.
 
-pub mod append_validation;
-pub mod cleaning_state;
-pub mod deleted_files;
-pub mod flush_request;
-pub mod folder;
-pub mod journal_guard;
-pub mod leader_epoch_cache;
+pub(crate) mod append_validation;
+pub(crate) mod cleaning_state;
+pub(crate) mod deleted_files;
+pub(crate) mod flush_request;
+pub(crate) mod folder;
+pub(crate) mod journal_guard;
+pub(crate) mod leader_epoch_cache;
 pub mod producers;
 pub mod reader;
-pub mod segments;
-pub mod sync;
-pub mod temporary_files;
-pub mod writer;
+pub(crate) mod segments;
+pub(crate) mod sync;
+pub(crate) mod temporary_files;
+pub(crate) mod writer;
 mod written_start;
 
 use std::path::Path;
@@ -475,7 +475,10 @@ impl Log {
 
     /// Moves the log's start forward (DeleteRecords). Returns the log start offset, which is on
     /// disk then, or `None` if `offset` is above the high watermark.
-    pub fn advance_log_start_offset(&self, offset: i64) -> Result<Option<i64>, StorageError> {
+    pub(crate) fn advance_log_start_offset(
+        &self,
+        offset: i64,
+    ) -> Result<Option<i64>, StorageError> {
         let start = self.move_start(offset)?;
         self.write_start().map(|()| start)
     }
@@ -609,7 +612,8 @@ impl Log {
     }
 
     /// Syncs everything appended so far in the segment files, on the caller's thread, and returns
-    /// the flushed offset. Most callers ask the [`Flusher`](crate::flush::flusher::Flusher) instead.
+    /// the flushed offset. Most callers ask the [`Flusher`](crate::flush::flusher::Flusher)
+    /// instead.
     ///
     /// # Errors
     /// If the disk fails. The directory is offline then, and the flush is not retried: we do not

@@ -103,7 +103,7 @@ impl Default for LogConfig {
 impl LogConfig {
     /// When a segment is closed: after `segment.ms`, but early enough for `max.compaction.lag.ms`,
     /// since only closed segments are compacted.
-    pub fn segment_age_max_ms(&self) -> i64 {
+    pub(crate) fn segment_age_max_ms(&self) -> i64 {
         match self.cleanup_compact && self.max_compaction_lag_ms > 0 {
             true => self.segment_ms.min(self.max_compaction_lag_ms),
             false => self.segment_ms,

@@ -8,8 +8,8 @@ mod discarding;
 mod duplicates;
 mod housekeeping;
 pub mod lifecycle;
-pub mod loading;
-pub mod log_copy;
+pub(crate) mod loading;
+pub(crate) mod log_copy;
 pub mod movements;
 mod online_logs;
 mod problems;
@@ -79,6 +79,7 @@ pub struct LogManager {
     background: Problems,
     producer_id_expiration_ms: AtomicI64,
     listener: RwLock<Option<FailureListener>>,
+    #[cfg(test)]
     was_clean_start: bool,
     /// A directory could not be opened, so we do not know which logs are in it.
     lacks_directory: bool,
@@ -135,6 +136,7 @@ impl LogManager {
             background,
             producer_id_expiration_ms,
             listener: RwLock::new(None),
+            #[cfg(test)]
             was_clean_start,
             lacks_directory,
             last_retention_ms: AtomicI64::new(now_ms),
@@ -207,7 +209,8 @@ impl LogManager {
     }
 
     /// Whether the last run closed every directory cleanly.
-    pub fn was_clean_start(&self) -> bool {
+    #[cfg(test)]
+    pub(crate) fn was_clean_start(&self) -> bool {
         self.was_clean_start
     }
 

@@ -82,12 +82,12 @@ pub(super) struct OffsetTracker {
 }
 
 impl OffsetTracker {
-    pub fn new(offsets: LogOffsets) -> Self {
+    pub(crate) fn new(offsets: LogOffsets) -> Self {
         offsets.check();
         Self { offsets: Mutex::new(offsets) }
     }
 
-    pub fn get(&self) -> LogOffsets {
+    pub(crate) fn get(&self) -> LogOffsets {
         *self.offsets.lock()
     }
 
@@ -100,18 +100,18 @@ impl OffsetTracker {
     }
 
     /// Records were appended and may be read.
-    pub fn advance_end(&self, end: i64) -> LogOffsets {
+    pub(crate) fn advance_end(&self, end: i64) -> LogOffsets {
         self.update(|offsets| offsets.end = end)
     }
 
     /// Moves the start forward, and with it every offset below it. Panics if `start` is beyond the
     /// log's end.
-    pub fn advance_start(&self, start: i64) {
+    pub(crate) fn advance_start(&self, start: i64) {
         self.update(|offsets| offsets.advance_start(start));
     }
 
     /// Moves the high watermark forward, at most to the log's end. Only truncation moves it back.
-    pub fn advance_high_watermark(&self, high_watermark: i64) -> i64 {
+    pub(crate) fn advance_high_watermark(&self, high_watermark: i64) -> i64 {
         let offsets = self.update(|offsets| {
             offsets.high_watermark = offsets.high_watermark.max(high_watermark.min(offsets.end));
         });
@@ -119,7 +119,7 @@ impl OffsetTracker {
     }
 
     /// Everything that the log had when `before` was read is on disk in the segment files.
-    pub fn note_synced(&self, before: &LogOffsets) -> LogOffsets {
+    pub(crate) fn note_synced(&self, before: &LogOffsets) -> LogOffsets {
         self.update(|offsets| {
             if offsets.truncations == before.truncations {
                 offsets.synced = offsets.synced.max(before.end);
@@ -130,7 +130,7 @@ impl OffsetTracker {
 
     /// Everything that the log had when `before` was read is on disk, some of it only in the
     /// journal.
-    pub fn note_journaled(&self, before: &LogOffsets) -> LogOffsets {
+    pub(crate) fn note_journaled(&self, before: &LogOffsets) -> LogOffsets {
         self.update(|offsets| {
             if offsets.truncations == before.truncations {
                 offsets.flushed = offsets.flushed.max(before.end);
@@ -141,7 +141,7 @@ impl OffsetTracker {
     /// The journal has synced the segments of what the log had when `before` was read, so that it
     /// can drop (retire) its copy. This never moves the flushed offset: only a flush may, because
     /// it calls the listeners that wait for that offset (`Log::on_flush`).
-    pub fn note_retired(&self, before: &LogOffsets) {
+    pub(crate) fn note_retired(&self, before: &LogOffsets) {
         self.update(|offsets| {
             if offsets.truncations == before.truncations {
                 offsets.synced = offsets.synced.max(before.end.min(offsets.flushed));
@@ -151,7 +151,7 @@ impl OffsetTracker {
 
     /// Whatever recovery needs for the records that were synced when `before` was read is on disk.
     /// Returns the recovery point.
-    pub fn note_checkpoint(&self, before: &LogOffsets) -> i64 {
+    pub(crate) fn note_checkpoint(&self, before: &LogOffsets) -> i64 {
         let offsets = self.update(|offsets| {
             if offsets.truncations == before.truncations {
                 offsets.recovery_point = offsets.recovery_point.max(before.synced);
@@ -162,7 +162,7 @@ impl OffsetTracker {
 
     /// The log is compacted up to `cleaned`, unless it was truncated again since it counted
     /// `truncations`.
-    pub fn note_cleaned(&self, cleaned: i64, truncations: u64) {
+    pub(crate) fn note_cleaned(&self, cleaned: i64, truncations: u64) {
         self.update(|offsets| {
             if offsets.truncations == truncations && cleaned <= offsets.end {
                 offsets.cleaned = cleaned;
@@ -170,21 +170,21 @@ impl OffsetTracker {
         });
     }
 
-    pub fn set_cleaned_elsewhere(&self, offset: i64) {
+    pub(crate) fn set_cleaned_elsewhere(&self, offset: i64) {
         self.update(|offsets| offsets.cleaned_elsewhere = offset);
     }
 
-    pub fn truncate(&self, end: i64) {
+    pub(crate) fn truncate(&self, end: i64) {
         self.update(|offsets| offsets.truncate(end));
     }
 
     /// All records are about to be deleted: none counts as recoverable any more.
-    pub fn begin_reset(&self) {
+    pub(crate) fn begin_reset(&self) {
         self.update(|offsets| (offsets.recovery_point, offsets.cleaned) = (offsets.start, 0));
     }
 
     /// The log is empty, and the next record gets this offset.
-    pub fn reset(&self, offset: i64) {
+    pub(crate) fn reset(&self, offset: i64) {
         self.update(|offsets| {
             let truncations = offsets.truncations + 1;
             *offsets = LogOffsets { truncations, ..LogOffsets::opened(offset, offset, offset) };

@@ -47,7 +47,7 @@ use crate::segment::batch_scan::{BatchScan, SEQUENTIAL_PIECE_BYTES};
 ///
 /// # Errors
 /// If the disk fails, or the log is damaged beyond repair.
-pub fn open(
+pub(crate) fn open(
     dir: &Arc<LogDir>,
     topic_partition: TopicPartition,
     config: Arc<LogConfig>,

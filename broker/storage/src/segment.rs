@@ -5,14 +5,14 @@
 //! written.
 
 pub mod aborted_index;
-pub mod batch_scan;
+pub(crate) mod batch_scan;
 mod fingerprint;
-pub mod index_file;
-pub mod known_batches;
-pub mod offset_index;
-pub mod state;
-pub mod time_index;
-pub mod timestamps;
+pub(crate) mod index_file;
+pub(crate) mod known_batches;
+pub(crate) mod offset_index;
+pub(crate) mod state;
+pub(crate) mod time_index;
+pub(crate) mod timestamps;
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io::{self, IoSlice};
@@ -35,21 +35,21 @@ use crate::disk::files::{AppendFailure, DataFile, FileSystem};
 pub use crate::disk::folder_names::DELETED_SUFFIX;
 
 /// The files of a segment, the batches first. Each is named for the base offset, in 20 digits.
-pub const SEGMENT_SUFFIXES: [&str; 4] = [".log", ".index", ".timeindex", ".txnindex"];
+pub(crate) const SEGMENT_SUFFIXES: [&str; 4] = [".log", ".index", ".timeindex", ".txnindex"];
 
 /// Follows the usual names of a compacted segment that is not complete.
-pub const CLEANED_SUFFIX: &str = ".cleaned";
+pub(crate) const CLEANED_SUFFIX: &str = ".cleaned";
 /// Follows the usual names of a compacted segment that is complete and has not replaced its
 /// sources.
-pub const SWAP_SUFFIX: &str = ".swap";
+pub(crate) const SWAP_SUFFIX: &str = ".swap";
 
-pub fn segment_file(folder: &Path, base_offset: i64, suffix: &str) -> PathBuf {
+pub(crate) fn segment_file(folder: &Path, base_offset: i64, suffix: &str) -> PathBuf {
     folder.join(format!("{base_offset:020}{suffix}"))
 }
 
 /// The end of a run of batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct BatchesEnd {
+pub(crate) struct BatchesEnd {
     pub position: u64,
     pub next_offset: i64,
 }
@@ -129,7 +129,7 @@ impl Segment {
     }
 
     /// A new segment for the output of compaction. It is not part of the log yet.
-    pub fn create_cleaned(
+    pub(crate) fn create_cleaned(
         file_system: &FileSystem,
         folder: &Path,
         base_offset: i64,
@@ -152,7 +152,7 @@ impl Segment {
 
     /// Uses the files of a closed segment, whose batches end at `end_offset`, as they are, and
     /// counts its indexes as synced. The caller rebuilds them if they may be wrong.
-    pub fn adopt(&self, end_offset: i64) -> io::Result<()> {
+    pub(crate) fn adopt(&self, end_offset: i64) -> io::Result<()> {
         let mut state = self.state.write();
         state.size = self.file.length()?;
         state.end_offset = end_offset;
@@ -209,7 +209,7 @@ impl Segment {
     }
 
     /// When the newest record was written: its timestamp, or else when the file was modified.
-    pub fn newest_ms(&self) -> i64 {
+    pub(crate) fn newest_ms(&self) -> i64 {
         match self.max_timestamp() {
             timestamp if timestamp >= 0 => timestamp,
             // If the time is unknown, the segment counts as new, so that retention keeps it.
@@ -224,7 +224,7 @@ impl Segment {
 
     /// Whether a batch should begin a new segment. A single batch may exceed `segment.bytes`: an
     /// empty segment only rolls if its indexes cannot express the batch's offsets.
-    pub fn should_roll(&self, batch: &BatchHeader, config: &LogConfig, now_ms: i64) -> bool {
+    pub(crate) fn should_roll(&self, batch: &BatchHeader, config: &LogConfig, now_ms: i64) -> bool {
         let state = self.state.read();
         let size = state.size.saturating_add(batch.size_bytes() as u64);
         let age_max_ms = config.segment_age_max_ms();
@@ -270,12 +270,12 @@ impl Segment {
     }
 
     /// Adds an aborted transaction whose marker is in this segment.
-    pub fn append_aborted(&self, entry: AbortedEntry) -> io::Result<()> {
+    pub(crate) fn append_aborted(&self, entry: AbortedEntry) -> io::Result<()> {
         self.state.write().aborted.append(&self.file_system, entry)
     }
 
     /// The first batch whose last offset is at least `offset`.
-    pub fn find_batch(&self, offset: i64) -> Result<Option<ScannedBatch>, ScanError> {
+    pub(crate) fn find_batch(&self, offset: i64) -> Result<Option<ScannedBatch>, ScanError> {
         let (start, size) = {
             let state = self.state.read();
             if offset >= state.end_offset {
@@ -316,7 +316,7 @@ impl Segment {
     /// The end of the run of whole batches that begins with `first`, lies before `upper_bound`, and
     /// has at most `max_bytes`; the first batch may be larger. `version` is [`Segment::version`]
     /// from before `first` was found.
-    pub fn batches_end(
+    pub(crate) fn batches_end(
         &self,
         first: &ScannedBatch,
         max_bytes: usize,
@@ -386,7 +386,7 @@ impl Segment {
     }
 
     /// Completes the indexes and frees their memory, after the last append.
-    pub fn seal(&self) -> io::Result<()> {
+    pub(crate) fn seal(&self) -> io::Result<()> {
         let mut state = self.state.write();
         *self.fingerprint.lock() = None;
         state.aborted.complete(&self.file_system)?;
@@ -399,16 +399,16 @@ impl Segment {
     }
 
     /// Whether a flush has to sync the file, if the log is synced up to `synced_offset`.
-    pub fn needs_sync(&self, synced_offset: i64) -> bool {
+    pub(crate) fn needs_sync(&self, synced_offset: i64) -> bool {
         self.end_offset() > synced_offset || self.file.has_unsynced_writes()
     }
 
-    pub fn sync_data(&self) -> io::Result<()> {
+    pub(crate) fn sync_data(&self) -> io::Result<()> {
         self.file.sync_data()
     }
 
     /// Syncs the indexes of a closed segment, once.
-    pub fn sync_indexes(&self) -> io::Result<()> {
+    pub(crate) fn sync_indexes(&self) -> io::Result<()> {
         if self.indexes_synced.load(Ordering::Acquire) {
             return Ok(());
         }
@@ -423,7 +423,7 @@ impl Segment {
 
     /// Keeps new readers from opening the files by their paths. Call it before the folder is
     /// renamed: another log may soon have these paths.
-    pub fn forget_names(&self) {
+    pub(crate) fn forget_names(&self) {
         self.for_each_file(DataFile::forget_name);
     }
 

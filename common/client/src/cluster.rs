@@ -119,7 +119,7 @@ impl Cluster {
     /// Like [`Cluster::refresh`], but from a random broker. For callers that cannot reach a leader:
     /// a broker that is partitioned from the rest of the cluster would return the old leader again
     /// and again.
-    pub async fn refresh_anywhere(
+    pub(crate) async fn refresh_anywhere(
         &self,
         topics: &[&str],
     ) -> Result<Arc<ClusterMetadata>, ClientError> {
@@ -268,7 +268,7 @@ impl Cluster {
 
     /// Returns the connection to the controller, or to any broker if the controller is unknown or
     /// slow: brokers forward such requests.
-    pub async fn controller_connection(&self) -> Result<Connection, ClientError> {
+    pub(crate) async fn controller_connection(&self) -> Result<Connection, ClientError> {
         if let Some(controller) = self.metadata().controller
             && let Ok(Ok(connection)) = timeout(STAGGER, self.connection(controller)).await
         {
@@ -288,7 +288,7 @@ impl Cluster {
 
     /// Sends a request to the controller, with retries. The controller is also the first broker to
     /// see the changes that it made.
-    pub async fn send_to_controller<R: ApiRequest + Sync>(
+    pub(crate) async fn send_to_controller<R: ApiRequest + Sync>(
         &self,
         request: &R,
     ) -> Result<R::Response, ClientError> {
@@ -296,7 +296,7 @@ impl Cluster {
     }
 
     /// Sends a request to one broker, with retries.
-    pub async fn send_to<R: ApiRequest + Sync>(
+    pub(crate) async fn send_to<R: ApiRequest + Sync>(
         &self,
         broker: BrokerId,
         request: &R,
@@ -316,7 +316,7 @@ impl Cluster {
     }
 
     /// `retry` for attempts that go to leaders of `topics`, which may have changed.
-    pub async fn retry_refreshing<T, F, A>(
+    pub(crate) async fn retry_refreshing<T, F, A>(
         &self,
         topics: &[&str],
         mut attempt: F,

@@ -38,15 +38,15 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 
-pub use transactions::CoordinatorFault;
+pub(crate) use transactions::CoordinatorFault;
 use transactions::{FakeCoordinator, TransactionLog};
 
-pub const TOPIC: &str = "topic";
+pub(crate) const TOPIC: &str = "topic";
 const TOPIC_ID: Uuid = Uuid([7; 16]);
 
 /// The probability of faults, in percent of the batches or fetches.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Faults {
+pub(crate) struct Faults {
     /// NOT_LEADER_OR_FOLLOWER.
     pub not_leader: u32,
     /// The connection closes before the request is executed.
@@ -92,7 +92,7 @@ struct State {
 
 /// The broker. It stops with the test's runtime.
 #[derive(Clone)]
-pub struct FakeCluster {
+pub(crate) struct FakeCluster {
     state: Arc<Mutex<State>>,
     produced: Arc<Notify>,
     /// Locked to stop the reading of requests.
@@ -104,7 +104,7 @@ struct Lost;
 
 impl FakeCluster {
     /// Starts a broker whose topic has `partitions` partitions.
-    pub async fn start(partitions: usize, seed: u64) -> Self {
+    pub(crate) async fn start(partitions: usize, seed: u64) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let state = State {
             address: listener.local_addr().unwrap(),
@@ -132,26 +132,26 @@ impl FakeCluster {
         cluster
     }
 
-    pub fn address(&self) -> String {
+    pub(crate) fn address(&self) -> String {
         self.state.lock().address.to_string()
     }
 
-    pub fn set_faults(&self, faults: Faults) {
+    pub(crate) fn set_faults(&self, faults: Faults) {
         self.state.lock().faults = faults;
     }
 
     /// Stops reading requests, after at most one more per connection, until the guard is dropped.
-    pub async fn stall(&self) -> tokio::sync::OwnedMutexGuard<()> {
+    pub(crate) async fn stall(&self) -> tokio::sync::OwnedMutexGuard<()> {
         Arc::clone(&self.reading).lock_owned().await
     }
 
     /// Makes the next batches fail. If the error is ambiguous, such as a timeout, the batch is
     /// still appended.
-    pub fn fail_next_batches(&self, errors: &[ErrorCode]) {
+    pub(crate) fn fail_next_batches(&self, errors: &[ErrorCode]) {
         self.state.lock().next_errors.extend(errors);
     }
 
-    pub fn records(&self, partition: usize) -> Vec<Record> {
+    pub(crate) fn records(&self, partition: usize) -> Vec<Record> {
         let state = self.state.lock();
         let batches = state.partitions[partition].batches.iter();
         batches
@@ -161,7 +161,7 @@ impl FakeCluster {
     }
 
     /// Waits until the partition has `count` records.
-    pub async fn wait_for_records(&self, partition: usize, count: usize) -> Vec<Record> {
+    pub(crate) async fn wait_for_records(&self, partition: usize, count: usize) -> Vec<Record> {
         loop {
             let records = self.records(partition);
             if records.len() >= count {

@@ -13,5 +13,5 @@ pub mod consumer;
 mod fake_cluster;
 pub mod membership;
 pub mod operations;
-pub mod partitioner;
+mod partitioner;
 pub mod producer;

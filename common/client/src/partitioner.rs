@@ -4,12 +4,12 @@
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
 /// The partition for a key in a topic with `partitions` (at least 1) partitions.
-pub fn partition_for_key(key: &[u8], partitions: i32) -> i32 {
+pub(crate) fn partition_for_key(key: &[u8], partitions: i32) -> i32 {
     (murmur2(key) & i32::MAX) % partitions.max(1)
 }
 
 /// 32-bit MurmurHash2 with the seed that Kafka's clients use.
-pub fn murmur2(data: &[u8]) -> i32 {
+pub(crate) fn murmur2(data: &[u8]) -> i32 {
     const SEED: u32 = 0x9747_b28c;
     const M: u32 = 0x5bd1_e995;
     const R: u32 = 24;
@@ -34,7 +34,7 @@ pub fn murmur2(data: &[u8]) -> i32 {
 
 /// The current partition for a topic's records without a key.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct StickyPartition {
+pub(crate) struct StickyPartition {
     partition: Option<i32>,
     bytes: usize,
 }
@@ -43,7 +43,7 @@ impl StickyPartition {
     /// Returns the partition for a record of `size` bytes: one of `available`, which are the
     /// partitions with a leader. After about `switch_bytes` bytes, or when the partition is no
     /// longer available, it picks another at random. Returns `None` if `available` is empty.
-    pub fn next(
+    pub(crate) fn next(
         &mut self,
         available: &[i32],
         size: usize,

@@ -9,7 +9,7 @@ use crate::fields::Names;
 use crate::model::{Api, Field, Message, Records, Schema};
 
 /// The contents of `messages.rs`.
-pub fn messages(schema: &Schema) -> String {
+pub(crate) fn messages(schema: &Schema) -> String {
     let mut out = String::new();
     for api in &schema.apis {
         emit_api(&mut out, api);
@@ -184,7 +184,7 @@ fn emit_for_each_record(out: &mut String, schema: &Schema) {
 }
 
 /// The contents of `error_code.rs`.
-pub fn error_codes(schema: &Schema) -> String {
+pub(crate) fn error_codes(schema: &Schema) -> String {
     let mut out = String::new();
     put(&mut out, "/// The error codes of Kafka's protocol.");
     put(&mut out, "#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]");
@@ -249,7 +249,7 @@ fn put_rows(out: &mut String, rows: Vec<String>) {
     }
 }
 
-pub fn put(out: &mut String, line: &str) {
+pub(crate) fn put(out: &mut String, line: &str) {
     // Writing to a String cannot fail.
     let _ = writeln!(out, "{line}");
 }

@@ -6,7 +6,7 @@ use crate::fields::{Condition, Names, ident};
 use crate::model::{Field, Message, Struct};
 
 /// Generates the struct of the message itself.
-pub fn emit_message(out: &mut String, names: &Names, doc: &str) {
+pub(crate) fn emit_message(out: &mut String, names: &Names, doc: &str) {
     let Message { name, versions, fields, .. } = names.message;
     let check = if versions.low == versions.high {
         format!("if version != {}", versions.low)
@@ -19,7 +19,7 @@ pub fn emit_message(out: &mut String, names: &Names, doc: &str) {
 }
 
 /// Generates a struct inside of the message.
-pub fn emit_struct(out: &mut String, names: &Names, inner: &Struct) {
+pub(crate) fn emit_struct(out: &mut String, names: &Names, inner: &Struct) {
     let doc = format!("`{}` of {}.", inner.name, names.message.name);
     let Struct { name, fields } = inner;
     emit(out, names, &Body { name, fields, doc: &doc, check: "" });

@@ -7,7 +7,7 @@ use crate::model::{Field, Message, Type, Versions};
 use crate::parse::integer;
 
 /// Resolves names inside a struct.
-pub struct Names<'a> {
+pub(crate) struct Names<'a> {
     /// The message that contains the struct.
     pub message: &'a Message,
     /// The module path of the nested structs, relative to the generated struct.
@@ -15,19 +15,19 @@ pub struct Names<'a> {
 }
 
 /// Whether a range covers all versions of a message, none, or some.
-pub enum Condition {
+pub(crate) enum Condition {
     Always,
     Never,
     If(String),
 }
 
 impl Names<'_> {
-    pub fn in_message(&self, versions: Versions) -> Versions {
+    pub(crate) fn in_message(&self, versions: Versions) -> Versions {
         versions.intersect(self.message.versions)
     }
 
     /// The versions in which the field exists untagged. Once tagged, a field is taken to stay so.
-    pub fn plain_versions(&self, field: &Field) -> Versions {
+    pub(crate) fn plain_versions(&self, field: &Field) -> Versions {
         let present = self.in_message(field.versions);
         let tagged = self.in_message(field.tagged_versions());
         if tagged.is_empty() {
@@ -40,7 +40,7 @@ impl Names<'_> {
     }
 
     /// The fields that are tagged in any version, sorted by tag.
-    pub fn tagged<'f>(&self, fields: &'f [Field]) -> Vec<&'f Field> {
+    pub(crate) fn tagged<'f>(&self, fields: &'f [Field]) -> Vec<&'f Field> {
         let mut tagged: Vec<&Field> = fields
             .iter()
             .filter(|field| !self.in_message(field.tagged_versions()).is_empty())
@@ -49,7 +49,7 @@ impl Names<'_> {
         tagged
     }
 
-    pub fn condition(&self, versions: Versions) -> Condition {
+    pub(crate) fn condition(&self, versions: Versions) -> Condition {
         let all = self.message.versions;
         let Versions { low, high } = self.in_message(versions);
         if low > high {
@@ -68,7 +68,7 @@ impl Names<'_> {
     }
 
     /// An expression for whether the current version is flexible.
-    pub fn flexible(&self) -> &'static str {
+    pub(crate) fn flexible(&self) -> &'static str {
         match self.message.flexible_from {
             None => "false",
             Some(from) if from <= self.message.versions.low => "true",
@@ -77,13 +77,13 @@ impl Names<'_> {
     }
 
     /// Declares the variable `flexible`, if only some versions of the message are flexible.
-    pub fn let_flexible(&self, out: &mut String) {
+    pub(crate) fn let_flexible(&self, out: &mut String) {
         if let (Some(from), "flexible") = (self.message.flexible_from, self.flexible()) {
             put(out, &format!("let flexible = version >= {from};"));
         }
     }
 
-    pub fn rust_type(&self, field: &Field) -> String {
+    pub(crate) fn rust_type(&self, field: &Field) -> String {
         let ty = self.rust_value_type(&field.ty);
         if field.is_option() { format!("Option<{ty}>") } else { ty }
     }
@@ -107,7 +107,7 @@ impl Names<'_> {
         }
     }
 
-    pub fn field_doc(&self, field: &Field) -> String {
+    pub(crate) fn field_doc(&self, field: &Field) -> String {
         let mut doc = match self.condition(field.versions) {
             Condition::Always => "All versions".to_owned(),
             Condition::Never => "No version".to_owned(),
@@ -143,7 +143,7 @@ impl Names<'_> {
         }
     }
 
-    pub fn default_value(&self, field: &Field) -> String {
+    pub(crate) fn default_value(&self, field: &Field) -> String {
         if field.defaults_to_null() {
             return "None".to_owned();
         }
@@ -162,7 +162,7 @@ impl Names<'_> {
     }
 
     /// An expression for whether `self.field` has its default value.
-    pub fn is_default(&self, field: &Field) -> String {
+    pub(crate) fn is_default(&self, field: &Field) -> String {
         let name = format!("self.{}", ident(&field.name));
         if field.defaults_to_null() {
             return format!("{name}.is_none()");
@@ -181,7 +181,7 @@ impl Names<'_> {
     }
 
     /// An expression that reads `field` in `versions`, in which it exists.
-    pub fn read(&self, field: &Field, versions: Versions) -> String {
+    pub(crate) fn read(&self, field: &Field, versions: Versions) -> String {
         let versions = self.in_message(versions);
         let nullable = self.read_value(field, versions, true);
         let plain = self.read_value(field, versions, false);
@@ -249,7 +249,7 @@ impl Names<'_> {
     }
 
     /// A statement that writes `field` in `versions`, in which it exists.
-    pub fn write(&self, field: &Field, versions: Versions) -> String {
+    pub(crate) fn write(&self, field: &Field, versions: Versions) -> String {
         let versions = self.in_message(versions);
         if !field.is_option() {
             return self.write_value(field, &format!("self.{}", ident(&field.name)));
@@ -317,7 +317,7 @@ impl Names<'_> {
 }
 
 /// Converts a name to a Rust identifier.
-pub fn ident(name: &str) -> String {
+pub(crate) fn ident(name: &str) -> String {
     let reserved = ["type", "match", "ref", "move", "use", "where", "in", "fn", "impl"];
     if reserved.contains(&name) { format!("r#{name}") } else { name.to_owned() }
 }

@@ -4,36 +4,36 @@ use std::collections::BTreeSet;
 
 /// An inclusive range of versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Versions {
+pub(crate) struct Versions {
     pub low: i16,
     pub high: i16,
 }
 
 impl Versions {
-    pub const ALL: Self = Self { low: 0, high: i16::MAX };
-    pub const NONE: Self = Self { low: 1, high: 0 };
+    pub(crate) const ALL: Self = Self { low: 0, high: i16::MAX };
+    pub(crate) const NONE: Self = Self { low: 1, high: 0 };
 
-    pub fn contains(self, version: i16) -> bool {
+    pub(crate) fn contains(self, version: i16) -> bool {
         self.low <= version && version <= self.high
     }
 
-    pub fn is_empty(self) -> bool {
+    pub(crate) fn is_empty(self) -> bool {
         self.low > self.high
     }
 
-    pub fn intersect(self, other: Self) -> Self {
+    pub(crate) fn intersect(self, other: Self) -> Self {
         let both = Self { low: self.low.max(other.low), high: self.high.min(other.high) };
         if both.is_empty() { Self::NONE } else { both }
     }
 
-    pub fn covers(self, other: Self) -> bool {
+    pub(crate) fn covers(self, other: Self) -> bool {
         other.is_empty() || (self.low <= other.low && other.high <= self.high)
     }
 }
 
 /// The type of a field, without its nullability.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Type {
+pub(crate) enum Type {
     Bool,
     I8,
     I16,
@@ -52,7 +52,7 @@ pub enum Type {
 
 impl Type {
     /// The name of the struct that a value of this type, or an element of it, is.
-    pub fn struct_name(&self) -> Option<&str> {
+    pub(crate) fn struct_name(&self) -> Option<&str> {
         match self {
             Self::Struct(name) => Some(name),
             Self::Array(element) => element.struct_name(),
@@ -63,13 +63,13 @@ impl Type {
 
 /// The number of a tagged field, and the versions in which it is tagged.
 #[derive(Clone, Copy, Debug)]
-pub struct Tag {
+pub(crate) struct Tag {
     pub number: u32,
     pub versions: Versions,
 }
 
 #[derive(Clone, Debug)]
-pub struct Field {
+pub(crate) struct Field {
     pub name: String,
     pub ty: Type,
     /// The versions in which the field exists, tagged or not.
@@ -86,20 +86,20 @@ pub struct Field {
 }
 
 impl Field {
-    pub fn tagged_versions(&self) -> Versions {
+    pub(crate) fn tagged_versions(&self) -> Versions {
         self.tag.map_or(Versions::NONE, |tag| tag.versions.intersect(self.versions))
     }
 
     /// Whether the field exists untagged in `version`.
-    pub fn is_plain(&self, version: i16) -> bool {
+    pub(crate) fn is_plain(&self, version: i16) -> bool {
         self.versions.contains(version) && !self.tagged_versions().contains(version)
     }
 
-    pub fn is_option(&self) -> bool {
+    pub(crate) fn is_option(&self) -> bool {
         !self.nullable.is_empty()
     }
 
-    pub fn defaults_to_null(&self) -> bool {
+    pub(crate) fn defaults_to_null(&self) -> bool {
         let null = self.default.as_deref() == Some("null");
         self.is_option() && (null || self.ty == Type::Records)
     }
@@ -107,14 +107,14 @@ impl Field {
 
 /// A struct inside of a message.
 #[derive(Clone, Debug)]
-pub struct Struct {
+pub(crate) struct Struct {
     pub name: String,
     pub fields: Vec<Field>,
 }
 
 /// The request or response of an API, or a record.
 #[derive(Clone, Debug)]
-pub struct Message {
+pub(crate) struct Message {
     pub name: String,
     pub versions: Versions,
     /// The first flexible version, if any.
@@ -127,16 +127,16 @@ pub struct Message {
 }
 
 impl Message {
-    pub fn is_flexible(&self, version: i16) -> bool {
+    pub(crate) fn is_flexible(&self, version: i16) -> bool {
         self.flexible_from.is_some_and(|from| version >= from)
     }
 
-    pub fn find(&self, name: &str) -> Option<&Struct> {
+    pub(crate) fn find(&self, name: &str) -> Option<&Struct> {
         self.structs.iter().find(|s| s.name == name)
     }
 
     /// The minimum size of `fields` in `version` in bytes, without tagged fields.
-    pub fn min_size(&self, fields: &[Field], version: i16) -> usize {
+    pub(crate) fn min_size(&self, fields: &[Field], version: i16) -> usize {
         let plain: usize = fields
             .iter()
             .filter(|field| field.is_plain(version))
@@ -165,7 +165,7 @@ impl Message {
     }
 
     /// The minimum size of an element of the array `field` in `version`, in bytes.
-    pub fn min_element_size(&self, field: &Field, version: i16) -> usize {
+    pub(crate) fn min_element_size(&self, field: &Field, version: i16) -> usize {
         match &field.ty {
             Type::Array(element) => self.min_type_size(element, false, false, version),
             _ => 0,
@@ -175,7 +175,7 @@ impl Message {
 
 /// The request and response of an API.
 #[derive(Clone, Debug)]
-pub struct Api {
+pub(crate) struct Api {
     pub key: i16,
     pub name: String,
     /// The name of the generated module.
@@ -186,21 +186,21 @@ pub struct Api {
 
 /// The messages in a file of `records/`.
 #[derive(Clone, Debug)]
-pub struct Records {
+pub(crate) struct Records {
     pub module: String,
     pub messages: Vec<Message>,
 }
 
 /// A line of `errors.tsv`.
 #[derive(Clone, Debug)]
-pub struct ErrorRow {
+pub(crate) struct ErrorRow {
     pub code: i16,
     pub name: String,
     pub retriable: bool,
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct Schema {
+pub(crate) struct Schema {
     pub apis: Vec<Api>,
     pub records: Vec<Records>,
     pub errors: Vec<ErrorRow>,
@@ -208,7 +208,7 @@ pub struct Schema {
 
 /// Checks what the parser does not: struct names resolve, structs are not recursive, tags are
 /// unique and only used in flexible versions, and array elements are never empty.
-pub fn check(message: &Message) -> Result<(), String> {
+pub(crate) fn check(message: &Message) -> Result<(), String> {
     let mut names = BTreeSet::new();
     for s in &message.structs {
         if !names.insert(&s.name) {

@@ -9,7 +9,7 @@ use crate::model::{
 };
 
 /// Parses the whole schema folder, with the files sorted by name.
-pub fn read_schema(folder: &Path) -> Result<Schema, String> {
+pub(crate) fn read_schema(folder: &Path) -> Result<Schema, String> {
     let mut schema = Schema::default();
     for path in api_files(&folder.join("api"))? {
         schema.apis.push(parse_api(&path, &read(&path)?)?);
@@ -82,7 +82,7 @@ struct Parser<'a> {
 }
 
 /// Parses a file of `api/`.
-pub fn parse_api(path: &Path, text: &str) -> Result<Api, String> {
+pub(crate) fn parse_api(path: &Path, text: &str) -> Result<Api, String> {
     let lines = lines(path, text)?;
     let mut parser = Parser { path, lines: &lines, next: 0 };
     let head = parser.head("api")?;
@@ -360,7 +360,7 @@ fn default_fits(field: &Field, text: &str) -> bool {
 }
 
 /// A decimal or hexadecimal (`0x`) integer.
-pub fn integer(text: &str) -> Option<i64> {
+pub(crate) fn integer(text: &str) -> Option<i64> {
     match text.strip_prefix("0x") {
         Some(digits) => i64::from_str_radix(digits, 16).ok(),
         None => text.parse().ok(),

@@ -16,7 +16,7 @@ pub fn append(before: u32, bytes: &[u8]) -> u32 {
     // A checksum is the inverted state of its computation.
     let mut digest = Digest::new_with_init_state(CrcAlgorithm::Crc32Iscsi, u64::from(!before));
     digest.update(bytes);
-    digest.finalize() as u32
+    u32::try_from(digest.finalize()).unwrap_or_default()
 }
 
 /// The checksum of two pieces together, from their checksums and the length of the second.

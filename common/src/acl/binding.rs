@@ -178,7 +178,7 @@ impl AclFilter {
         self.matches_pattern(&acl.pattern) && self.matches_entry(&acl.entry)
     }
 
-    pub fn matches_pattern(&self, pattern: &ResourcePattern) -> bool {
+    pub(crate) fn matches_pattern(&self, pattern: &ResourcePattern) -> bool {
         let name = self.name.as_deref();
         let is_equal = || name.is_none_or(|name| name == pattern.name);
         self.resource_type.is_none_or(|wanted| wanted == pattern.resource_type)

@@ -144,7 +144,7 @@ impl AclOperation {
 
     /// Whether an ACL that denies `self` also denies `asked`. Only `All` covers other operations:
     /// denying `Read` does not deny `Describe`.
-    pub fn denies(self, asked: Self) -> bool {
+    pub(crate) fn denies(self, asked: Self) -> bool {
         self == asked || self == Self::All
     }
 }

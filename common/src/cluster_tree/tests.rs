@@ -10,6 +10,7 @@ fn text(data: Vec<u8>) -> String {
 #[test]
 fn a_broker_registration_has_kafkas_json() {
     let mut broker = BrokerRegistration {
+        reports_logs: false,
         endpoints: vec![
             Endpoint {
                 listener: "INTERNAL".to_owned(),

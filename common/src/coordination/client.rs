@@ -147,7 +147,7 @@ pub struct Lease {
 
 impl Lease {
     /// Whether the session is guaranteed to be alive at this time of the monotonic clock.
-    pub fn is_valid_at(&self, monotonic_ms: u64) -> bool {
+    pub(crate) fn is_valid_at(&self, monotonic_ms: u64) -> bool {
         monotonic_ms < self.valid_until_ms
     }
 

@@ -59,7 +59,7 @@ impl<In> MessageCodec<In> {
     }
 
     /// Uses another limit, in bytes, for instance before the peer has authenticated.
-    pub fn with_frame_size_max(frame_size_max: usize) -> Self {
+    pub(crate) fn with_frame_size_max(frame_size_max: usize) -> Self {
         Self { frame_size_max, decodes: PhantomData }
     }
 }

@@ -69,11 +69,11 @@ pub(super) struct MessagePackReader<'de> {
 
 impl<'de> MessagePackReader<'de> {
     /// Refuses arrays and maps that are nested `depth_max` deep.
-    pub fn new(bytes: &'de [u8], depth_max: usize) -> Self {
+    pub(crate) fn new(bytes: &'de [u8], depth_max: usize) -> Self {
         Self { rest: bytes, levels_left: depth_max.saturating_sub(1) }
     }
 
-    pub fn is_at_end(&self) -> bool {
+    pub(crate) fn is_at_end(&self) -> bool {
         self.rest.is_empty()
     }
 

@@ -97,7 +97,7 @@ impl Connection {
     }
 
     /// Negotiates the API versions over an open stream to a broker.
-    pub async fn from_stream<S>(
+    pub(crate) async fn from_stream<S>(
         stream: S,
         address: &str,
         options: &ClientOptions,

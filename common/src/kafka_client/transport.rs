@@ -72,7 +72,7 @@ struct State {
 }
 
 impl Shared {
-    pub fn start<S>(address: String, stream: S, options: &ClientOptions) -> Arc<Self>
+    pub(crate) fn start<S>(address: String, stream: S, options: &ClientOptions) -> Arc<Self>
     where
         S: AsyncRead + AsyncWrite + Send + 'static,
     {
@@ -99,7 +99,7 @@ impl Shared {
     /// Adds a request to the queue and hands its bytes to the writer under one lock, so that both
     /// have the same order. `encode` and `end` receive the correlation id. On an error nothing has
     /// changed.
-    pub fn enqueue(
+    pub(crate) fn enqueue(
         &self,
         api: &'static str,
         encode: impl FnOnce(i32) -> Result<EncodedFrame, ClientError>,
@@ -123,12 +123,12 @@ impl Shared {
         Ok(())
     }
 
-    pub fn is_closed(&self) -> bool {
+    pub(crate) fn is_closed(&self) -> bool {
         self.state.lock().to_write.is_none()
     }
 
     /// Closes the connection and fails the requests in flight.
-    pub fn fail(&self, reason: &str) {
+    pub(crate) fn fail(&self, reason: &str) {
         let mut state = self.state.lock();
         state.to_write = None;
         state.failure.get_or_insert_with(|| reason.to_owned());
@@ -141,7 +141,7 @@ impl Shared {
     }
 
     /// The error of a request that was dropped without a result because the connection failed.
-    pub fn lost(&self, api: &'static str) -> ClientError {
+    pub(crate) fn lost(&self, api: &'static str) -> ClientError {
         self.disconnected(api, self.state.lock().failure.as_deref())
     }
 

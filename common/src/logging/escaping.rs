@@ -9,7 +9,7 @@ use tracing_subscriber::fmt::{FormatFields, MakeWriter};
 use crate::text::{is_unprintable, printable};
 
 /// Formats the message and the fields of events and spans as text.
-pub struct EscapedFields;
+pub(crate) struct EscapedFields;
 
 impl<'a> FormatFields<'a> for EscapedFields {
     fn format_fields<R: RecordFields>(&self, mut writer: Writer<'a>, fields: R) -> fmt::Result {
@@ -20,7 +20,7 @@ impl<'a> FormatFields<'a> for EscapedFields {
 }
 
 /// Wraps the output of JSON lines. JSON itself escapes only the characters below the blank.
-pub struct EscapedJson<W>(pub W);
+pub(crate) struct EscapedJson<W>(pub W);
 
 impl<'a, W: MakeWriter<'a>> MakeWriter<'a> for EscapedJson<W> {
     type Writer = EscapedJson<W::Writer>;

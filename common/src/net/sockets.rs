@@ -28,7 +28,7 @@ impl Default for SocketOptions {
 }
 
 impl SocketOptions {
-    pub fn listen_on(&self, address: SocketAddr) -> io::Result<TcpListener> {
+    pub(crate) fn listen_on(&self, address: SocketAddr) -> io::Result<TcpListener> {
         let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
         // Without this, a restarted server cannot bind while its old connections are in TIME_WAIT.
         socket.set_reuseaddr(true)?;

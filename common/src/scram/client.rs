@@ -8,7 +8,7 @@ use super::{ITERATIONS, ScramCredential, ScramMechanism, client_key, escape_name
 use crate::mac::secrets_equal;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ScramError {
+pub(crate) enum ScramError {
     #[error("the server's SCRAM message is malformed")]
     Malformed,
     #[error("the server's SCRAM nonce does not continue the client's")]
@@ -20,7 +20,7 @@ pub enum ScramError {
     WrongSignature,
 }
 
-pub struct ScramClient {
+pub(crate) struct ScramClient {
     mechanism: ScramMechanism,
     nonce: String,
     /// The first message without its header.
@@ -28,7 +28,7 @@ pub struct ScramClient {
 }
 
 /// The client's final message, and the signature that the server has to return.
-pub struct ClientProof {
+pub(crate) struct ClientProof {
     pub message: String,
     server_signature: Vec<u8>,
 }
@@ -36,18 +36,27 @@ pub struct ClientProof {
 impl ScramClient {
     /// `nonce` comes from [`random_nonce`](super::random_nonce). With `is_token`, `user` is the ID
     /// of a delegation token.
-    pub fn new(mechanism: ScramMechanism, user: &str, is_token: bool, nonce: String) -> Self {
+    pub(crate) fn new(
+        mechanism: ScramMechanism,
+        user: &str,
+        is_token: bool,
+        nonce: String,
+    ) -> Self {
         let extension = if is_token { ",tokenauth=true" } else { "" };
         let first_bare = format!("n={},r={nonce}{extension}", escape_name(user));
         Self { mechanism, nonce, first_bare }
     }
 
-    pub fn first_message(&self) -> String {
+    pub(crate) fn first_message(&self) -> String {
         format!("n,,{}", self.first_bare)
     }
 
     /// Answers the server's first message. Takes milliseconds.
-    pub fn prove(&self, password: &str, challenge: &[u8]) -> Result<ClientProof, ScramError> {
+    pub(crate) fn prove(
+        &self,
+        password: &str,
+        challenge: &[u8],
+    ) -> Result<ClientProof, ScramError> {
         let challenge = str::from_utf8(challenge).map_err(|_| ScramError::Malformed)?;
         let mut fields = challenge.split(',');
         let mut field = |prefix: &str| {
@@ -80,7 +89,7 @@ impl ScramClient {
 impl ClientProof {
     /// Checks the server's final message, whose signature proves that the server knows the user's
     /// credential. An error from the server (`e=`) is reported as [`ScramError::Malformed`].
-    pub fn verify(&self, last: &[u8]) -> Result<(), ScramError> {
+    pub(crate) fn verify(&self, last: &[u8]) -> Result<(), ScramError> {
         let field = last.split(|byte| *byte == b',').next();
         let signature = field.and_then(|field| STANDARD.decode(field.strip_prefix(b"v=")?).ok());
         let is_right =

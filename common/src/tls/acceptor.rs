@@ -94,9 +94,9 @@ impl Acceptor {
     }
 
     /// Reloads the certificates if their files have changed, and returns whether they have. After
-    /// an error the old certificates stay in use, and the next call tries again: the cause may pass,
-    /// as when a certificate is not valid yet.
-    pub fn reload(&self) -> Result<bool, TlsError> {
+    /// an error the old certificates stay in use, and the next call tries again: the cause may
+    /// pass, as when a certificate is not valid yet.
+    pub(crate) fn reload(&self) -> Result<bool, TlsError> {
         let options = &self.0.options;
         let mut seen = self.0.seen.lock();
         let now = stamps(options);

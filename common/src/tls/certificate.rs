@@ -15,7 +15,7 @@ use super::error::refusal;
 /// The sizes of RSA keys whose signatures can be verified, in bytes.
 const RSA_SIZES: std::ops::RangeInclusive<usize> = 256..=1024;
 
-pub fn read<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, Error> {
+pub(crate) fn read<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, Error> {
     match X509Certificate::from_der(certificate) {
         Ok(([], read)) => Ok(read),
         _ => Err(CertificateError::BadEncoding.into()),
@@ -25,10 +25,10 @@ pub fn read<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<'
 /// A subject or an issuer in the form in which Java compares them: without regard to case, runs of
 /// blanks and the type of strings. Each part is a set of attributes, by OID and value.
 #[derive(Debug, PartialEq, Eq, Hash)]
-pub struct CanonicalName(Vec<Vec<[Vec<u8>; 2]>>);
+pub(crate) struct CanonicalName(Vec<Vec<[Vec<u8>; 2]>>);
 
 impl CanonicalName {
-    pub fn of(name: &X509Name<'_>) -> Self {
+    pub(crate) fn of(name: &X509Name<'_>) -> Self {
         let parts = name.iter_rdn().map(|part| {
             let attributes = part.iter().map(|attribute| {
                 let value = match attribute.as_str() {
@@ -48,23 +48,23 @@ impl CanonicalName {
     }
 
     /// Whether this name is `base` or below it.
-    pub fn starts_with(&self, base: &Self) -> bool {
+    pub(crate) fn starts_with(&self, base: &Self) -> bool {
         self.0.starts_with(&base.0)
     }
 }
 
 /// Whether an authority has issued the certificate to itself, as when it changes its key.
-pub fn is_self_issued(certificate: &X509Certificate<'_>) -> bool {
+pub(crate) fn is_self_issued(certificate: &X509Certificate<'_>) -> bool {
     CanonicalName::of(certificate.subject()) == CanonicalName::of(certificate.issuer())
 }
 
 /// The most specific common name.
-pub fn common_name<'a>(certificate: &'a X509Certificate<'_>) -> Option<&'a str> {
+pub(crate) fn common_name<'a>(certificate: &'a X509Certificate<'_>) -> Option<&'a str> {
     certificate.subject().iter_common_name().last()?.as_str().ok()
 }
 
 /// Checks that signatures of the certificate's key can be verified, so that a refusal says why.
-pub fn check_key(certificate: &X509Certificate<'_>) -> Result<(), Error> {
+pub(crate) fn check_key(certificate: &X509Certificate<'_>) -> Result<(), Error> {
     let key = certificate.public_key();
     let kind = element(key.raw, SEQUENCE).and_then(|(body, _)| element(body, SEQUENCE));
     let kind = kind.map(|(kind, _)| kind).unwrap_or_default();
@@ -82,19 +82,22 @@ pub fn check_key(certificate: &X509Certificate<'_>) -> Result<(), Error> {
     Err(refusal(certificate, reason))
 }
 
-pub fn alternative_names<'a>(certificate: &X509Certificate<'a>) -> Vec<GeneralName<'a>> {
+pub(crate) fn alternative_names<'a>(certificate: &X509Certificate<'a>) -> Vec<GeneralName<'a>> {
     let names = certificate.subject_alternative_name().ok().flatten();
     names.map(|names| names.value.general_names.clone()).unwrap_or_default()
 }
 
 /// A host name or an address; IPv6 addresses may be in brackets.
-pub fn server_name(host: &str) -> Option<ServerName<'static>> {
+pub(crate) fn server_name(host: &str) -> Option<ServerName<'static>> {
     ServerName::try_from(host.trim_start_matches('[').trim_end_matches(']').to_owned()).ok()
 }
 
 /// Checks that a certificate is for `name`. As in Java and OpenSSL, the common name counts for a
 /// host name if the certificate has no alternative DNS name.
-pub fn check_name(certificate: &CertificateDer<'_>, name: &ServerName<'_>) -> Result<(), Error> {
+pub(crate) fn check_name(
+    certificate: &CertificateDer<'_>,
+    name: &ServerName<'_>,
+) -> Result<(), Error> {
     let read = read(certificate)?;
     let mut names = alternative_names(&read);
     if read.subject_alternative_name().is_ok()
@@ -136,7 +139,7 @@ fn address_of(bytes: &[u8]) -> Option<IpAddr> {
 }
 
 /// The earliest expiry of any certificate in a chain, in seconds since 1970.
-pub fn expiry_s(chain: &[CertificateDer<'_>]) -> i64 {
+pub(crate) fn expiry_s(chain: &[CertificateDer<'_>]) -> i64 {
     let chain = chain.iter().filter_map(|certificate| read(certificate).ok());
     chain.map(|certificate| certificate.validity().not_after.timestamp()).min().unwrap_or(i64::MAX)
 }

@@ -28,7 +28,7 @@ const INTERMEDIATES_MAX: usize = 8;
 const SIGNATURES_MAX: usize = 32;
 
 #[derive(Debug)]
-pub struct Trust {
+pub(crate) struct Trust {
     trusted: Vec<Trusted>,
     revocations: Revocations,
 }
@@ -43,7 +43,7 @@ struct Trusted {
 
 impl Trust {
     /// Skips certificates that cannot be read, and fails if none remains.
-    pub fn new(
+    pub(crate) fn new(
         certificates: Vec<CertificateDer<'static>>,
         revocations: Revocations,
     ) -> Result<Self, String> {
@@ -67,12 +67,12 @@ impl Trust {
     }
 
     /// The subjects that a server names in its request for a client certificate.
-    pub fn hints(&self) -> Vec<DistinguishedName> {
+    pub(crate) fn hints(&self) -> Vec<DistinguishedName> {
         self.trusted.iter().map(|trusted| trusted.hint.clone()).collect()
     }
 
     /// `others` are the further certificates that the peer has sent, in any order.
-    pub fn verify(
+    pub(crate) fn verify(
         &self,
         own: &CertificateDer<'_>,
         others: &[CertificateDer<'_>],

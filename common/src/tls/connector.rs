@@ -124,7 +124,7 @@ impl Connector {
 
     /// Reloads the certificates if their files have changed, and returns whether they have. After
     /// an error the old certificates stay in use, and the next call tries again.
-    pub fn reload(&self) -> Result<bool, TlsError> {
+    pub(crate) fn reload(&self) -> Result<bool, TlsError> {
         let mut seen = self.0.seen.lock();
         let now = stamps(self.options());
         if now == *seen {

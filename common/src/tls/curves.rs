@@ -127,7 +127,7 @@ pub(super) struct P521Key(Arc<p521::ecdsa::SigningKey>);
 
 impl P521Key {
     /// `None` for any other key.
-    pub fn new(key: &PrivateKeyDer<'_>) -> Option<Self> {
+    pub(crate) fn new(key: &PrivateKeyDer<'_>) -> Option<Self> {
         let mut sec1 = key.secret_der();
         if let PrivateKeyDer::Pkcs8(_) = key {
             let (_version, rest) = element(element(sec1, SEQUENCE)?.0, INTEGER)?;

@@ -33,7 +33,7 @@ const HINTS: [&str; 3] = ["2.5.29.14", "2.5.29.31", "2.5.29.35"];
 
 /// The side of a connection that presents a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Role {
+pub(crate) enum Role {
     Client,
     Server,
 }
@@ -46,7 +46,7 @@ fn parsed<'a, 'c>(
     certificate.extensions().iter().map(|extension| extension.parsed_extension())
 }
 
-pub fn check_understood(certificate: &X509Certificate<'_>) -> Result<(), Error> {
+pub(crate) fn check_understood(certificate: &X509Certificate<'_>) -> Result<(), Error> {
     let mut seen = HashSet::new();
     for extension in certificate.extensions() {
         let oid = extension.oid.to_id_string();
@@ -63,7 +63,7 @@ pub fn check_understood(certificate: &X509Certificate<'_>) -> Result<(), Error> 
 }
 
 /// Checks the extended key usage. Unlike Java, `chain` also holds authorities to theirs.
-pub fn check_purpose(certificate: &X509Certificate<'_>, role: Role) -> Result<(), Error> {
+pub(crate) fn check_purpose(certificate: &X509Certificate<'_>, role: Role) -> Result<(), Error> {
     for extension in parsed(certificate) {
         let ParsedExtension::ExtendedKeyUsage(usage) = extension else { continue };
         let (is_listed, name) = match role {
@@ -78,7 +78,10 @@ pub fn check_purpose(certificate: &X509Certificate<'_>, role: Role) -> Result<()
 }
 
 /// For the peer's own certificate.
-pub fn check_signs_handshakes(certificate: &X509Certificate<'_>, role: Role) -> Result<(), Error> {
+pub(crate) fn check_signs_handshakes(
+    certificate: &X509Certificate<'_>,
+    role: Role,
+) -> Result<(), Error> {
     for extension in parsed(certificate) {
         let lacking = match (extension, role) {
             (ParsedExtension::KeyUsage(usage), _) if !usage.digital_signature() => {
@@ -98,7 +101,7 @@ pub fn check_signs_handshakes(certificate: &X509Certificate<'_>, role: Role) -> 
 }
 
 /// Checks that a certificate may sign others.
-pub fn check_authority(certificate: &X509Certificate<'_>) -> Result<(), Error> {
+pub(crate) fn check_authority(certificate: &X509Certificate<'_>) -> Result<(), Error> {
     if !certificate.is_ca() {
         return Err(refusal(certificate, "has signed another, but is no authority (CA:TRUE)"));
     }
@@ -110,7 +113,7 @@ pub fn check_authority(certificate: &X509Certificate<'_>) -> Result<(), Error> {
 }
 
 /// `below` is the path from the peer's certificate to the one that `authority` has signed.
-pub fn check_path_length(
+pub(crate) fn check_path_length(
     authority: &X509Certificate<'_>,
     below: &[&X509Certificate<'_>],
 ) -> Result<(), Error> {
@@ -129,7 +132,7 @@ pub fn check_path_length(
 /// Policies count only if an authority requires one. Then one policy must hold along the whole
 /// path. This is stricter than RFC 5280 in that constraints apply without delay, and in that paths
 /// with policy mappings are refused.
-pub fn check_policies(path: &[&X509Certificate<'_>]) -> Result<(), Error> {
+pub(crate) fn check_policies(path: &[&X509Certificate<'_>]) -> Result<(), Error> {
     let requires = |extension: &ParsedExtension<'_>| match extension {
         ParsedExtension::PolicyConstraints(constraints) => {
             constraints.require_explicit_policy.is_some()

@@ -8,7 +8,7 @@ use sha1::{Digest, Sha1};
 
 use super::der::{OCTET_STRING, SEQUENCE, element};
 
-pub const MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
+pub(crate) const MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 
 /// Hashed between the password and the file.
 const WHITENER: &[u8] = b"Mighty Aphrodite";
@@ -22,7 +22,7 @@ const KEY_PROTECTOR: [u8; 12] = [6, 10, 0x2b, 6, 1, 4, 1, 0x2a, 2, 0x11, 1, 1];
 const ENTRIES_MAX: u32 = 10_000;
 
 #[derive(Debug, Default)]
-pub struct JksContents {
+pub(crate) struct JksContents {
     /// Keys (PKCS #8), each with its certificate chain, its own certificate first.
     pub keys: Vec<(Vec<u8>, Vec<Vec<u8>>)>,
     /// Trusted certificates.
@@ -32,7 +32,7 @@ pub struct JksContents {
 /// Parses a file. The error says what is wrong with it. As in Java, a file is read without a check
 /// of its digest if no password is given. Without `key_password` the keys stay closed, and each
 /// key's own certificate counts as trusted.
-pub fn read(
+pub(crate) fn read(
     file: &[u8],
     password: &str,
     key_password: Option<&str>,

@@ -15,7 +15,10 @@ const COMPARISONS_MAX: usize = 100_000;
 
 /// Checks the names in `below`, the path from the peer's certificate to the one that `authority`
 /// has signed.
-pub fn check(authority: &X509Certificate<'_>, below: &[&X509Certificate<'_>]) -> Result<(), Error> {
+pub(crate) fn check(
+    authority: &X509Certificate<'_>,
+    below: &[&X509Certificate<'_>],
+) -> Result<(), Error> {
     let malformed = || refusal(authority, "has malformed name constraints");
     let Some(constraints) = authority.name_constraints().map_err(|_| malformed())? else {
         return Ok(());

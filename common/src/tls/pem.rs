@@ -17,7 +17,7 @@ const SHA1_3DES: [u8; 12] = [6, 10, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 12, 1
 const CONVERT: &str = "convert it with \"openssl pkcs8 -topk8 -v2 aes-256-cbc\"";
 
 #[derive(Debug, Default)]
-pub struct PemContents {
+pub(crate) struct PemContents {
     /// The first key.
     pub key: Option<PrivateKeyDer<'static>>,
     pub certificates: Vec<CertificateDer<'static>>,
@@ -34,13 +34,13 @@ fn blocks(text: &str) -> Result<Vec<(&str, &str)>, String> {
     Ok(blocks)
 }
 
-pub fn revocation_lists(text: &str) -> Result<Vec<Vec<u8>>, String> {
+pub(crate) fn revocation_lists(text: &str) -> Result<Vec<Vec<u8>>, String> {
     let lists = blocks(text)?.into_iter().filter(|(label, _)| *label == "X509 CRL");
     lists.map(|(_, body)| decode(body)).collect()
 }
 
 /// Without `key_password`, reads only the certificates.
-pub fn read(text: &str, key_password: Option<&str>) -> Result<PemContents, String> {
+pub(crate) fn read(text: &str, key_password: Option<&str>) -> Result<PemContents, String> {
     let mut contents = PemContents::default();
     for (label, body) in blocks(text)? {
         if label == "CERTIFICATE" {

@@ -18,7 +18,7 @@ use super::store_source::Store;
 use super::subject::{self, Spelling};
 
 /// How often the files are checked.
-pub const CHECKED_EVERY: Duration = Duration::from_secs(5);
+pub(crate) const CHECKED_EVERY: Duration = Duration::from_secs(5);
 
 /// Detects that a file was replaced, also behind a symlink: time of modification, size and inode.
 type Stamp = Option<(SystemTime, u64, u64)>;
@@ -26,10 +26,10 @@ type Stamp = Option<(SystemTime, u64, u64)>;
 /// Identifies versions of files. Take it before reading them, so that a concurrent change is
 /// detected later.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Stamps(Vec<Stamp>);
+pub(crate) struct Stamps(Vec<Stamp>);
 
 impl Stamps {
-    pub fn of(key_store: Option<&Store>, trust_store: Option<&Store>) -> Self {
+    pub(crate) fn of(key_store: Option<&Store>, trust_store: Option<&Store>) -> Self {
         Self(key_store.into_iter().chain(trust_store).flat_map(Store::paths).map(stamp).collect())
     }
 }
@@ -41,7 +41,7 @@ fn stamp(path: &Path) -> Stamp {
 }
 
 /// Checks that the `new` certificate may replace the `old` one.
-pub fn check_successor(
+pub(crate) fn check_successor(
     checks: ReloadChecks,
     old: &CertificateDer<'_>,
     new: &CertificateDer<'_>,
@@ -66,7 +66,7 @@ pub fn check_successor(
 
 /// Performs a handshake in memory, to reject unusable stores before a client depends on them.
 /// `client` must not check the server's name: the name used here is a placeholder.
-pub fn try_handshake(client: ClientConfig, server: Arc<ServerConfig>) -> Result<(), String> {
+pub(crate) fn try_handshake(client: ClientConfig, server: Arc<ServerConfig>) -> Result<(), String> {
     /// More flights than any handshake has.
     const FLIGHTS_MAX: usize = 10;
     let failed = |error| format!("a test handshake failed: {}", explain(&error));

@@ -22,7 +22,7 @@ use super::{pem, stores};
 const CERTIFICATE_ISSUER: &str = "2.5.29.29";
 
 #[derive(Debug, Default)]
-pub struct Revocations {
+pub(crate) struct Revocations {
     /// Serial numbers by issuer.
     revoked: HashMap<CanonicalName, HashSet<BigUint>>,
     /// The earliest time at which an issuer has promised a newer list, in seconds since 1970.
@@ -31,7 +31,7 @@ pub struct Revocations {
 
 impl Revocations {
     /// Reads the lists of a trust store, if it has any.
-    pub fn of(store: &Store) -> Result<Self, TlsError> {
+    pub(crate) fn of(store: &Store) -> Result<Self, TlsError> {
         let Some(path) = &store.revocation_lists else { return Ok(Self::default()) };
         let place = path.display().to_string();
         Self::read(path).map_err(|reason| TlsError::Store { place, reason })
@@ -69,7 +69,7 @@ impl Revocations {
         Ok(())
     }
 
-    pub fn check(&self, certificate: &X509Certificate<'_>) -> Result<(), Error> {
+    pub(crate) fn check(&self, certificate: &X509Certificate<'_>) -> Result<(), Error> {
         match self.revoked.get(&CanonicalName::of(certificate.issuer())) {
             Some(revoked) if revoked.contains(&certificate.serial) => {
                 Err(CertificateError::Revoked.into())

@@ -10,7 +10,7 @@ use webpki::RawPublicKeyEntity;
 use super::certificate::{check_key, read};
 use super::curves::ALGORITHMS;
 
-pub fn verify_tls12(
+pub(crate) fn verify_tls12(
     message: &[u8],
     certificate: &CertificateDer<'_>,
     signed: &DigitallySignedStruct,
@@ -28,7 +28,7 @@ pub fn verify_tls12(
     }
 }
 
-pub fn verify_tls13(
+pub(crate) fn verify_tls13(
     message: &[u8],
     certificate: &CertificateDer<'_>,
     signed: &DigitallySignedStruct,

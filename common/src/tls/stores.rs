@@ -28,7 +28,7 @@ const SYSTEM_ROOTS: [&str; 4] = [
 const FILE_SIZE_MAX: u64 = 16 * 1024 * 1024;
 
 #[derive(Debug, Default)]
-pub struct Contents {
+pub(crate) struct Contents {
     /// Each key with its certificate chain, its own certificate first.
     pub keys: Vec<(PrivateKeyDer<'static>, Vec<CertificateDer<'static>>)>,
     /// Certificates without a key.
@@ -37,7 +37,7 @@ pub struct Contents {
 
 /// The first key in a store. Compares it with its certificate here, since rustls' own check refuses
 /// certificates of version 1.
-pub fn certified_key(store: &Store) -> Result<Arc<CertifiedKey>, TlsError> {
+pub(crate) fn certified_key(store: &Store) -> Result<Arc<CertifiedKey>, TlsError> {
     let refused = |reason: &str| TlsError::store(store, reason);
     let key_password = store.key_password.as_ref().unwrap_or(&store.password).expose();
     let read = read(store, Some(key_password)).map_err(|reason| refused(&reason))?;
@@ -68,7 +68,7 @@ pub fn certified_key(store: &Store) -> Result<Arc<CertifiedKey>, TlsError> {
 /// Reads a trust store and its revocation lists. The same file may be the key store: as in Kafka,
 /// no key is opened, all certificates of a PEM file count, and in the other formats each key's own
 /// certificate counts, but not the rest of its chain.
-pub fn trust(store: &Store) -> Result<Trust, TlsError> {
+pub(crate) fn trust(store: &Store) -> Result<Trust, TlsError> {
     let read = read(store, None).map_err(|reason| TlsError::store(store, reason))?;
     let mut certificates = read.certificates;
     certificates.extend(read.keys.into_iter().filter_map(|(_, chain)| chain.into_iter().next()));
@@ -81,7 +81,7 @@ pub fn trust(store: &Store) -> Result<Trust, TlsError> {
 }
 
 /// The file that `SSL_CERT_FILE` names, or else the operating system's.
-pub fn system_roots() -> Result<Store, TlsError> {
+pub(crate) fn system_roots() -> Result<Store, TlsError> {
     let named = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
     let path = named.or_else(|| SYSTEM_ROOTS.iter().map(PathBuf::from).find(|path| path.exists()));
     let reason = "must be set, since this system has no root certificates";
@@ -90,7 +90,7 @@ pub fn system_roots() -> Result<Store, TlsError> {
 
 /// Reads a store; without `key_password`, for its certificates. The error says what is wrong,
 /// without the password.
-pub fn read(store: &Store, key_password: Option<&str>) -> Result<Contents, String> {
+pub(crate) fn read(store: &Store, key_password: Option<&str>) -> Result<Contents, String> {
     if let Some(kind) = &store.kind
         && !["PEM", "PKCS12", "P12", "PFX", "JKS"].contains(&kind.as_str())
     {
@@ -117,7 +117,7 @@ pub fn read(store: &Store, key_password: Option<&str>) -> Result<Contents, Strin
     }
 }
 
-pub fn read_file(path: &Path) -> Result<Vec<u8>, String> {
+pub(crate) fn read_file(path: &Path) -> Result<Vec<u8>, String> {
     let size = std::fs::metadata(path).map_err(|error| error.to_string())?.len();
     if size > FILE_SIZE_MAX {
         return Err(format!("it has {size} bytes, more than {FILE_SIZE_MAX}"));

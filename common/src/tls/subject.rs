@@ -19,7 +19,7 @@ const NAMES: [(&str, &str); 9] = [
 
 /// RFC 2253 leaves a choice in how values are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Spelling {
+pub(crate) enum Spelling {
     /// Kafka's principals. `=` is escaped, so that a mapping rule cannot take part of a value for
     /// an attribute.
     Java,
@@ -28,7 +28,7 @@ pub enum Spelling {
 }
 
 /// The subject of a certificate (DER); `None` if it cannot be parsed.
-pub fn of(certificate: &[u8], spelling: Spelling) -> Option<String> {
+pub(crate) fn of(certificate: &[u8], spelling: Spelling) -> Option<String> {
     let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
     Some(text_of(certificate.subject(), spelling))
 }

@@ -41,7 +41,7 @@ macro_rules! signature_checks {
 }
 
 #[derive(Debug)]
-pub struct ClientVerifier {
+pub(crate) struct ClientVerifier {
     trust: Trust,
     hints: Vec<DistinguishedName>,
     is_mandatory: bool,
@@ -49,7 +49,7 @@ pub struct ClientVerifier {
 
 impl ClientVerifier {
     /// `is_mandatory`: whether clients must present a certificate.
-    pub fn new(trust: Trust, is_mandatory: bool) -> Self {
+    pub(crate) fn new(trust: Trust, is_mandatory: bool) -> Self {
         Self { hints: trust.hints(), trust, is_mandatory }
     }
 }
@@ -77,7 +77,7 @@ impl ClientCertVerifier for ClientVerifier {
 }
 
 #[derive(Debug)]
-pub struct ServerVerifier {
+pub(crate) struct ServerVerifier {
     pub trust: Trust,
     /// Whether the certificate must name the host that was dialled.
     pub checks_name: bool,

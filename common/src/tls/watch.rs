@@ -63,7 +63,7 @@ impl Watcher {
     }
 
     /// Takes replaced files, or tries again those that were refused.
-    pub fn check(&self) {
+    pub(crate) fn check(&self) {
         let (name, store) = (&self.name, self.acceptor.key_source());
         let reloaded = self.acceptor.reload();
         if let Ok(true) = reloaded {

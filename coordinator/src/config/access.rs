@@ -21,7 +21,7 @@ use ottla_common::protected_mode;
 
 use super::mistakes::Mistakes;
 
-pub const KEYS: [&str; 6] = [
+pub(crate) const KEYS: [&str; 6] = [
     "audit.log.events",
     "audit.log.file",
     "auth.required",
@@ -31,9 +31,9 @@ pub const KEYS: [&str; 6] = [
 ];
 
 /// The names of `listen`, `tls.listen` and `peer.listen` in `insecure.listeners`.
-pub const CLIENT: &str = "CLIENT";
-pub const TLS: &str = "TLS";
-pub const PEER: &str = "PEER";
+pub(crate) const CLIENT: &str = "CLIENT";
+pub(crate) const TLS: &str = "TLS";
+pub(crate) const PEER: &str = "PEER";
 
 /// The length of a SHA-1 hash in base64.
 const HASH_SIZE: usize = 28;

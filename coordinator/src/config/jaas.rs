@@ -15,7 +15,7 @@ use ottla_common::jaas::{self, Token};
 
 /// The users in the section `Server` and their passwords. `None` if the file has no such section.
 /// Any word of the file may be a password, so an error quotes none but a login module's name.
-pub fn server_users(text: &str) -> Result<Option<BTreeMap<String, Secret>>, String> {
+pub(crate) fn server_users(text: &str) -> Result<Option<BTreeMap<String, Secret>>, String> {
     let mut tokens = jaas::tokens(text)?.into_iter().peekable();
     let mut number = 0;
     while let Some(name) = tokens.next() {

@@ -178,7 +178,7 @@ impl EnsembleConfig {
     }
 
     /// Why the key is too weak, if one is set and is.
-    pub fn key_weakness(&self) -> Option<String> {
+    pub(crate) fn key_weakness(&self) -> Option<String> {
         let (length, length_min) =
             (self.peer_key.0.chars().count() as u64, self.peer_key_length_min);
         (1..length_min).contains(&length).then(|| {
@@ -190,14 +190,14 @@ impl EnsembleConfig {
     }
 
     /// Whether there are several members, and their traffic is not confined to loopback.
-    pub fn spans_network(&self) -> bool {
+    pub(crate) fn spans_network(&self) -> bool {
         let addresses = self.members.values().map(|member| member.peer_address.as_str());
         self.members.len() > 1 && !addresses.chain([self.peer_listen.as_str()]).all(is_loopback)
     }
 }
 
 /// Parses `1=host:port,2=host:port`.
-pub fn parse_members(text: &str) -> Result<BTreeMap<MemberId, ConfiguredMember>, String> {
+pub(crate) fn parse_members(text: &str) -> Result<BTreeMap<MemberId, ConfiguredMember>, String> {
     let mut members = BTreeMap::new();
     for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
         let (id, member) = part.split_once('=').ok_or_else(|| expected(part))?;
@@ -216,7 +216,7 @@ fn expected(part: &str) -> String {
 }
 
 /// Parses a member without its ID.
-pub fn parse_member(text: &str) -> Option<ConfiguredMember> {
+pub(crate) fn parse_member(text: &str) -> Option<ConfiguredMember> {
     let (quorum, client) = text.split_once(';').unwrap_or((text, ""));
     // The end of the host. An IPv6 address has colons itself, and keeps its brackets.
     let end = match quorum.strip_prefix('[') {

@@ -4,15 +4,15 @@ use ottla_common::config::ConfigError;
 
 /// The errors found so far.
 #[derive(Debug, Default)]
-pub struct Mistakes(Vec<ConfigError>);
+pub(crate) struct Mistakes(Vec<ConfigError>);
 
 impl Mistakes {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// The parsed value. If there is an error, records it and returns `instead`.
-    pub fn or<T>(&mut self, read: Result<T, ConfigError>, instead: T) -> T {
+    pub(crate) fn or<T>(&mut self, read: Result<T, ConfigError>, instead: T) -> T {
         read.unwrap_or_else(|error| {
             self.add(error);
             instead
@@ -20,11 +20,11 @@ impl Mistakes {
     }
 
     /// Like [`Self::or`], with the type's default.
-    pub fn or_default<T: Default>(&mut self, read: Result<T, ConfigError>) -> T {
+    pub(crate) fn or_default<T: Default>(&mut self, read: Result<T, ConfigError>) -> T {
         self.or(read, T::default())
     }
 
-    pub fn add(&mut self, error: ConfigError) {
+    pub(crate) fn add(&mut self, error: ConfigError) {
         match error {
             ConfigError::Several(errors) => self.0.extend(errors),
             error => self.0.push(error),
@@ -32,7 +32,7 @@ impl Mistakes {
     }
 
     /// Fails with all errors, if there are any.
-    pub fn check(self) -> Result<(), ConfigError> {
+    pub(crate) fn check(self) -> Result<(), ConfigError> {
         ConfigError::all(self.0)
     }
 }

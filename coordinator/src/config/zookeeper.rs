@@ -141,11 +141,11 @@ impl ZooKeeperOptions {
     }
 
     /// Maximum data size of a node, in bytes.
-    pub fn node_data_size_max(&self) -> usize {
+    pub(crate) fn node_data_size_max(&self) -> usize {
         self.message_size_max.clamp(NODE_DATA_SIZE_MAX, NODE_DATA_SIZE_CEILING)
     }
 
-    pub fn allows_word(&self, word: &str) -> bool {
+    pub(crate) fn allows_word(&self, word: &str) -> bool {
         self.four_letter_words.contains("*") || self.four_letter_words.contains(word)
     }
 }
@@ -161,7 +161,7 @@ pub struct TlsOptions {
 }
 
 impl TlsOptions {
-    pub fn acceptor_options(&self) -> AcceptorOptions {
+    pub(crate) fn acceptor_options(&self) -> AcceptorOptions {
         AcceptorOptions {
             trust_store: self.trust_store.clone(),
             client_auth: self.client_auth,

@@ -32,7 +32,7 @@ use crate::watches::LiveState;
 
 /// Applies entries to the state machine and to the sessions' deadlines, and answers the proposers.
 #[derive(Debug)]
-pub struct Applier {
+pub(crate) struct Applier {
     pub member_id: MemberId,
     /// The state machine, which other threads read, and the connections that watch it.
     pub live: Arc<LiveState>,
@@ -50,7 +50,7 @@ pub struct Applier {
 /// A committed entry that this build cannot decode.
 #[derive(Debug, thiserror::Error)]
 #[error("the record {index} of the log cannot be read by this build: {error}")]
-pub struct UnknownEntry {
+pub(crate) struct UnknownEntry {
     index: u64,
     error: PayloadError,
 }
@@ -60,7 +60,7 @@ impl Applier {
     ///
     /// Skips entries that a received snapshot already contains: they may have been committed here
     /// while the snapshot was replacing the log. Their outcome is unknown.
-    pub fn apply(&mut self, entries: &[Entry]) -> Result<(), UnknownEntry> {
+    pub(crate) fn apply(&mut self, entries: &[Entry]) -> Result<(), UnknownEntry> {
         let applied = self.live.zxid();
         let known = entries.partition_point(|entry| zxid_of(entry.index) <= applied);
         let (known, entries) = entries.split_at(known);
@@ -118,13 +118,13 @@ impl Applier {
     }
 
     /// Starts to track the sessions' deadlines as the leader of `term`.
-    pub fn lead(&self, term: u64) {
+    pub(crate) fn lead(&self, term: u64) {
         let now_ms = self.clock.monotonic_ms();
         self.session_tracker.lead(term, self.live.view().machine(), now_ms);
     }
 
     /// Replaces the state with that of a snapshot.
-    pub fn install(&mut self, meta: &SnapshotMeta, machine: StateMachine) {
+    pub(crate) fn install(&mut self, meta: &SnapshotMeta, machine: StateMachine) {
         self.term = meta.term;
         self.membership = meta.membership.clone();
         self.leader_history = meta.leader_history.clone();
@@ -134,14 +134,14 @@ impl Applier {
 
 /// The driver's handle to the thread.
 #[derive(Debug)]
-pub struct ApplyThread {
+pub(crate) struct ApplyThread {
     queue: ApplyQueue,
     thread: Option<JoinHandle<()>>,
 }
 
 impl ApplyThread {
     /// Creates the handle and what the thread will run. The thread does not run yet.
-    pub fn new(
+    pub(crate) fn new(
         applier: Applier,
         queue: ApplyQueue,
         driver: Mailbox<Event>,
@@ -155,7 +155,10 @@ impl ApplyThread {
     }
 
     /// Starts the thread. Returns its worker, for applying inline.
-    pub fn start(&mut self, runner: ApplyRunner) -> io::Result<Arc<SharedWorker<ApplyRunner>>> {
+    pub(crate) fn start(
+        &mut self,
+        runner: ApplyRunner,
+    ) -> io::Result<Arc<SharedWorker<ApplyRunner>>> {
         let jobs = self.queue.mailbox().clone();
         let driver = runner.driver.clone();
         let shared = Arc::new(SharedWorker::new(runner, jobs.clone()));
@@ -176,12 +179,12 @@ impl ApplyThread {
         Ok(shared)
     }
 
-    pub fn queue(&self) -> &ApplyQueue {
+    pub(crate) fn queue(&self) -> &ApplyQueue {
         &self.queue
     }
 
     /// Finishes the queued jobs and stops the thread.
-    pub fn finish(&mut self) {
+    pub(crate) fn finish(&mut self) {
         self.queue.send(ApplyJob::Stop);
         if let Some(thread) = self.thread.take() {
             // The thread reports a panic itself.
@@ -192,7 +195,7 @@ impl ApplyThread {
 
 /// What the thread runs.
 #[derive(Debug)]
-pub struct ApplyRunner {
+pub(crate) struct ApplyRunner {
     applier: Applier,
     queue: ApplyQueue,
     driver: Mailbox<Event>,
@@ -222,7 +225,7 @@ impl Worker for ApplyRunner {
 
 impl ApplyRunner {
     /// Runs the jobs. Returns false if the thread must stop.
-    pub fn round(&mut self, jobs: Vec<ApplyJob>) -> bool {
+    pub(crate) fn round(&mut self, jobs: Vec<ApplyJob>) -> bool {
         for job in jobs {
             match job {
                 ApplyJob::Entries(entries) => {

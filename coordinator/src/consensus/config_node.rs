@@ -7,7 +7,7 @@ use ottla_common::types::Zxid;
 use super::raft::{MemberRole, Membership};
 
 /// One line per member, then the version: the zxid of the change in hexadecimal.
-pub fn config_text(membership: &Membership, zxid: Zxid) -> String {
+pub(crate) fn config_text(membership: &Membership, zxid: Zxid) -> String {
     let mut text = String::new();
     for (id, member) in &membership.members {
         let role = match member.role {

@@ -33,7 +33,7 @@ use crate::storage::commit_mark::CommitMark;
 const AWAITED_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The transport to the other members. No method may block. Raft tolerates lost messages.
-pub trait Network: Send {
+pub(crate) trait Network: Send {
     /// Queues a message for the next [`Network::flush`], or drops it.
     fn send(&self, to: MemberId, message: PeerMessage);
     /// Like [`Network::send`], for a message that may wait a moment to share a flush with others.
@@ -46,7 +46,7 @@ pub trait Network: Send {
 }
 
 /// Connects the node with its threads and the network. See the module documentation.
-pub struct Driver {
+pub(crate) struct Driver {
     pub node: RaftNode,
     pub mailbox: Mailbox<Event>,
     pub proposal_queue: Arc<ProposalQueue>,
@@ -87,7 +87,7 @@ impl Worker for Driver {
 
 impl Driver {
     /// Gives the network the ensemble's ID. Must be called before the first round.
-    pub fn begin(&self) {
+    pub(crate) fn begin(&self) {
         if let Some(network) = &self.network {
             network.set_cluster_id(self.node.status().hard_state.cluster_id);
         }
@@ -95,7 +95,7 @@ impl Driver {
 
     /// Handles events and a possible tick, and carries out the effects. Returns whether the driver
     /// must end.
-    pub fn round(&mut self, events: Vec<Event>, is_tick: bool) -> bool {
+    pub(crate) fn round(&mut self, events: Vec<Event>, is_tick: bool) -> bool {
         let now = self.now();
         let mut ends = false;
         for event in events {
@@ -269,7 +269,7 @@ impl Driver {
     }
 
     /// Stops the other threads, and fails all waiting and all later requests.
-    pub fn finish(mut self) {
+    pub(crate) fn finish(mut self) {
         self.network = None;
         // In the order in which a received snapshot passes through the threads, so that none gets
         // such a job after it has stopped.

@@ -15,7 +15,7 @@ use super::mailbox::Mailbox;
 use super::shared_worker::SharedWorker;
 
 /// See the module documentation.
-pub struct EventLoop {
+pub(crate) struct EventLoop {
     events: Mailbox<Event>,
     driver: SharedWorker<Driver>,
     tick: Duration,
@@ -26,14 +26,14 @@ pub struct EventLoop {
 }
 
 impl EventLoop {
-    pub fn new(driver: Driver, applier: Arc<SharedWorker<ApplyRunner>>) -> Self {
+    pub(crate) fn new(driver: Driver, applier: Arc<SharedWorker<ApplyRunner>>) -> Self {
         let (events, to_apply) = (driver.mailbox.clone(), driver.applier.queue().clone());
         let tick = driver.tick;
         Self { driver: SharedWorker::new(driver, events.clone()), events, tick, to_apply, applier }
     }
 
     /// The driver's own thread. Runs until the driver is stopped or the disk fails.
-    pub fn run(&self) {
+    pub(crate) fn run(&self) {
         let mut next_tick = Instant::now();
         loop {
             self.events.wait_at_most(next_tick.saturating_duration_since(Instant::now()));

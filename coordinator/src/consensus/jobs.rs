@@ -17,7 +17,7 @@ use crate::tree::StateMachine;
 
 /// An event for the driver.
 #[derive(Debug)]
-pub enum Event {
+pub(crate) enum Event {
     Input(Input),
     /// A message from another member. The permit accounts for its memory until it is handled.
     Peer(MemberId, PeerMessage, Option<OwnedSemaphorePermit>),
@@ -31,11 +31,11 @@ pub enum Event {
 }
 
 /// Up to this many bytes of a message or of entries count as short work, which may run inline.
-pub const INLINE_SIZE_MAX: usize = 16 * 1024;
+pub(crate) const INLINE_SIZE_MAX: usize = 16 * 1024;
 
 /// How much of an event's work its sender is ready to do itself.
 #[derive(Clone, Copy, Debug)]
-pub enum Inline {
+pub(crate) enum Inline {
     /// The driver's round, which waits for nothing.
     Driver,
     /// Also applying what the round has committed, which waits for the lock of the state.
@@ -43,25 +43,25 @@ pub enum Inline {
 }
 
 /// Handles the driver's queued events on the caller's thread, or has them handled on another.
-pub trait RunInline: Send + Sync {
+pub(crate) trait RunInline: Send + Sync {
     fn run_inline(&self, inline: Inline);
 }
 
 /// The driver's mailbox, for senders that may run the driver themselves. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct EventQueue {
-    pub mailbox: Mailbox<Event>,
+    pub(crate) mailbox: Mailbox<Event>,
     /// Not set in the simulator. Weak, since the driver owns some of the senders.
     runner: Arc<OnceLock<Weak<dyn RunInline>>>,
 }
 
 impl EventQueue {
-    pub fn set_runner(&self, runner: Weak<dyn RunInline>) {
+    pub(crate) fn set_runner(&self, runner: Weak<dyn RunInline>) {
         let _ = self.runner.set(runner);
     }
 
     /// Queues an event, and handles it here if that is quick.
-    pub fn send_inline(&self, event: Event, inline: Inline) {
+    pub(crate) fn send_inline(&self, event: Event, inline: Inline) {
         self.mailbox.send_deferred(event);
         match self.runner.get().and_then(Weak::upgrade) {
             Some(runner) => runner.run_inline(inline),
@@ -72,7 +72,7 @@ impl EventQueue {
 
 /// A job for the log thread. Jobs run in order.
 #[derive(Debug)]
-pub enum LogJob {
+pub(crate) enum LogJob {
     Persist(Persist),
     /// No kept snapshot needs the log before this index.
     Forget(u64),
@@ -84,7 +84,7 @@ pub enum LogJob {
 
 /// A job for the apply thread. Jobs run in order.
 #[derive(Debug)]
-pub enum ApplyJob {
+pub(crate) enum ApplyJob {
     Entries(Vec<Entry>),
     /// This member is the leader of `term`, and everything committed before is applied by now.
     Lead {
@@ -99,7 +99,7 @@ pub enum ApplyJob {
 
 /// A job for the thread of the snapshot files. Jobs run in order.
 #[derive(Debug)]
-pub enum SnapshotJob {
+pub(crate) enum SnapshotJob {
     /// A member needs a snapshot at `index_min` or later.
     Wanted {
         to: MemberId,
@@ -120,7 +120,7 @@ pub enum SnapshotJob {
 
 /// The queue of the apply thread. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct ApplyQueue {
+pub(crate) struct ApplyQueue {
     jobs: Mailbox<ApplyJob>,
     /// The size of the entries that wait to be applied, in bytes. Above a limit the driver accepts
     /// no more entries, so that a slow state machine cannot fill the memory.
@@ -128,13 +128,13 @@ pub struct ApplyQueue {
 }
 
 impl ApplyQueue {
-    pub fn send(&self, job: ApplyJob) {
+    pub(crate) fn send(&self, job: ApplyJob) {
         self.send_deferred(job);
         self.wake();
     }
 
     /// Queues a job without waking the thread.
-    pub fn send_deferred(&self, job: ApplyJob) {
+    pub(crate) fn send_deferred(&self, job: ApplyJob) {
         if let ApplyJob::Entries(entries) = &job {
             self.backlog.fetch_add(entries_size(entries), Ordering::AcqRel);
         }
@@ -142,29 +142,29 @@ impl ApplyQueue {
     }
 
     /// Wakes the thread if a job is queued.
-    pub fn wake(&self) {
+    pub(crate) fn wake(&self) {
         self.jobs.wake();
     }
 
     /// For taking jobs. Entries that are sent this way would not count in the backlog.
-    pub fn mailbox(&self) -> &Mailbox<ApplyJob> {
+    pub(crate) fn mailbox(&self) -> &Mailbox<ApplyJob> {
         &self.jobs
     }
 
     /// Subtracts applied entries of this size from the backlog. Returns the backlog before that,
     /// which tells whether the driver has stopped accepting entries and must be woken.
-    pub fn applied(&self, size: usize) -> usize {
+    pub(crate) fn applied(&self, size: usize) -> usize {
         self.backlog.fetch_sub(size, Ordering::AcqRel)
     }
 
     /// The size of the entries that wait to be applied, in bytes.
-    pub fn backlog(&self) -> usize {
+    pub(crate) fn backlog(&self) -> usize {
         self.backlog.load(Ordering::Acquire)
     }
 }
 
 /// The approximate memory that entries take, in bytes.
-pub fn entries_size(entries: &[Entry]) -> usize {
+pub(crate) fn entries_size(entries: &[Entry]) -> usize {
     const ENTRY_OVERHEAD: usize = 64;
     entries.iter().map(|entry| ENTRY_OVERHEAD + entry.payload.len()).sum()
 }

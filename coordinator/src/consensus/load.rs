@@ -36,7 +36,7 @@ pub struct Loaded {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub enum SnapshotFault {
+pub(crate) enum SnapshotFault {
     #[error(transparent)]
     Storage(#[from] StorageError),
     #[error(transparent)]
@@ -132,7 +132,10 @@ fn read_snapshot(
 }
 
 /// Restores the state machine from a snapshot, which must have the given index.
-pub fn machine_of(reader: SnapshotReader, index: u64) -> Result<StateMachine, SnapshotFault> {
+pub(crate) fn machine_of(
+    reader: SnapshotReader,
+    index: u64,
+) -> Result<StateMachine, SnapshotFault> {
     let records = reader.map(|record| {
         let decoded = decode_message::<SnapshotRecord>(&record?);
         decoded.map_err(|error| SnapshotFault::UnknownRecord(error.to_string()))
@@ -145,12 +148,12 @@ pub fn machine_of(reader: SnapshotReader, index: u64) -> Result<StateMachine, Sn
 }
 
 /// The index of the last applied record: the state machine's zxid.
-pub fn index_of(machine: &StateMachine) -> u64 {
+pub(crate) fn index_of(machine: &StateMachine) -> u64 {
     machine.zxid().0.unsigned_abs()
 }
 
 /// The zxid of a log record: its index.
-pub fn zxid_of(index: u64) -> Zxid {
+pub(crate) fn zxid_of(index: u64) -> Zxid {
     Zxid(i64::try_from(index).unwrap_or(i64::MAX))
 }
 
@@ -178,7 +181,7 @@ fn membership_of(entry: &Entry) -> Result<Membership, PayloadError> {
 }
 
 /// Whether the ensemble has no other member.
-pub fn is_alone(membership: &Membership, member_id: MemberId) -> bool {
+pub(crate) fn is_alone(membership: &Membership, member_id: MemberId) -> bool {
     membership.members.keys().all(|id| *id == member_id)
 }
 
@@ -264,7 +267,7 @@ fn unknown(entry: &Entry, error: &PayloadError) -> StartError {
 }
 
 /// Deletes segments that are no longer needed, oldest first. Calls `pause` after each.
-pub fn remove_files(files: &Files, paths: &[std::path::PathBuf], pause: fn()) {
+pub(crate) fn remove_files(files: &Files, paths: &[std::path::PathBuf], pause: fn()) {
     for path in paths {
         if let Err(error) = files.remove(path) {
             // Later segments must stay too, because the log must not have gaps. The next start

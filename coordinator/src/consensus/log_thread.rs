@@ -30,7 +30,7 @@ const REMOVAL_PAUSE: Duration = Duration::from_millis(200);
 const APPLIED_ENTRIES_MAX: usize = 16;
 
 #[derive(Debug)]
-pub struct LogWriter {
+pub(crate) struct LogWriter {
     wal: Wal,
     folder: PathBuf,
     files: Files,
@@ -43,25 +43,25 @@ pub struct LogWriter {
 }
 
 impl LogWriter {
-    pub fn new(wal: Wal, folder: PathBuf, files: Files, lock: FolderLock) -> Self {
+    pub(crate) fn new(wal: Wal, folder: PathBuf, files: Files, lock: FolderLock) -> Self {
         Self { wal, folder, files, status: Arc::default(), has_threads: true, _lock: lock }
     }
 
-    pub fn with_status(mut self, status: Arc<SharedStatus>) -> Self {
+    pub(crate) fn with_status(mut self, status: Arc<SharedStatus>) -> Self {
         self.status = status;
         self.note_extent();
         self
     }
 
     /// For the simulator, whose members have no threads: removes old segments synchronously.
-    pub fn without_threads(mut self) -> Self {
+    pub(crate) fn without_threads(mut self) -> Self {
         self.has_threads = false;
         self
     }
 
     /// Makes all of it durable, with one flush if possible. If this fails, the content of the disk
     /// is unknown and the member must stop.
-    pub fn persist(&mut self, persists: Vec<Persist>) -> Result<(), StorageError> {
+    pub(crate) fn persist(&mut self, persists: Vec<Persist>) -> Result<(), StorageError> {
         let started = Instant::now();
         let mut newest_state = None;
         let mut batch: Vec<Entry> = Vec::new();
@@ -129,7 +129,7 @@ impl LogWriter {
     }
 
     /// Marks the log as fully flushed.
-    pub fn close(&mut self) {
+    pub(crate) fn close(&mut self) {
         match self.wal.close() {
             Ok(()) | Err(StorageError::FailedBefore) => {}
             Err(error) => tracing::error!(%error, "cannot close the log"),
@@ -139,7 +139,7 @@ impl LogWriter {
 
 /// The driver's handle to the thread.
 #[derive(Debug)]
-pub struct LogThread {
+pub(crate) struct LogThread {
     jobs: Mailbox<LogJob>,
     writer: Arc<Mutex<LogWriter>>,
     /// The number of unfinished persist jobs.
@@ -149,7 +149,7 @@ pub struct LogThread {
 
 /// The threads to notify of finished jobs, and the snapshots to install.
 #[derive(Debug)]
-pub struct LogReaders {
+pub(crate) struct LogReaders {
     pub driver: EventQueue,
     pub applier: ApplyQueue,
     pub snapshots: Arc<Mutex<Snapshots>>,
@@ -157,7 +157,11 @@ pub struct LogReaders {
 
 impl LogThread {
     /// Creates the handle and what the thread will run. The thread does not run yet.
-    pub fn new(writer: LogWriter, jobs: Mailbox<LogJob>, readers: LogReaders) -> (Self, LogRunner) {
+    pub(crate) fn new(
+        writer: LogWriter,
+        jobs: Mailbox<LogJob>,
+        readers: LogReaders,
+    ) -> (Self, LogRunner) {
         let writer = Arc::new(Mutex::new(writer));
         let under_way = Arc::new(AtomicUsize::new(0));
         let runner = LogRunner {
@@ -169,7 +173,7 @@ impl LogThread {
         (Self { jobs, writer, under_way, thread: None }, runner)
     }
 
-    pub fn start(&mut self, runner: LogRunner) -> std::io::Result<()> {
+    pub(crate) fn start(&mut self, runner: LogRunner) -> std::io::Result<()> {
         let thread = std::thread::Builder::new().name("coordinator-log".to_owned());
         self.thread = Some(thread.spawn(move || runner.run())?);
         Ok(())
@@ -177,20 +181,20 @@ impl LogThread {
 
     /// Queues entries and hard state to persist. The driver receives [`Input::Persisted`] when they
     /// are durable.
-    pub fn persist(&self, persist: Persist) {
+    pub(crate) fn persist(&self, persist: Persist) {
         self.under_way.fetch_add(1, Ordering::AcqRel);
         self.jobs.send(LogJob::Persist(persist));
     }
 
     /// Returns the writer if the thread has nothing to persist: writing directly then keeps the
     /// order. Only a single-member ensemble does that.
-    pub fn if_idle(&self) -> Option<&Mutex<LogWriter>> {
+    pub(crate) fn if_idle(&self) -> Option<&Mutex<LogWriter>> {
         let is_idle = self.thread.is_some() && self.under_way.load(Ordering::Acquire) == 0;
         is_idle.then_some(&self.writer)
     }
 
     /// Finishes the queued jobs, stops the thread and closes the log.
-    pub fn finish(&mut self) {
+    pub(crate) fn finish(&mut self) {
         self.jobs.send(LogJob::Stop);
         if let Some(thread) = self.thread.take()
             && thread.join().is_err()
@@ -203,7 +207,7 @@ impl LogThread {
 
 /// What the thread runs.
 #[derive(Debug)]
-pub struct LogRunner {
+pub(crate) struct LogRunner {
     jobs: Mailbox<LogJob>,
     writer: Arc<Mutex<LogWriter>>,
     under_way: Arc<AtomicUsize>,
@@ -216,7 +220,7 @@ impl LogRunner {
     }
 
     /// Runs the jobs. Returns false if the thread must stop.
-    pub fn round(&self, jobs: Vec<LogJob>) -> bool {
+    pub(crate) fn round(&self, jobs: Vec<LogJob>) -> bool {
         self.carry_out(jobs).unwrap_or_else(|error| {
             self.fail(&error);
             false

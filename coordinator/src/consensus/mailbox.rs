@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::locks::{Condvar, Mutex, MutexGuard};
 
 /// A queue for which one thread, its reader, waits. Clones share it.
-pub struct Mailbox<T>(Arc<Shared<T>>);
+pub(crate) struct Mailbox<T>(Arc<Shared<T>>);
 
 struct Shared<T> {
     state: Mutex<State<T>>,
@@ -42,25 +42,25 @@ impl<T> Default for Mailbox<T> {
 }
 
 impl<T> Mailbox<T> {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let state = State { items: Vec::new(), is_reader_asleep: false };
         Self(Arc::new(Shared { state: Mutex::new(state), arrived: Condvar::new() }))
     }
 
     /// Queues an item and wakes the reader.
-    pub fn send(&self, item: T) {
+    pub(crate) fn send(&self, item: T) {
         self.send_deferred(item);
         self.wake();
     }
 
     /// Queues an item without waking the reader. It is handled in the same batch as the next item
     /// that is sent, after [`Mailbox::wake`], or when the reader would wait next.
-    pub fn send_deferred(&self, item: T) {
+    pub(crate) fn send_deferred(&self, item: T) {
         self.state().items.push(item);
     }
 
     /// Wakes the reader if an item is queued.
-    pub fn wake(&self) {
+    pub(crate) fn wake(&self) {
         let mut state = self.state();
         let wakes = !state.items.is_empty() && std::mem::take(&mut state.is_reader_asleep);
         // The reader needs the lock as soon as it wakes.
@@ -71,7 +71,7 @@ impl<T> Mailbox<T> {
     }
 
     /// Waits for at least one item.
-    pub fn wait(&self) {
+    pub(crate) fn wait(&self) {
         let mut state = self.state();
         while state.items.is_empty() {
             state.is_reader_asleep = true;
@@ -81,7 +81,7 @@ impl<T> Mailbox<T> {
     }
 
     /// Like [`Mailbox::wait`], but for at most `timeout`. Can return without an item before that.
-    pub fn wait_at_most(&self, timeout: Duration) {
+    pub(crate) fn wait_at_most(&self, timeout: Duration) {
         let mut state = self.state();
         if state.items.is_empty() {
             state.is_reader_asleep = true;
@@ -92,19 +92,19 @@ impl<T> Mailbox<T> {
     }
 
     /// Waits for at least one item and takes all.
-    pub fn take(&self) -> Vec<T> {
+    pub(crate) fn take(&self) -> Vec<T> {
         self.wait();
         self.take_now()
     }
 
     /// Takes all queued items without waiting.
-    pub fn take_now(&self) -> Vec<T> {
+    pub(crate) fn take_now(&self) -> Vec<T> {
         std::mem::take(&mut self.state().items)
     }
 
     /// Takes all queued items if there are some and `wanted` agrees, which must not use the
     /// mailbox.
-    pub fn take_if(&self, wanted: impl FnOnce(&[T]) -> bool) -> Option<Vec<T>> {
+    pub(crate) fn take_if(&self, wanted: impl FnOnce(&[T]) -> bool) -> Option<Vec<T>> {
         let items = &mut self.state().items;
         (!items.is_empty() && wanted(items)).then(|| std::mem::take(items))
     }

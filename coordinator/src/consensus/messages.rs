@@ -117,7 +117,10 @@ mod packed {
     use serde::de::Error;
     use serde::{Deserializer, Serializer};
 
-    pub fn serialize<S: Serializer>(payloads: &[Bytes], serializer: S) -> Result<S::Ok, S::Error> {
+    pub(crate) fn serialize<S: Serializer>(
+        payloads: &[Bytes],
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
         let size: usize = payloads.iter().map(|payload| 4 + payload.len()).sum();
         let mut blob = Vec::with_capacity(size);
         for payload in payloads {
@@ -128,7 +131,9 @@ mod packed {
         serializer.serialize_bytes(&blob)
     }
 
-    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Bytes>, D::Error> {
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Vec<Bytes>, D::Error> {
         let blob: Vec<u8> = serde_bytes::deserialize(deserializer)?;
         unpack(blob.into()).ok_or_else(|| D::Error::custom("payloads that cannot be read"))
     }

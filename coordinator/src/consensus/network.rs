@@ -40,7 +40,7 @@ pub struct NetworkOptions {
 
 /// Passes received messages to the driver.
 #[derive(Debug)]
-pub struct PeerReceiver {
+pub(crate) struct PeerReceiver {
     driver: EventQueue,
     cluster_id: Mutex<Option<Uuid>>,
     /// One permit per byte of the received messages that the driver has not handled yet.
@@ -49,7 +49,7 @@ pub struct PeerReceiver {
 
 /// See the module documentation.
 #[derive(Debug)]
-pub struct PeerNetwork {
+pub(crate) struct PeerNetwork {
     peers: Peers<PeerMessage, PeerReceiver>,
     receiver: Arc<PeerReceiver>,
     /// The configured members. They are contacted even if the log does not know them, and at these
@@ -84,7 +84,7 @@ async fn flush_soon(peers: Peers<PeerMessage, PeerReceiver>, soon: Arc<Notify>) 
 
 impl PeerNetwork {
     /// Starts connecting to the configured members. `cluster_id` is the ensemble's ID, if known.
-    pub fn start(
+    pub(crate) fn start(
         member_id: MemberId,
         configured: Membership,
         cluster_id: Option<Uuid>,

@@ -209,7 +209,7 @@ fn why(error: StorageError) -> String {
 }
 
 /// Expires all sessions, and removes their ephemeral nodes.
-pub fn end_sessions(machine: &mut StateMachine, time_ms: i64) {
+pub(crate) fn end_sessions(machine: &mut StateMachine, time_ms: i64) {
     let sessions = machine.sessions().iter().map(|(session_id, session)| Expiry {
         session_id,
         connection_epoch: session.connection_epoch,

@@ -263,7 +263,7 @@ impl RaftNode {
     }
 
     /// The voters that a new ensemble is still waiting for before it begins.
-    pub fn awaited(&self) -> Vec<MemberId> {
+    pub(crate) fn awaited(&self) -> Vec<MemberId> {
         self.raft.awaited()
     }
 
@@ -311,7 +311,7 @@ impl RaftNode {
     }
 
     /// Takes the actions to carry out now.
-    pub fn effects(&mut self, now: Now) -> Vec<NodeEffect> {
+    pub(crate) fn effects(&mut self, now: Now) -> Vec<NodeEffect> {
         loop {
             self.append_and_forward(now);
             self.send_touches_and_barriers(now.monotonic_ms);

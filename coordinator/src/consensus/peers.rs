@@ -35,21 +35,21 @@ use tokio_util::task::AbortOnDropHandle;
 
 use self::handshake::OlderMembers;
 use self::link::Link;
-pub use self::security::{PeerSecurity, PeerTls};
+pub(crate) use self::security::{PeerSecurity, PeerTls};
 use crate::limits::UNLISTED_PEERS_MAX;
 
 /// The time between two log messages about refusals with the same address and reason.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A message that members exchange.
-pub trait WireMessage: Serialize + DeserializeOwned + Send + 'static {
+pub(crate) trait WireMessage: Serialize + DeserializeOwned + Send + 'static {
     /// The approximate size in bytes, on the wire and in memory.
     fn size(&self) -> usize;
 }
 
 /// Handles received messages and connection events. Called from the connections' tasks, so it must
 /// not block for long.
-pub trait Receiver<M>: Send + Sync + 'static {
+pub(crate) trait Receiver<M>: Send + Sync + 'static {
     /// The ID of this member's ensemble, once it is known.
     fn cluster_id(&self) -> Option<Uuid>;
     /// Handles a message. Messages of one connection arrive in order; the next one is read only
@@ -64,7 +64,7 @@ pub trait Receiver<M>: Send + Sync + 'static {
 
 /// How a member connects to the others.
 #[derive(Clone)]
-pub struct PeerOptions {
+pub(crate) struct PeerOptions {
     pub member_id: MemberId,
     /// The address at which the others reach this member.
     pub address: String,
@@ -86,7 +86,7 @@ impl std::fmt::Debug for PeerOptions {
 }
 
 /// A handle to the connections with the other members. Clones share it.
-pub struct Peers<M, R> {
+pub(crate) struct Peers<M, R> {
     shared: Arc<Shared<M, R>>,
 }
 
@@ -133,7 +133,7 @@ struct Incoming {
 impl<M: WireMessage, R: Receiver<M>> Peers<M, R> {
     /// Accepts connections on `listener` until the member stops. Dials and admits no member before
     /// [`Peers::set_members`].
-    pub fn start(
+    pub(crate) fn start(
         options: PeerOptions,
         listener: TcpListener,
         receiver: Arc<R>,
@@ -155,7 +155,7 @@ impl<M: WireMessage, R: Receiver<M>> Peers<M, R> {
 
     /// Sets the other members and their addresses: dials new ones, and closes the connections to
     /// removed ones.
-    pub fn set_members(&self, addresses: &BTreeMap<MemberId, String>) {
+    pub(crate) fn set_members(&self, addresses: &BTreeMap<MemberId, String>) {
         let mut all = addresses.clone();
         let mut unlisted = self.shared.unlisted.lock();
         unlisted.retain(|id, _| !addresses.contains_key(id));
@@ -166,20 +166,21 @@ impl<M: WireMessage, R: Receiver<M>> Peers<M, R> {
 
     /// Queues a message, to be sent with the next [`Peers::flush`]. Returns false, and drops the
     /// message, if the member is not connected or too much is queued for it.
-    pub fn send(&self, to: MemberId, message: M) -> bool {
+    pub(crate) fn send(&self, to: MemberId, message: M) -> bool {
         let peers = self.shared.peers.lock();
         peers.get(&to).and_then(|peer| peer.link.as_ref()).is_some_and(|link| link.put(message))
     }
 
     /// Sends the queued messages.
-    pub fn flush(&self) {
+    pub(crate) fn flush(&self) {
         for link in self.shared.peers.lock().values().filter_map(|peer| peer.link.as_ref()) {
             link.flush();
         }
     }
 
     /// Whether a connection to this member is open.
-    pub fn is_connected(&self, to: MemberId) -> bool {
+    #[cfg(test)]
+    pub(crate) fn is_connected(&self, to: MemberId) -> bool {
         self.shared.peers.lock().get(&to).is_some_and(|peer| peer.link.is_some())
     }
 }

@@ -132,7 +132,7 @@ impl ProposalQueue {
     }
 
     /// Wakes the driver for batches of requests, as long as the caller polls this.
-    pub async fn wake_for_batches(&self) {
+    pub(crate) async fn wake_for_batches(&self) {
         loop {
             self.batch.notified().await;
             tokio::task::yield_now().await;
@@ -207,7 +207,9 @@ impl ProposalQueue {
     }
 
     /// Asks how far this member must apply to see everything acknowledged so far.
-    pub fn barrier(&self) -> Result<oneshot::Receiver<Result<u64, ProposeError>>, ProposeError> {
+    pub(crate) fn barrier(
+        &self,
+    ) -> Result<oneshot::Receiver<Result<u64, ProposeError>>, ProposeError> {
         let (done, reached) = oneshot::channel();
         self.ask(|requests, id| {
             requests.fresh_barriers.push(id);
@@ -271,13 +273,13 @@ impl ProposalQueue {
     }
 
     /// Takes the proposals queued since the last call.
-    pub fn collect_proposals(&self) -> Option<Input> {
+    pub(crate) fn collect_proposals(&self) -> Option<Input> {
         let fresh = std::mem::take(&mut self.proposals.lock().fresh);
         (!fresh.is_empty()).then_some(Input::Propose(fresh))
     }
 
     /// Takes the other queued requests, and at a tick the sessions that were heard from.
-    pub fn collect_requests(&self, is_tick: bool) -> Vec<Input> {
+    pub(crate) fn collect_requests(&self, is_tick: bool) -> Vec<Input> {
         let mut inputs = Vec::new();
         let mut activity = self.activity.lock();
         if is_tick && !activity.sessions.is_empty() || !activity.disconnected.is_empty() {
@@ -307,7 +309,7 @@ impl ProposalQueue {
     }
 
     /// Removes several waiting proposals. Their numbers must ascend.
-    pub fn take_all(&self, numbers: impl Iterator<Item = u64>) -> VecDeque<(u64, Waiting)> {
+    pub(crate) fn take_all(&self, numbers: impl Iterator<Item = u64>) -> VecDeque<(u64, Waiting)> {
         let mut proposals = self.proposals.lock();
         numbers.filter_map(|number| Some((number, proposals.take(number)?))).collect()
     }

@@ -62,7 +62,7 @@ mod formation;
 mod heartbeat;
 mod log;
 mod membership;
-pub mod message;
+pub(crate) mod message;
 mod persistence;
 mod progress;
 mod quorum;

@@ -10,7 +10,7 @@ use std::sync::TryLockError;
 use super::locks::Mutex;
 use super::mailbox::Mailbox;
 
-pub trait Worker {
+pub(crate) trait Worker {
     type Job;
 
     /// Whether these jobs may run inline. A job that stops the worker must not: the worker's own
@@ -22,7 +22,7 @@ pub trait Worker {
 }
 
 /// See the module documentation.
-pub struct SharedWorker<W: Worker> {
+pub(crate) struct SharedWorker<W: Worker> {
     jobs: Mailbox<W::Job>,
     state: Mutex<State<W>>,
 }
@@ -35,13 +35,13 @@ struct State<W> {
 }
 
 impl<W: Worker> SharedWorker<W> {
-    pub fn new(worker: W, jobs: Mailbox<W::Job>) -> Self {
+    pub(crate) fn new(worker: W, jobs: Mailbox<W::Job>) -> Self {
         Self { jobs, state: Mutex::new(State { worker: Some(worker), has_ended: false }) }
     }
 
     /// For the worker's own thread: runs the queued jobs. Breaks with the worker if it has ended.
     /// Panics if the worker has panicked on another thread.
-    pub fn run(&self) -> ControlFlow<Option<W>> {
+    pub(crate) fn run(&self) -> ControlFlow<Option<W>> {
         let Ok(mut state) = self.state.lock() else { panic!("an inline job has panicked") };
         let State { worker, has_ended } = &mut *state;
         *has_ended = *has_ended || !worker.as_mut().is_some_and(|w| w.work(self.jobs.take_now()));
@@ -50,7 +50,7 @@ impl<W: Worker> SharedWorker<W> {
 
     /// Runs the queued jobs here if they are short, and else wakes the worker's own thread. Never
     /// waits for the worker.
-    pub fn run_inline(&self) {
+    pub(crate) fn run_inline(&self) {
         match self.state.try_lock() {
             // The thread that has the lock looks into the mailbox after it has released it: its own
             // thread before it sleeps, any other with the `wake` below.

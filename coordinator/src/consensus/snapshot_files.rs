@@ -20,14 +20,14 @@ use crate::storage::snapshot_transfer::{SnapshotChunks, SnapshotReceiver};
 
 /// The driver's handle to the thread.
 #[derive(Debug)]
-pub struct SnapshotThread {
+pub(crate) struct SnapshotThread {
     jobs: Mailbox<SnapshotJob>,
     thread: Option<JoinHandle<()>>,
 }
 
 /// The state of the thread, and the queues that it reports to.
 #[derive(Debug)]
-pub struct SnapshotFiles {
+pub(crate) struct SnapshotFiles {
     pub marks: CommitMarks,
     pub snapshots: Arc<Mutex<Snapshots>>,
     pub driver: Mailbox<Event>,
@@ -42,23 +42,23 @@ pub struct SnapshotFiles {
 
 impl SnapshotThread {
     /// Creates the handle. The thread does not run yet.
-    pub fn new(jobs: Mailbox<SnapshotJob>) -> Self {
+    pub(crate) fn new(jobs: Mailbox<SnapshotJob>) -> Self {
         Self { jobs, thread: None }
     }
 
-    pub fn start(&mut self, files: SnapshotFiles) -> std::io::Result<()> {
+    pub(crate) fn start(&mut self, files: SnapshotFiles) -> std::io::Result<()> {
         let thread = std::thread::Builder::new().name("coordinator-files".to_owned());
         let jobs = self.jobs.clone();
         self.thread = Some(thread.spawn(move || files.run(&jobs))?);
         Ok(())
     }
 
-    pub fn send(&self, job: SnapshotJob) {
+    pub(crate) fn send(&self, job: SnapshotJob) {
         self.jobs.send(job);
     }
 
     /// Finishes the queued jobs and stops the thread.
-    pub fn finish(&mut self) {
+    pub(crate) fn finish(&mut self) {
         self.jobs.send(SnapshotJob::Stop);
         if let Some(thread) = self.thread.take()
             && thread.join().is_err()
@@ -74,7 +74,7 @@ impl SnapshotFiles {
     }
 
     /// Runs the jobs. Returns false if the thread must stop.
-    pub fn round(&mut self, jobs: Vec<SnapshotJob>) -> bool {
+    pub(crate) fn round(&mut self, jobs: Vec<SnapshotJob>) -> bool {
         for job in jobs {
             match job {
                 SnapshotJob::Wanted { to, index_min } => self.wanted(to, index_min),

@@ -41,7 +41,7 @@ const NICENESS: i32 = 10;
 
 /// Decides when to take a snapshot.
 #[derive(Debug)]
-pub struct Snapshotter {
+pub(crate) struct Snapshotter {
     shared: Arc<Shared>,
     after_records: u64,
     after_bytes: u64,
@@ -72,7 +72,7 @@ struct Shared {
 /// Who is notified of a snapshot: the member's status and metrics, the log thread, which removes
 /// the log that is no longer needed, and the thread that sends snapshot files to other members.
 #[derive(Debug)]
-pub struct SnapshotReaders {
+pub(crate) struct SnapshotReaders {
     pub status: Arc<SharedStatus>,
     pub log: Mailbox<LogJob>,
     pub files: Mailbox<SnapshotJob>,
@@ -80,7 +80,7 @@ pub struct SnapshotReaders {
 
 impl Snapshotter {
     /// `taken` is the index of the newest snapshot.
-    pub fn new(
+    pub(crate) fn new(
         options: &EnsembleOptions,
         snapshots: Arc<Mutex<Snapshots>>,
         readers: SnapshotReaders,
@@ -104,14 +104,14 @@ impl Snapshotter {
     }
 
     /// For the simulator, whose members have no threads: writes snapshots synchronously.
-    pub fn without_threads(mut self) -> Self {
+    pub(crate) fn without_threads(mut self) -> Self {
         self.has_threads = false;
         self
     }
 
     /// Counts applied entries, and starts a snapshot of `state` if one is due and none is being
     /// written.
-    pub fn applied(
+    pub(crate) fn applied(
         &mut self,
         index: u64,
         bytes: usize,
@@ -130,7 +130,7 @@ impl Snapshotter {
     }
 
     /// Starts a snapshot of `state`, unless one is being written.
-    pub fn take(&mut self, state: impl FnOnce() -> (StateMachine, SnapshotMeta)) {
+    pub(crate) fn take(&mut self, state: impl FnOnce() -> (StateMachine, SnapshotMeta)) {
         if self.is_writing() {
             return;
         }
@@ -158,12 +158,12 @@ impl Snapshotter {
     }
 
     /// Restarts the counters at a new snapshot.
-    pub fn begin_anew(&mut self, index: u64) {
+    pub(crate) fn begin_anew(&mut self, index: u64) {
         (self.taken, self.bytes) = (index, 0);
     }
 
     /// Cancels a running snapshot and waits for its thread.
-    pub fn finish(&mut self) {
+    pub(crate) fn finish(&mut self) {
         self.shared.cancelled.store(true, Ordering::Relaxed);
         self.join();
     }

@@ -145,7 +145,7 @@ impl Randomness {
 }
 
 /// All parts of a member, before its threads run.
-pub struct Built {
+pub(crate) struct Built {
     pub driver: Driver,
     pub ensemble: Ensemble,
     pub log: LogRunner,
@@ -168,7 +168,7 @@ impl Built {
 }
 
 /// Builds all parts of a member.
-pub fn build(
+pub(crate) fn build(
     options: &EnsembleOptions,
     randomness: Randomness,
     has_threads: bool,

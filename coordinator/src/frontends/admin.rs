@@ -16,7 +16,7 @@ use crate::requests::{Administrator, Service};
 
 /// Answers requests one by one, until the client disconnects or is idle for too long. `read` holds
 /// the bytes that were already received.
-pub async fn serve<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
+pub(crate) async fn serve<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
     mut stream: R,
     mut sink: W,
     mut read: BytesMut,

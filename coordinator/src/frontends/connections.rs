@@ -27,7 +27,7 @@ struct Open {
 
 /// Packets and request latencies since the start or the last reset.
 #[derive(Debug, Default)]
-pub struct Counters {
+pub(crate) struct Counters {
     received: AtomicU64,
     sent: AtomicU64,
     answered: AtomicU64,
@@ -137,12 +137,12 @@ impl Connections {
     }
 
     /// The traffic of all connections, including closed ones.
-    pub fn totals(&self) -> Counts {
+    pub(crate) fn totals(&self) -> Counts {
         self.0.totals.get()
     }
 
     /// Resets the totals.
-    pub fn reset_totals(&self) {
+    pub(crate) fn reset_totals(&self) {
         self.0.totals.reset();
     }
 }
@@ -150,7 +150,7 @@ impl Connections {
 impl ConnectionGuard {
     /// Counts a session that was opened or resumed. The request for it and the reply are packets
     /// too.
-    pub fn session_opened(&self, session_id: i64, session_timeout_ms: u32) {
+    pub(crate) fn session_opened(&self, session_id: i64, session_timeout_ms: u32) {
         self.word_received();
         self.sent(1);
         self.stats.session_id.store(session_id, Relaxed);
@@ -158,7 +158,7 @@ impl ConnectionGuard {
     }
 
     /// Counts a four-letter word. Its reply is not counted.
-    pub fn word_received(&self) {
+    pub(crate) fn word_received(&self) {
         self.stats.counters.received.fetch_add(1, Relaxed);
         self.connections.0.totals.received.fetch_add(1, Relaxed);
     }

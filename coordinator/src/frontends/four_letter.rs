@@ -3,7 +3,7 @@
 //! credentials, so if the member requires a login, a client gets only `ruok` unless its TLS
 //! certificate counts as one. The texts have ZooKeeper's format (`report`).
 
-pub mod figures;
+pub(crate) mod figures;
 mod monitor;
 mod report;
 
@@ -24,7 +24,7 @@ use crate::config::Config;
 use crate::limits::{CLOSE_DEADLINE_MS, FOUR_LETTER_ANSWER_SIZE_MAX};
 use crate::requests::Service;
 
-pub const WORDS: [&str; 18] = [
+pub(crate) const WORDS: [&str; 18] = [
     "conf", "cons", "crst", "dirs", "dump", "envi", "gtmk", "hash", "isro", "mntr", "ruok", "srst",
     "srvr", "stat", "stmk", "wchc", "wchp", "wchs",
 ];
@@ -33,7 +33,7 @@ pub const WORDS: [&str; 18] = [
 const TRACE_MASK: u64 = 306;
 
 /// Whether a connection begins with a four-letter word; `None` if there are too few bytes to tell.
-pub fn is_word(read: &[u8]) -> Option<bool> {
+pub(crate) fn is_word(read: &[u8]) -> Option<bool> {
     let (word, is_whole) = match read.split_at_checked(4) {
         Some((word, _)) => (word, true),
         None => (read, false),
@@ -89,7 +89,7 @@ impl FourLetterWords {
     }
 
     /// Adds the counters of another client port.
-    pub fn add_listener(&self, counts: ListenerCounts) {
+    pub(crate) fn add_listener(&self, counts: ListenerCounts) {
         self.listeners.lock().push(counts);
     }
 

@@ -14,7 +14,7 @@ use self::disk_space::DiskSpace;
 use self::exposition::Exposition;
 use super::FrontEnds;
 
-pub mod disk_space;
+pub(crate) mod disk_space;
 mod exposition;
 mod zookeeper;
 
@@ -44,7 +44,7 @@ impl Pages for MemberPages {
 }
 
 /// Serves the pages until the member stops.
-pub async fn serve(
+pub(crate) async fn serve(
     listener: Listener,
     front_ends: Arc<FrontEnds>,
     disk: DiskSpace,

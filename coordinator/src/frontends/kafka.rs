@@ -44,7 +44,7 @@ use crate::requests::Service;
 
 /// The supported APIs with their versions. InitProducerId only gets a retriable error: a producer
 /// may send it here before it knows any broker.
-pub const APIS: [(ApiKey, (i16, i16)); 5] = [
+pub(crate) const APIS: [(ApiKey, (i16, i16)); 5] = [
     (ApiKey::Metadata, (0, 13)),
     (ApiKey::FindCoordinator, (0, 6)),
     (ApiKey::ApiVersions, (0, 5)),
@@ -54,7 +54,7 @@ pub const APIS: [(ApiKey, (i16, i16)); 5] = [
 
 /// Answers Kafka clients. Shared by all connections of a member.
 #[derive(Debug)]
-pub struct FrontEnd {
+pub(crate) struct FrontEnd {
     service: Arc<Service>,
     listener: Option<String>,
     /// The last decoded state of the cluster. The next request reuses what has not changed.
@@ -75,7 +75,7 @@ enum Close {
 
 /// Whether a connection begins with a Kafka request: an allowed length, and an existing API and
 /// version. `None` if there are too few bytes to tell.
-pub fn is_kafka(read: &[u8]) -> Option<bool> {
+pub(crate) fn is_kafka(read: &[u8]) -> Option<bool> {
     let Some(&[a, b, c, d, e, f, g, h]) = read.first_chunk() else {
         // An allowed length is so small that its first byte is 0.
         let may_be_short = read.first().is_none_or(|byte| *byte == 0);
@@ -91,7 +91,7 @@ pub fn is_kafka(read: &[u8]) -> Option<bool> {
 
 impl FrontEnd {
     /// `listener` is `kafka.listener.name`, see the module.
-    pub fn new(service: Arc<Service>, listener: Option<String>) -> Self {
+    pub(crate) fn new(service: Arc<Service>, listener: Option<String>) -> Self {
         Self { service, listener, directory: Mutex::default() }
     }
 

@@ -55,7 +55,7 @@ struct Requests {
 }
 
 /// Serves a connection from its hello on.
-pub async fn serve(arrival: Arrival, service: Arc<Service>, shutdown: Shutdown) {
+pub(crate) async fn serve(arrival: Arrival, service: Arc<Service>, shutdown: Shutdown) {
     let Arrival { stream, peer, mut read, certificate, must_log_in, connection } = arrival;
     let _ = read.split_to(PREAMBLE.len());
     let (stream, mut sink) = stream.into_split();

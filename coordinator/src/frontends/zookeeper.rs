@@ -22,7 +22,7 @@ use crate::requests::Service;
 
 /// Whether a connection begins as in ZooKeeper's protocol: the length of a first message that is
 /// not too long, and the protocol version 0. `None` if there are too few bytes to tell.
-pub fn recognise(read: &[u8]) -> Option<bool> {
+pub(crate) fn recognise(read: &[u8]) -> Option<bool> {
     const VERSION: [u8; 4] = [0; 4];
     let Some((length, rest)) = read.split_first_chunk() else {
         return if read.iter().all(|byte| *byte == 0) { None } else { Some(false) };

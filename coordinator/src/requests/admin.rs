@@ -40,7 +40,7 @@ impl Administrator {
 }
 
 impl Service {
-    pub async fn administer(
+    pub(crate) async fn administer(
         &self,
         administrator: &mut Administrator,
         request: AdminRequest,
@@ -153,7 +153,7 @@ impl Service {
 
     /// Returns when this member has applied everything that was committed before the call. Fails if
     /// it cannot find out.
-    pub async fn readiness(&self) -> Result<(), String> {
+    pub(crate) async fn readiness(&self) -> Result<(), String> {
         self.health()?;
         self.ensemble.read_barrier().await.map_err(|error| error.to_string())
     }

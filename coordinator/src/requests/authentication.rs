@@ -18,14 +18,14 @@ const NONCE_SIZE: usize = 18;
 
 impl Service {
     /// Whether sessions need a login, by `auth.required` or `zookeeper.require.sasl`.
-    pub fn requires_login(&self) -> bool {
+    pub(crate) fn requires_login(&self) -> bool {
         self.options.sasl.is_required || !self.options.logins.schemes.is_empty()
     }
 
     /// Whether a session of the native protocol must log in. With `zookeeper.require.sasl` alone
     /// it must too, or clients could bypass SASL by using another protocol on the same port; but if
     /// no digest is configured, localhost is trusted.
-    pub fn requires_authentication(&self, address: IpAddr) -> bool {
+    pub(crate) fn requires_authentication(&self, address: IpAddr) -> bool {
         let ServiceOptions { logins, super_digest, sasl, .. } = &self.options;
         let can_prove = super_digest.is_some() || !logins.digests.is_empty();
         !logins.schemes.is_empty()
@@ -34,7 +34,7 @@ impl Service {
 
     /// Whether a proved identity counts as a login on a connection of this kind. Anyone can make
     /// up a digest identity, so only configured ones count.
-    pub fn is_login(&self, identity: &Identity, kind: ConnectionKind) -> bool {
+    pub(crate) fn is_login(&self, identity: &Identity, kind: ConnectionKind) -> bool {
         let is_listed = self.options.logins.schemes.contains(&identity.scheme);
         let needs_sasl = self.options.sasl.is_required;
         match identity.scheme.as_str() {

@@ -19,7 +19,7 @@ const PIECE_SIZE: usize = 1024 * 1024;
 
 /// A backup in progress on one connection.
 #[derive(Debug)]
-pub struct Backup {
+pub(crate) struct Backup {
     pieces: mpsc::Receiver<BackupPiece>,
 }
 

@@ -95,12 +95,12 @@ impl ClientRequest {
     }
 
     /// Whether a client may send it before the authentication that is required of it.
-    pub fn is_for_all(&self) -> bool {
+    pub(crate) fn is_for_all(&self) -> bool {
         matches!(self, Self::Sasl(_) | Self::Common(Request::Auth { .. } | Request::CloseSession))
     }
 
     /// Whether this member must first apply everything that was committed before the request.
-    pub fn needs_barrier(&self) -> bool {
+    pub(crate) fn needs_barrier(&self) -> bool {
         match self {
             Self::Common(
                 Request::Get { linearizable, .. }

@@ -23,7 +23,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 impl Service {
     /// Compares the members once there is a leader. Returns when nothing is left to do.
-    pub async fn compare_members(&self, configured: &Membership) {
+    pub(crate) async fn compare_members(&self, configured: &Membership) {
         self.until_taken_in(configured).await;
         // Changes that were committed while this member was down count too.
         while self.ensemble.read_barrier().await.is_err() {

@@ -40,13 +40,13 @@ impl Service {
     }
 
     /// Whether there has been no leader for so long that clients should try another member.
-    pub fn is_leaderless(&self) -> bool {
+    pub(crate) fn is_leaderless(&self) -> bool {
         self.leaderless.load(Ordering::Relaxed)
     }
 
     /// Opens a read-only connection, which lasts until there is a leader. For the client, its
     /// existing session continues. A new session is known to this member only.
-    pub fn open_read_only(
+    pub(crate) fn open_read_only(
         self: &Arc<Self>,
         opening: Opening,
         outbox: Outbox,

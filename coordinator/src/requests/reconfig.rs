@@ -101,7 +101,7 @@ impl Reconfiguration {
 }
 
 /// The steps from the current members to the new ones. Members are added before others are removed.
-pub fn steps(now: &Membership, target: &Members) -> Vec<MembershipChange> {
+pub(crate) fn steps(now: &Membership, target: &Members) -> Vec<MembershipChange> {
     let mut steps = Vec::new();
     for (id, member) in target {
         let (id, member) = (*id, member.clone());

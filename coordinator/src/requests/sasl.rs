@@ -42,7 +42,7 @@ impl fmt::Debug for SaslOptions {
 
 /// One authentication, from challenge to response.
 #[derive(Debug)]
-pub struct Exchange {
+pub(crate) struct Exchange {
     nonce: String,
     /// This and `service` are fields only so that tests can use the example of the RFC.
     realm: &'static str,
@@ -51,7 +51,7 @@ pub struct Exchange {
 
 /// A successful authentication.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Authenticated {
+pub(crate) struct Authenticated {
     pub user: String,
     /// The reply, which proves to the client that the server knows the password too.
     pub token: Vec<u8>,
@@ -60,16 +60,16 @@ pub struct Authenticated {
 /// Why a token was refused. Does not reveal whether the user or the password is wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct Refused(&'static str);
+pub(crate) struct Refused(&'static str);
 
 impl Exchange {
     /// The nonce must be random.
-    pub fn new(nonce: String) -> Self {
+    pub(crate) fn new(nonce: String) -> Self {
         Self { nonce, realm: REALM, service: SERVICE }
     }
 
     /// The first token, sent to the client.
-    pub fn challenge(&self) -> Vec<u8> {
+    pub(crate) fn challenge(&self) -> Vec<u8> {
         format!(
             "realm=\"{}\",nonce=\"{}\",qop=\"auth\",charset=utf-8,algorithm=md5-sess",
             self.realm, self.nonce
@@ -78,7 +78,7 @@ impl Exchange {
     }
 
     /// Verifies the client's response to the challenge.
-    pub fn verify(
+    pub(crate) fn verify(
         &self,
         token: &[u8],
         users: &BTreeMap<String, String>,

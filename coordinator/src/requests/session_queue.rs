@@ -141,12 +141,12 @@ impl SessionQueue {
     }
 
     /// Whether there are unanswered requests.
-    pub fn is_busy(&self) -> bool {
+    pub(crate) fn is_busy(&self) -> bool {
         !self.queue.steps.is_empty()
     }
 
     /// Whether another request may be submitted.
-    pub fn has_place(&self) -> bool {
+    pub(crate) fn has_place(&self) -> bool {
         self.queue.steps.len() < REQUESTS_IN_FLIGHT_MAX
             && self.queue.size < REQUEST_BYTES_IN_FLIGHT_MAX
     }

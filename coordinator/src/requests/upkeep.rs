@@ -17,7 +17,7 @@ const RETRY_MS: u64 = 1_000;
 
 impl Service {
     /// Expires sessions at their deadlines, until the member stops.
-    pub async fn expire_sessions(&self, shutdown: &Shutdown) {
+    pub(crate) async fn expire_sessions(&self, shutdown: &Shutdown) {
         let tick = Duration::from_millis(self.options.expiry_tick_ms);
         let mut ticks = tokio::time::interval(tick);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -93,7 +93,7 @@ impl Service {
     }
 
     /// Deletes empty containers and nodes whose TTL has passed, until the member stops.
-    pub async fn remove_idle_nodes(&self, shutdown: &Shutdown) {
+    pub(crate) async fn remove_idle_nodes(&self, shutdown: &Shutdown) {
         let interval = Duration::from_millis(self.options.idle_check_interval_ms);
         loop {
             tokio::select! {
@@ -108,7 +108,7 @@ impl Service {
     }
 
     /// Deletes the nodes that are idle now, if this member is the leader.
-    pub async fn remove_idle(&self) {
+    pub(crate) async fn remove_idle(&self) {
         if !self.ensemble.is_leader() {
             return;
         }

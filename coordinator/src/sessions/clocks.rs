@@ -10,7 +10,7 @@ use crate::limits::{CLIENT_CLOCK_AGE_MAX_MS, CLIENT_CLOCKS_MAX};
 
 /// The clocks that were reported recently.
 #[derive(Debug, Default)]
-pub struct ClientClocks {
+pub(crate) struct ClientClocks {
     clocks: Mutex<BTreeMap<SessionId, ClientClock>>,
 }
 
@@ -23,7 +23,7 @@ struct ClientClock {
 
 impl ClientClocks {
     /// Records a client's clock, and returns the current readings of all other clients' clocks.
-    pub fn exchange(&self, client: SessionId, wall_time_ms: i64, now_ms: u64) -> Vec<i64> {
+    pub(crate) fn exchange(&self, client: SessionId, wall_time_ms: i64, now_ms: u64) -> Vec<i64> {
         let mut clocks = self.clocks.lock();
         clocks.retain(|_, clock| now_ms.saturating_sub(clock.at_ms) <= CLIENT_CLOCK_AGE_MAX_MS);
         if clocks.len() < CLIENT_CLOCKS_MAX || clocks.contains_key(&client) {

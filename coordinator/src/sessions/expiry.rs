@@ -62,7 +62,7 @@ impl Deadlines {
     }
 
     /// Restarts the timeouts of all sessions.
-    pub fn touch_all(&mut self, now_ms: u64) {
+    pub(crate) fn touch_all(&mut self, now_ms: u64) {
         let session_ids: Vec<_> = self.by_session.keys().copied().collect();
         for session_id in session_ids {
             self.touch(session_id, now_ms);

@@ -57,7 +57,7 @@ impl SessionTracker {
     }
 
     /// Ends this member's leadership in `term` and all earlier terms.
-    pub fn step_down(&self, term: u64) {
+    pub(crate) fn step_down(&self, term: u64) {
         let mut state = self.state.lock();
         state.ended_term = state.ended_term.max(term);
         if state.term.is_some_and(|leading| leading <= term) {
@@ -68,7 +68,7 @@ impl SessionTracker {
 
     /// Restarts all timeouts after this process was suspended, because it could not receive any
     /// pings meanwhile.
-    pub fn restart_timeouts(&self, now_ms: u64) {
+    pub(crate) fn restart_timeouts(&self, now_ms: u64) {
         self.state.lock().deadlines.touch_all(now_ms);
     }
 
@@ -115,7 +115,7 @@ impl SessionTracker {
     }
 
     /// Whether deadlines are in force on this member.
-    pub fn is_in_force(&self) -> bool {
+    pub(crate) fn is_in_force(&self) -> bool {
         self.state.lock().term.is_some()
     }
 

@@ -25,7 +25,7 @@ const MARKS_PER_FLUSH: u64 = 250;
 
 /// A committed record of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CommitMark {
+pub(crate) struct CommitMark {
     pub index: u64,
     pub term: u64,
 }
@@ -46,12 +46,12 @@ impl CommitMark {
     }
 
     /// Replaces the stored mark. If the disk fails, the previous one is kept.
-    pub fn store(self, folder: &Path, files: &Files) -> Result<(), StorageError> {
+    pub(crate) fn store(self, folder: &Path, files: &Files) -> Result<(), StorageError> {
         files.replace(&Self::path(folder), &self.encode())
     }
 
     /// Loads the newest valid mark in a member's folder, if there is one.
-    pub fn load(folder: &Path, files: &Files) -> Result<Option<Self>, StorageError> {
+    pub(crate) fn load(folder: &Path, files: &Files) -> Result<Option<Self>, StorageError> {
         let Some(bytes) = files.read(&Self::path(folder))? else { return Ok(None) };
         Ok(bytes.chunks(SLOT_SIZE).filter_map(Self::decode).max_by_key(|mark| mark.index))
     }
@@ -68,7 +68,7 @@ impl CommitMark {
 
 /// Stores the marks of a running member.
 #[derive(Debug)]
-pub struct CommitMarks {
+pub(crate) struct CommitMarks {
     folder: PathBuf,
     files: Files,
     /// `None` until the first mark has replaced the file.
@@ -78,13 +78,13 @@ pub struct CommitMarks {
 }
 
 impl CommitMarks {
-    pub fn new(folder: PathBuf, files: Files) -> Self {
+    pub(crate) fn new(folder: PathBuf, files: Files) -> Self {
         Self { folder, files, open: None, count: 0 }
     }
 
     /// Stores a mark, which must be newer than all previous ones. If the disk fails, the previous
     /// one is kept.
-    pub fn note(&mut self, mark: CommitMark) -> Result<(), StorageError> {
+    pub(crate) fn note(&mut self, mark: CommitMark) -> Result<(), StorageError> {
         let Some(file) = &self.open else {
             mark.store(&self.folder, &self.files)?;
             self.open = Some(self.files.open(&CommitMark::path(&self.folder))?);

@@ -58,7 +58,7 @@ static ZEROS: [u8; 64 * 1024] = [0; 64 * 1024];
 
 /// The operating system's file system.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct SystemFiles;
+pub(crate) struct SystemFiles;
 
 impl FileSystem for SystemFiles {
     fn is_folder(&self, path: &Path) -> bool {

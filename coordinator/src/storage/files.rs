@@ -12,7 +12,7 @@ use super::file_system::{FileSystem, OpenFile, SystemFiles};
 
 /// An operation that a hook can intercept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FileOperation {
+pub(crate) enum FileOperation {
     Create,
     /// Write this many bytes.
     Write(usize),
@@ -74,7 +74,10 @@ impl Files {
     }
 
     /// The operating system's file system, with a hook that decides about each operation.
-    pub fn hooked(hook: impl Fn(FileOperation, &Path) -> Verdict + Send + Sync + 'static) -> Self {
+    #[cfg(test)]
+    pub(crate) fn hooked(
+        hook: impl Fn(FileOperation, &Path) -> Verdict + Send + Sync + 'static,
+    ) -> Self {
         Self { hook: Some(Arc::new(hook)), ..Self::default() }
     }
 
@@ -148,7 +151,7 @@ impl Files {
 
     /// Truncates a large file step by step and then removes it. Calls `pause` after each step. A
     /// crash in the middle may leave the beginning of the file.
-    pub fn remove_in_steps(
+    pub(crate) fn remove_in_steps(
         &self,
         path: &Path,
         step: u64,
@@ -200,7 +203,7 @@ impl Files {
     }
 
     /// Removes the temporary files of an earlier process that died.
-    pub fn remove_temporary_files(&self, folder: &Path) -> Result<(), StorageError> {
+    pub(crate) fn remove_temporary_files(&self, folder: &Path) -> Result<(), StorageError> {
         let mut paths = self.system.list(folder).map_err(StorageError::io("list", folder))?;
         // Any order is correct; a fixed one makes injected faults reproducible.
         paths.sort_unstable();
@@ -231,7 +234,7 @@ fn has_extension(path: &Path, extension: &str) -> bool {
 }
 
 /// The extension of temporary files, which are not complete yet.
-pub const TEMPORARY_EXTENSION: &str = "partial";
+pub(crate) const TEMPORARY_EXTENSION: &str = "partial";
 
 /// The path of a numbered file. The number has twenty digits, so that names sort numerically.
 pub fn numbered_path(folder: &Path, number: u64, extension: &str) -> PathBuf {
@@ -284,7 +287,7 @@ impl DataFile {
     }
 
     /// Reads `length` bytes at a position, or fewer at the end of the file.
-    pub fn read_up_to(&self, position: u64, length: usize) -> Result<Vec<u8>, StorageError> {
+    pub(crate) fn read_up_to(&self, position: u64, length: usize) -> Result<Vec<u8>, StorageError> {
         let available = self.length()?.saturating_sub(position);
         let length = usize::try_from(available).map_or(length, |available| length.min(available));
         let mut bytes = vec![0; length];
@@ -301,14 +304,14 @@ impl DataFile {
     }
 
     /// Reads the file sequentially from the beginning.
-    pub fn into_reader(self) -> FileReader {
+    pub(crate) fn into_reader(self) -> FileReader {
         FileReader { file: self.file, position: 0 }
     }
 }
 
 /// Reads a file sequentially.
 #[derive(Debug)]
-pub struct FileReader {
+pub(crate) struct FileReader {
     file: Box<dyn OpenFile>,
     position: u64,
 }

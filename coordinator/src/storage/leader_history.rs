@@ -69,7 +69,7 @@ impl LeaderHistory {
     }
 
     /// The ID of the entry at an index up to the log's end. None if its term is no longer kept.
-    pub fn entry_id(&self, index: u64) -> Option<EntryId> {
+    pub(crate) fn entry_id(&self, index: u64) -> Option<EntryId> {
         let behind = self.0.partition_point(|leadership| leadership.first_index <= index);
         let Leadership { term, number, .. } = *self.0.get(behind.checked_sub(1)?)?;
         Some(EntryId { index, term, leadership: number })

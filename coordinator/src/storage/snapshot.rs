@@ -18,10 +18,10 @@ use super::membership::{Member, Membership, SnapshotMeta};
 use super::wal_record::{Fields, PAYLOAD_SIZE_MAX};
 
 /// The file extension of snapshots.
-pub const SNAPSHOT_EXTENSION: &str = "snapshot";
+pub(crate) const SNAPSHOT_EXTENSION: &str = "snapshot";
 
 /// How many intact snapshots are kept.
-pub const SNAPSHOTS_KEPT: usize = 3;
+pub(crate) const SNAPSHOTS_KEPT: usize = 3;
 
 const MAGIC: [u8; 8] = *b"OTTLASNP";
 const VERSION: u32 = 2;
@@ -74,26 +74,29 @@ impl Snapshots {
     }
 
     /// Marks a snapshot as intact, because it was read or written to its end.
-    pub fn mark_whole(&mut self, index: u64) {
+    pub(crate) fn mark_whole(&mut self, index: u64) {
         if let Err(place) = self.whole.binary_search(&index) {
             self.whole.insert(place, index);
         }
     }
 
     /// The index of the newest snapshot that is known to be intact.
-    pub fn newest_whole(&self) -> Option<u64> {
+    pub(crate) fn newest_whole(&self) -> Option<u64> {
         self.whole.last().copied()
     }
 
     /// Marks a snapshot as damaged, because the disk has changed it.
-    pub fn mark_damaged(&mut self, index: u64) {
+    pub(crate) fn mark_damaged(&mut self, index: u64) {
         self.whole.retain(|whole| *whole != index);
     }
 
     /// Removes all snapshots except the newest [`SNAPSHOTS_KEPT`] that are known to be intact.
     /// Returns the first index of the log that must be kept. Removes nothing until there are that
     /// many. Calls `pause` between steps, so that others can use the disk.
-    pub fn remove_old(&mut self, pause: &mut dyn FnMut()) -> Result<Option<u64>, StorageError> {
+    pub(crate) fn remove_old(
+        &mut self,
+        pause: &mut dyn FnMut(),
+    ) -> Result<Option<u64>, StorageError> {
         let surplus = self.whole.len().saturating_sub(SNAPSHOTS_KEPT);
         let Some(oldest_kept) = self.whole.get(surplus).copied() else { return Ok(None) };
         if self.whole.len() < SNAPSHOTS_KEPT {
@@ -281,7 +284,7 @@ impl SnapshotReader {
     }
 
     /// Opens a snapshot with any file name, such as a backup.
-    pub fn open_any(path: &Path, files: &Files) -> Result<Self, StorageError> {
+    pub(crate) fn open_any(path: &Path, files: &Files) -> Result<Self, StorageError> {
         let file = files.open(path)?;
         let length = file.length()?;
         let capacity = usize::try_from(length).unwrap_or(BUFFER_SIZE).min(BUFFER_SIZE);

@@ -17,7 +17,7 @@ use super::snapshot::{SNAPSHOT_EXTENSION, SnapshotReader, Snapshots};
 use super::wal::{Wal, WalOptions};
 
 /// The extension of received snapshots that are about to replace the log.
-pub const RECEIVED_EXTENSION: &str = "received";
+pub(crate) const RECEIVED_EXTENSION: &str = "received";
 
 /// A received snapshot is flushed after this many bytes, like those that this member takes.
 const FLUSH_STEP: u64 = 1024 * 1024;
@@ -102,7 +102,7 @@ impl SnapshotReceiver {
     }
 
     /// Deletes the temporary file.
-    pub fn abandon(self) -> Result<(), StorageError> {
+    pub(crate) fn abandon(self) -> Result<(), StorageError> {
         self.files.remove(self.file.path())
     }
 }
@@ -141,7 +141,7 @@ impl Snapshots {
 
     /// Completes a [`Snapshots::install`] that was interrupted by the end of the process, if there
     /// is one. Must be called before the log in `log_folder` is opened.
-    pub fn finish_install(
+    pub(crate) fn finish_install(
         &mut self,
         log_folder: &Path,
         options: WalOptions,

@@ -80,7 +80,7 @@ impl Wal {
     }
 
     /// The index of the oldest record, or of the first one to come if the log is empty.
-    pub fn first_index(&self) -> u64 {
+    pub(crate) fn first_index(&self) -> u64 {
         self.segments.first().copied().unwrap_or(self.next_index)
     }
 
@@ -100,7 +100,8 @@ impl Wal {
         full * self.options.segment_size + self.active.position
     }
 
-    pub fn segment_count(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn segment_count(&self) -> usize {
         self.segments.len()
     }
 
@@ -167,7 +168,7 @@ impl Wal {
 
     /// Drops the segments whose records are all below `index`. Returns their files, oldest first.
     /// The caller must delete them in this order, on any thread.
-    pub fn forget_before(&mut self, index: u64) -> Vec<PathBuf> {
+    pub(crate) fn forget_before(&mut self, index: u64) -> Vec<PathBuf> {
         // A segment is still needed unless the next one begins at or below `index`.
         let kept = self.segments.partition_point(|first| *first <= index).saturating_sub(1);
         let forgotten = self.segments.drain(..kept);
@@ -214,7 +215,7 @@ fn create_segment(folder: &Path, files: &Files, first_index: u64) -> Result<Acti
 
 /// A log that was checked. Its records are untouched, so that a refused start loses none.
 #[derive(Debug)]
-pub struct CheckedWal {
+pub(crate) struct CheckedWal {
     folder: PathBuf,
     files: Files,
     segments: Vec<u64>,
@@ -237,7 +238,7 @@ struct NewestSegment {
 
 impl CheckedWal {
     /// Reads the end of the log in `folder`, or creates a log that begins at index 1.
-    pub fn read(folder: &Path, files: &Files) -> Result<Self, StorageError> {
+    pub(crate) fn read(folder: &Path, files: &Files) -> Result<Self, StorageError> {
         files.create_folder(folder)?;
         files.remove_temporary_files(folder)?;
         let mut segments = files.numbered(folder, SEGMENT_EXTENSION)?;
@@ -261,17 +262,17 @@ impl CheckedWal {
     }
 
     /// As [`Wal::first_index`].
-    pub fn first_index(&self) -> u64 {
+    pub(crate) fn first_index(&self) -> u64 {
         self.segments.first().copied().unwrap_or(self.newest.next_index)
     }
 
     /// As [`Wal::last_index`].
-    pub fn last_index(&self) -> u64 {
+    pub(crate) fn last_index(&self) -> u64 {
         self.newest.next_index - 1
     }
 
     /// Opens it for appending. Truncates a tail that was never flushed.
-    pub fn open(self, options: WalOptions) -> Result<Wal, StorageError> {
+    pub(crate) fn open(self, options: WalOptions) -> Result<Wal, StorageError> {
         let Self { folder, files, segments, newest } = self;
         let next_index = newest.next_index;
         let active = newest.open(&files, options)?;

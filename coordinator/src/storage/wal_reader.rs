@@ -148,7 +148,7 @@ impl SegmentReader {
 
     /// Reads everything from [`SegmentReader::position`] to the end of the file, to find out why a
     /// record is invalid.
-    pub fn read_rest(&mut self) -> Result<Vec<u8>, StorageError> {
+    pub(crate) fn read_rest(&mut self) -> Result<Vec<u8>, StorageError> {
         let mut rest = Vec::new();
         let sought = self.reader.seek(SeekFrom::Start(self.position));
         let read = sought.and_then(|_| self.reader.read_to_end(&mut rest));
@@ -162,7 +162,7 @@ impl SegmentReader {
 ///
 /// A record from the same flush as `missing` proves nothing: the pages of an unfinished flush reach
 /// the disk in any order.
-pub fn find_later_record(rest: &[u8], salt: u32, missing: u64) -> Option<(usize, u64)> {
+pub(crate) fn find_later_record(rest: &[u8], salt: u32, missing: u64) -> Option<(usize, u64)> {
     // `rest` is too short to hold a higher index. This rejects most garbage without a checksum.
     let index_max = missing + (rest.len() / RECORD_HEADER_SIZE) as u64;
     for place in (0..rest.len()).step_by(RECORD_ALIGNMENT) {

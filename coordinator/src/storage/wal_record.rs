@@ -5,14 +5,14 @@ use bytes::Bytes;
 use ottla_protocol::crc32c;
 
 /// The size of a segment header in bytes.
-pub const SEGMENT_HEADER_SIZE: usize = 32;
+pub(crate) const SEGMENT_HEADER_SIZE: usize = 32;
 
 /// The size of a record header in bytes.
-pub const RECORD_HEADER_SIZE: usize = 40;
+pub(crate) const RECORD_HEADER_SIZE: usize = 40;
 
 /// Records begin at multiples of this, so that the search for intact records after a damaged one
 /// only needs to check those offsets.
-pub const RECORD_ALIGNMENT: usize = 8;
+pub(crate) const RECORD_ALIGNMENT: usize = 8;
 
 /// The longest payload of a record, in bytes. A request has at most
 /// [`ottla_common::coordination::protocol::FRAME_SIZE_MAX`], and its command is hardly longer.
@@ -59,14 +59,14 @@ pub enum EntryKind {
 
 impl EntryKind {
     /// Decodes the kind; `None` if this build does not know it.
-    pub fn from_byte(byte: u8) -> Option<Self> {
+    pub(crate) fn from_byte(byte: u8) -> Option<Self> {
         [Self::Command, Self::Membership, Self::Blank].into_iter().find(|kind| *kind as u8 == byte)
     }
 }
 
 /// The header of a segment file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SegmentHeader {
+pub(crate) struct SegmentHeader {
     /// A random number that is part of every record's checksum in this segment. So neither a record
     /// of another file nor a payload that imitates a record can be mistaken for one.
     pub salt: u32,
@@ -76,7 +76,7 @@ pub struct SegmentHeader {
 
 impl SegmentHeader {
     /// Layout: magic, version, salt, first index, four zero bytes, checksum.
-    pub fn encode(self) -> Vec<u8> {
+    pub(crate) fn encode(self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(SEGMENT_HEADER_SIZE);
         bytes.extend_from_slice(&SEGMENT_MAGIC);
         bytes.extend_from_slice(&SEGMENT_VERSION.to_le_bytes());
@@ -89,7 +89,7 @@ impl SegmentHeader {
     }
 
     /// Decodes the header, or returns what is wrong with it.
-    pub fn parse(bytes: &[u8; SEGMENT_HEADER_SIZE]) -> Result<Self, String> {
+    pub(crate) fn parse(bytes: &[u8; SEGMENT_HEADER_SIZE]) -> Result<Self, String> {
         let (content, checksum) = bytes.split_at(SEGMENT_HEADER_SIZE - 4);
         let mut fields = Fields(content);
         if fields.take() != SEGMENT_MAGIC {
@@ -142,12 +142,17 @@ impl RecordHeader {
     }
 
     /// The size of the payload, if it is within the limit.
-    pub fn payload_size(&self) -> Option<usize> {
+    pub(crate) fn payload_size(&self) -> Option<usize> {
         usize::try_from(self.length).ok().filter(|length| *length <= PAYLOAD_SIZE_MAX)
     }
 
     /// Whether the checksum matches header and payload.
-    pub fn verifies(&self, salt: u32, bytes: &[u8; RECORD_HEADER_SIZE], payload: &[u8]) -> bool {
+    pub(crate) fn verifies(
+        &self,
+        salt: u32,
+        bytes: &[u8; RECORD_HEADER_SIZE],
+        payload: &[u8],
+    ) -> bool {
         self.checksum == record_checksum(salt, bytes, payload)
     }
 }

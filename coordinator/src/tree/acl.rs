@@ -11,7 +11,7 @@ use super::command::{AclList, Identity};
 use crate::limits::ACL_ENTRIES_MAX;
 
 /// The scheme of the superuser, who bypasses all ACLs.
-pub const SUPER: &str = "super";
+pub(crate) const SUPER: &str = "super";
 
 /// The ACL that allows everyone everything.
 pub fn open() -> AclList {
@@ -80,7 +80,7 @@ pub fn resolve(asked: &[Acl], identities: &[Identity]) -> Result<Vec<Acl>, Coord
 }
 
 /// The ACL as shown to clients that may not change it: without password hashes.
-pub fn masked(acl: &[Acl]) -> Vec<Acl> {
+pub(crate) fn masked(acl: &[Acl]) -> Vec<Acl> {
     let mask = |entry: &Acl| {
         let mut entry = entry.clone();
         if entry.scheme == "digest" {
@@ -161,7 +161,7 @@ fn parse_network(text: &str) -> Option<(IpAddr, u32)> {
 }
 
 /// Either of these permissions allows a client to read the node's ACL.
-pub const SEE_ACL: u32 = permission::READ | permission::ADMIN;
+pub(crate) const SEE_ACL: u32 = permission::READ | permission::ADMIN;
 
 #[cfg(test)]
 mod tests {

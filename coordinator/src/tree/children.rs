@@ -69,13 +69,13 @@ impl Children {
     }
 
     /// The child if it is not packed. Every child with children of its own is such a node.
-    pub fn get_shared(&self, name: &str) -> Option<&Arc<Node>> {
+    pub(crate) fn get_shared(&self, name: &str) -> Option<&Arc<Node>> {
         self.leaf_of(name)?.get_shared(name)
     }
 
     /// Like [`Self::get_shared`], but mutable. The node must have children when the caller is done:
     /// one without may have to be packed, which only `change` does.
-    pub fn get_shared_mut(&mut self, name: &str) -> Option<&mut Node> {
+    pub(crate) fn get_shared_mut(&mut self, name: &str) -> Option<&mut Node> {
         // Without this check, a search in vain would copy the blocks on its path.
         self.get_shared(name)?;
         let mut block = self.root.as_mut()?;
@@ -136,12 +136,12 @@ impl Children {
     }
 
     /// Calls `each` with the names in order.
-    pub fn each_name(&self, each: &mut dyn FnMut(&str)) {
+    pub(crate) fn each_name(&self, each: &mut dyn FnMut(&str)) {
         self.each_leaf(&mut |leaf| leaf.names().for_each(&mut *each));
     }
 
     /// Calls `each` with the children that are not packed.
-    pub fn each_shared(&self, each: &mut dyn FnMut(&Node)) {
+    pub(crate) fn each_shared(&self, each: &mut dyn FnMut(&Node)) {
         self.each_leaf(&mut |leaf| leaf.shared().iter().for_each(|node| each(node)));
     }
 

@@ -24,10 +24,10 @@ pub struct Origin {
 
 impl Origin {
     /// Encoded size in bytes.
-    pub const SIZE: usize = 16;
+    pub(crate) const SIZE: usize = 16;
 
     /// Reads the origin at the start of a log entry's payload.
-    pub fn of_payload(payload: &[u8]) -> Option<Self> {
+    pub(crate) fn of_payload(payload: &[u8]) -> Option<Self> {
         let (member_id, rest) = payload.split_first_chunk()?;
         let (number, _) = rest.split_first_chunk()?;
         let member_id = MemberId(u64::from_le_bytes(*member_id));
@@ -56,7 +56,7 @@ pub struct Command {
 
 impl Command {
     /// The session ID in commands of the ensemble itself.
-    pub const ENSEMBLE: SessionId = SessionId(0);
+    pub(crate) const ENSEMBLE: SessionId = SessionId(0);
 
     pub fn by_ensemble(action: Action) -> Self {
         Self {
@@ -166,7 +166,7 @@ impl Action {
     }
 
     /// Whether the work of applying this is in proportion to its size, whatever the tree holds.
-    pub fn is_quick(&self) -> bool {
+    pub(crate) fn is_quick(&self) -> bool {
         match self {
             // These delete all ephemeral nodes of their sessions.
             Self::CloseSession | Self::ExpireSessions(_) => false,

@@ -20,7 +20,7 @@ impl Hasher {
     }
 
     /// Adds a string and its length.
-    pub fn add_text(&mut self, text: &str) {
+    pub(crate) fn add_text(&mut self, text: &str) {
         let crc = u64::from(crc32c::checksum(text.as_bytes()));
         self.add(crc | (text.len() as u64) << 32);
     }

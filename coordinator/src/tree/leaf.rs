@@ -34,7 +34,7 @@ pub enum NodeRef<'a> {
 
 impl NodeRef<'_> {
     /// The node, for use beyond the lifetime of the borrowed tree.
-    pub fn into_shared(self) -> Arc<Node> {
+    pub(crate) fn into_shared(self) -> Arc<Node> {
         match self {
             Self::Shared(node) => Arc::clone(node),
             Self::Packed(node) => node,
@@ -55,7 +55,7 @@ impl Deref for NodeRef<'_> {
 
 /// A run of a node's children: at most one record for each name, in the order of names.
 #[derive(Clone, Debug, Default)]
-pub struct Leaf {
+pub(crate) struct Leaf {
     records: Vec<u8>,
     count: usize,
     /// The nodes that are not packed, in the order of their records.
@@ -66,7 +66,7 @@ pub struct Leaf {
 
 /// The position of a record, or of the end.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Place {
+pub(crate) struct Place {
     /// Offset in `records`, in bytes.
     at: usize,
     /// The number of records before this one whose nodes are in `shared`.
@@ -88,21 +88,21 @@ impl Place {
 
 impl Leaf {
     /// Total size of the records in bytes.
-    pub fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         self.records.len()
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.count == 0
     }
 
     /// Whether it has to shrink.
-    pub fn is_overfull(&self) -> bool {
+    pub(crate) fn is_overfull(&self) -> bool {
         self.count > 1 && (self.size() > LEAF_SIZE_MAX || self.count > LEAF_RECORDS_MAX)
     }
 
     /// Whether both would fit into one leaf that is at most `eighths`/8 full.
-    pub fn fits_with(&self, other: &Self, eighths: usize) -> bool {
+    pub(crate) fn fits_with(&self, other: &Self, eighths: usize) -> bool {
         self.size() + other.size() <= LEAF_SIZE_MAX / 8 * eighths
             && self.count + other.count <= LEAF_RECORDS_MAX / 8 * eighths
     }
@@ -115,7 +115,7 @@ impl Leaf {
     }
 
     /// The name and the node at a position, and the next position; `None` at the end.
-    pub fn child_at(&self, place: Place) -> Option<(&str, NodeRef<'_>, Place)> {
+    pub(crate) fn child_at(&self, place: Place) -> Option<(&str, NodeRef<'_>, Place)> {
         let (record, shared) = self.at(place)?;
         let node = match shared {
             Some(node) => NodeRef::Shared(node),
@@ -124,7 +124,7 @@ impl Leaf {
         Some((record.name_text(), node, place.behind(&record)))
     }
 
-    pub fn names(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
         let mut place = Place::default();
         std::iter::from_fn(move || {
             let (record, _) = self.at(place)?;
@@ -134,7 +134,7 @@ impl Leaf {
     }
 
     /// The nodes that are not packed.
-    pub fn shared(&self) -> &[Arc<Node>] {
+    pub(crate) fn shared(&self) -> &[Arc<Node>] {
         &self.shared
     }
 
@@ -151,32 +151,32 @@ impl Leaf {
         (place, false)
     }
 
-    pub fn get(&self, name: &str) -> Option<NodeRef<'_>> {
+    pub(crate) fn get(&self, name: &str) -> Option<NodeRef<'_>> {
         match self.place_of(name) {
             (place, true) => self.child_at(place).map(|(_, node, _)| node),
             (_, false) => None,
         }
     }
 
-    pub fn contains(&self, name: &str) -> bool {
+    pub(crate) fn contains(&self, name: &str) -> bool {
         self.place_of(name).1
     }
 
     /// The node of a name if it is not packed.
-    pub fn get_shared(&self, name: &str) -> Option<&Arc<Node>> {
+    pub(crate) fn get_shared(&self, name: &str) -> Option<&Arc<Node>> {
         let (place, is_there) = self.place_of(name);
         if is_there { self.at(place)?.1 } else { None }
     }
 
     /// Like [`Self::get_shared`], but mutable.
-    pub fn get_shared_mut(&mut self, name: &str) -> Option<&mut Arc<Node>> {
+    pub(crate) fn get_shared_mut(&mut self, name: &str) -> Option<&mut Arc<Node>> {
         let (place, is_there) = self.place_of(name);
         let is_shared = is_there && self.at(place)?.1.is_some();
         if is_shared { self.shared.get_mut(place.shared) } else { None }
     }
 
     /// Returns whether the name is new.
-    pub fn put(&mut self, name: &str, node: Arc<Node>) -> bool {
+    pub(crate) fn put(&mut self, name: &str, node: Arc<Node>) -> bool {
         let (place, is_there) = self.place_of(name);
         let before = if is_there { self.at(place) } else { None };
         let (old_size, was_shared) =
@@ -199,7 +199,7 @@ impl Leaf {
         !is_there
     }
 
-    pub fn remove(&mut self, name: &str) -> Option<Arc<Node>> {
+    pub(crate) fn remove(&mut self, name: &str) -> Option<Arc<Node>> {
         let (place, is_there) = self.place_of(name);
         if !is_there {
             return None;
@@ -267,7 +267,7 @@ impl Leaf {
 
     /// Splits off the records after about `size` bytes. At least one record stays, and if there are
     /// two, at least one is split off.
-    pub fn split_off(&mut self, size: usize) -> Self {
+    pub(crate) fn split_off(&mut self, size: usize) -> Self {
         let mut place = Place::default();
         while let Some((record, _)) = self.at(place) {
             let next = place.behind(&record);
@@ -290,19 +290,19 @@ impl Leaf {
     }
 
     /// The size of the records before a name's, in bytes.
-    pub fn size_before(&self, name: &str) -> usize {
+    pub(crate) fn size_before(&self, name: &str) -> usize {
         self.place_of(name).0.at
     }
 
     /// Whether this is the last name.
-    pub fn ends_with(&self, name: &str) -> bool {
+    pub(crate) fn ends_with(&self, name: &str) -> bool {
         let (place, is_there) = self.place_of(name);
         is_there && place.count + 1 == self.count
     }
 
     /// Appends the records of the right neighbour. Their ACL indexes are rewritten to refer to this
     /// leaf's list.
-    pub fn append(&mut self, mut right: Self) {
+    pub(crate) fn append(&mut self, mut right: Self) {
         let acls = std::mem::take(&mut right.acls);
         self.forget_acls();
         let mut place = Place::default();

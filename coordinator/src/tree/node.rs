@@ -100,7 +100,7 @@ impl Node {
 
     /// The data, for use beyond the lifetime of the node. It is not stored as `Bytes`, which need
     /// more memory.
-    pub fn shared_data(&self) -> Bytes {
+    pub(crate) fn shared_data(&self) -> Bytes {
         match self.data.len() {
             0 => Bytes::new(),
             // Such data is usually in a packed record, so there is nothing to share.
@@ -110,11 +110,11 @@ impl Node {
     }
 
     /// `None` if the node's data is null, which ZooKeeper's clients distinguish from empty data.
-    pub fn data_if_any(&self) -> Option<&[u8]> {
+    pub(crate) fn data_if_any(&self) -> Option<&[u8]> {
         self.has_data.then_some(&*self.data)
     }
 
-    pub fn set_data(&mut self, data: Option<&[u8]>) {
+    pub(crate) fn set_data(&mut self, data: Option<&[u8]>) {
         self.has_data = data.is_some();
         self.data = data.map_or_else(Arc::default, Arc::from);
         self.data_crc = crc32c::checksum(&self.data);
@@ -141,7 +141,7 @@ impl Node {
         }
     }
 
-    pub fn descendant_count(&self) -> u64 {
+    pub(crate) fn descendant_count(&self) -> u64 {
         // The recursion is no deeper than a path may be.
         let mut count = self.children.len() as u64;
         self.children.each_shared(&mut |child| count += child.descendant_count());
@@ -150,7 +150,7 @@ impl Node {
 
     /// Whether both are certainly the same unchanged node, including everything below it. Always
     /// true if the node has not changed while the caller held a reference to it.
-    pub fn is_still(self: &Arc<Self>, other: &Arc<Self>) -> bool {
+    pub(crate) fn is_still(self: &Arc<Self>, other: &Arc<Self>) -> bool {
         // A node without children may be unpacked into a new `Arc` by every lookup (see `leaf`), so
         // its contents are compared instead.
         let is_packed = |node: &Self| node.children.is_empty();

@@ -5,9 +5,9 @@ use ottla_common::coordination::protocol::CoordinationError;
 use crate::limits::{PATH_DEPTH_MAX, PATH_LENGTH_MAX};
 
 /// The root of the nodes that describe quotas.
-pub const QUOTAS: &str = "/zookeeper/quota";
+pub(crate) const QUOTAS: &str = "/zookeeper/quota";
 
-pub fn validate(path: &str) -> Result<(), CoordinationError> {
+pub(crate) fn validate(path: &str) -> Result<(), CoordinationError> {
     match fault(path) {
         None => Ok(()),
         Some(fault) => {
@@ -57,12 +57,12 @@ fn is_allowed(character: char) -> bool {
 }
 
 /// The names on the way from the root to a valid path. Empty for the root.
-pub fn names(path: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn names(path: &str) -> impl Iterator<Item = &str> {
     path.split('/').filter(|name| !name.is_empty())
 }
 
 /// The parent's path and the node's name; `None` for the root.
-pub fn split(path: &str) -> Option<(&str, &str)> {
+pub(crate) fn split(path: &str) -> Option<(&str, &str)> {
     let (parent, name) = path.rsplit_once('/')?;
     if name.is_empty() {
         return None;
@@ -70,19 +70,19 @@ pub fn split(path: &str) -> Option<(&str, &str)> {
     Some((if parent.is_empty() { "/" } else { parent }, name))
 }
 
-pub fn join(parent: &str, name: &str) -> String {
+pub(crate) fn join(parent: &str, name: &str) -> String {
     let parent = if parent == "/" { "" } else { parent };
     [parent, "/", name].concat()
 }
 
 /// Whether a path is `prefix` or below it.
-pub fn is_within(path: &str, prefix: &str) -> bool {
+pub(crate) fn is_within(path: &str, prefix: &str) -> bool {
     prefix == "/"
         || path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 /// The path itself, its parent, and so on up to the root.
-pub fn ancestors(path: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn ancestors(path: &str) -> impl Iterator<Item = &str> {
     std::iter::successors(Some(path), |path| split(path).map(|(parent, _)| parent))
 }
 

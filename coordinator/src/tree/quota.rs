@@ -66,7 +66,7 @@ impl fmt::Display for QuotaValues {
 }
 
 /// The node that is limited by the node at `path`, if that holds limits.
-pub fn path_of_limits(path: &str) -> Option<&str> {
+pub(crate) fn path_of_limits(path: &str) -> Option<&str> {
     path_of(path, LIMITS)
 }
 
@@ -89,13 +89,13 @@ pub struct ExceededQuota {
 }
 
 impl Tree {
-    pub fn has_quotas(&self) -> bool {
+    pub(crate) fn has_quotas(&self) -> bool {
         !self.quotas.is_empty()
     }
 
     /// The limits that would be exceeded at a path with `count_diff` more nodes and `bytes_diff`
     /// more data. With zeros, those that are exceeded now.
-    pub fn exceeded_quotas(
+    pub(crate) fn exceeded_quotas(
         &self,
         path: &str,
         count_diff: i64,

@@ -19,7 +19,7 @@ use super::command::AclList;
 use super::node::{Node, NodeKind};
 
 /// Maximum data size of a packed node, in bytes.
-pub const PACKED_DATA_MAX: usize = 512;
+pub(crate) const PACKED_DATA_MAX: usize = 512;
 
 /// Maximum length of a packed node's name, in bytes.
 const PACKED_NAME_MAX: usize = 256;
@@ -41,21 +41,21 @@ const KIND: u8 = 3 << 5;
 
 const LENGTH_SIZE: usize = 2;
 
-pub fn is_packable(name: &str, node: &Node) -> bool {
+pub(crate) fn is_packable(name: &str, node: &Node) -> bool {
     node.children.is_empty()
         && node.data().len() <= PACKED_DATA_MAX
         && name.len() <= PACKED_NAME_MAX
 }
 
 /// The record of a node that is not packed.
-pub fn of_shared(name: &str) -> Vec<u8> {
+pub(crate) fn of_shared(name: &str) -> Vec<u8> {
     let mut record = begin(name, SHARED, 0);
     end(&mut record);
     record
 }
 
 /// The record of a packed node. `acl` is the index of its ACL in the leaf.
-pub fn of_packed(name: &str, node: &Node, acl: u8) -> Vec<u8> {
+pub(crate) fn of_packed(name: &str, node: &Node, acl: u8) -> Vec<u8> {
     let mut flags = match node.kind {
         NodeKind::Persistent => 0,
         NodeKind::Ephemeral(_) => EPHEMERAL,
@@ -116,7 +116,7 @@ fn end(record: &mut [u8]) {
 
 /// A record, parsed up to the name.
 #[derive(Clone, Copy, Debug)]
-pub struct Record<'a> {
+pub(crate) struct Record<'a> {
     flags: u8,
     name: &'a [u8],
     /// Everything after the name.
@@ -127,7 +127,7 @@ pub struct Record<'a> {
 
 impl<'a> Record<'a> {
     /// Parses the first record in `bytes`; `None` at their end.
-    pub fn first_of(bytes: &'a [u8]) -> Option<Self> {
+    pub(crate) fn first_of(bytes: &'a [u8]) -> Option<Self> {
         let (length, rest) = bytes.split_first_chunk()?;
         let length = usize::from(u16::from_le_bytes(*length));
         let mut fields = Fields(rest.get(..length)?);
@@ -137,28 +137,28 @@ impl<'a> Record<'a> {
         Some(Self { flags, name, body, size: LENGTH_SIZE + length })
     }
 
-    pub fn name(&self) -> &'a [u8] {
+    pub(crate) fn name(&self) -> &'a [u8] {
         self.name
     }
 
-    pub fn name_text(&self) -> &'a str {
+    pub(crate) fn name_text(&self) -> &'a str {
         std::str::from_utf8(self.name).unwrap_or_else(|_| unreachable!("a name is text"))
     }
 
     /// Whether the node is not packed.
-    pub fn is_shared(&self) -> bool {
+    pub(crate) fn is_shared(&self) -> bool {
         self.flags & SHARED != 0
     }
 
     /// The index of the ACL, and its offset within the record; `None` if the node is not packed.
-    pub fn acl(&self) -> Option<(u8, usize)> {
+    pub(crate) fn acl(&self) -> Option<(u8, usize)> {
         if self.is_shared() {
             return None;
         }
         self.body.first().map(|number| (*number, self.size - self.body.len()))
     }
 
-    pub fn unpack(&self, acls: &[AclList]) -> Node {
+    pub(crate) fn unpack(&self, acls: &[AclList]) -> Node {
         self.try_unpack(acls).unwrap_or_else(|| unreachable!("a record was packed whole"))
     }
 

@@ -15,14 +15,14 @@ const DIGESTS_MAX: usize = 256;
 
 /// The digests of the newest states, and of every 1,024th state before them.
 #[derive(Debug, Default)]
-pub struct DigestHistory {
+pub(crate) struct DigestHistory {
     last: VecDeque<StateDigest>,
     strides: VecDeque<StateDigest>,
 }
 
 impl DigestHistory {
     /// Adds the digest of the state at a zxid.
-    pub fn push(&mut self, zxid: Zxid, digest: u64) {
+    pub(crate) fn push(&mut self, zxid: Zxid, digest: u64) {
         let state = StateDigest { zxid, digest };
         if zxid.0 % STRIDE == 0 {
             keep(&mut self.strides, state);
@@ -31,7 +31,7 @@ impl DigestHistory {
     }
 
     /// All kept digests, oldest first.
-    pub fn get(&self) -> Vec<StateDigest> {
+    pub(crate) fn get(&self) -> Vec<StateDigest> {
         let mut states: Vec<_> = self.strides.iter().chain(&self.last).copied().collect();
         states.sort_by_key(|state| state.zxid);
         states.dedup();

@@ -75,7 +75,7 @@ pub enum ConnectionKind {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct WatchCounts {
+pub(crate) struct WatchCounts {
     /// The number of connections with a watch.
     pub connections: usize,
     /// The number of watched nodes.
@@ -188,7 +188,7 @@ impl LiveState {
 
     /// Returns the changes of up to `most` commands after a zxid; `None` if some of them were
     /// dropped.
-    pub fn changes_after(&self, zxid: Zxid, most: usize) -> Option<Vec<Arc<Committed>>> {
+    pub(crate) fn changes_after(&self, zxid: Zxid, most: usize) -> Option<Vec<Arc<Committed>>> {
         self.state.read().history.after(zxid, most)
     }
 
@@ -235,7 +235,7 @@ impl LiveState {
     }
 
     /// Closes all connections of a kind, so that their clients connect to another member.
-    pub fn disconnect_all(&self, kind: ConnectionKind) {
+    pub(crate) fn disconnect_all(&self, kind: ConnectionKind) {
         for connection in self.clients.lock().connections.values() {
             if connection.kind == kind {
                 connection.outbox.close(Closed::Because(CoordinationError::Unavailable));
@@ -251,12 +251,17 @@ impl LiveState {
     }
 
     /// Removes a connection's watches on a node. Returns how many there were.
-    pub fn remove_watches(&self, id: ConnectionId, path: &str, kinds: &[WatchKind]) -> usize {
+    pub(crate) fn remove_watches(
+        &self,
+        id: ConnectionId,
+        path: &str,
+        kinds: &[WatchKind],
+    ) -> usize {
         self.clients.lock().watches.remove(id, path, kinds)
     }
 
     /// Whether a connection has a watch of one of these kinds on a node.
-    pub fn has_watch(&self, id: ConnectionId, path: &str, kinds: &[WatchKind]) -> bool {
+    pub(crate) fn has_watch(&self, id: ConnectionId, path: &str, kinds: &[WatchKind]) -> bool {
         self.clients.lock().watches.has(id, path, kinds)
     }
 
@@ -264,7 +269,7 @@ impl LiveState {
         self.clients.lock().watches.len()
     }
 
-    pub fn watch_counts(&self) -> WatchCounts {
+    pub(crate) fn watch_counts(&self) -> WatchCounts {
         let clients = self.clients.lock();
         let (connections, paths) = clients.watches.watchers_and_paths();
         WatchCounts { connections, paths, watches: clients.watches.len() }
@@ -281,7 +286,7 @@ impl LiveState {
         with_session.collect()
     }
 
-    pub fn connection_count(&self) -> usize {
+    pub(crate) fn connection_count(&self) -> usize {
         self.clients.lock().connections.len()
     }
 }
@@ -301,7 +306,7 @@ impl View<'_> {
     }
 
     /// Whether all changes after a zxid are still kept.
-    pub fn history_reaches(&self, zxid: Zxid) -> bool {
+    pub(crate) fn history_reaches(&self, zxid: Zxid) -> bool {
         self.state.history.reaches(zxid)
     }
 

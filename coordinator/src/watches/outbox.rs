@@ -179,7 +179,7 @@ impl Outbox {
     }
 
     /// Sets how many bytes were taken from the queue, but not accepted by the client yet.
-    pub fn set_sending(&self, size: usize) {
+    pub(crate) fn set_sending(&self, size: usize) {
         let mut queue = self.0.queue.lock();
         queue.sending = size;
         let held = queue.size + size;
@@ -221,13 +221,13 @@ impl Outbox {
 
     /// Announces a write of this connection. Must be called before it is proposed, and be followed
     /// by [`Outbox::put_written`].
-    pub fn expect_written(&self) {
+    pub(crate) fn expect_written(&self) {
         self.0.queue.lock().writes += 1;
     }
 
     /// Queues the reply to a write: after the events of all changes up to that write, and before
     /// those of later changes. With `closed`, it is the last thing that the client receives.
-    pub fn put_written(&self, reply: Outgoing, closed: Option<Closed>) {
+    pub(crate) fn put_written(&self, reply: Outgoing, closed: Option<Closed>) {
         let mut queue = self.0.queue.lock();
         queue.writes = queue.writes.saturating_sub(1);
         if let Outgoing::Reply { zxid, .. } = reply
@@ -252,7 +252,7 @@ impl Outbox {
     /// Releases the held-back events if the connection's oldest pending write is not applied yet:
     /// then they all belong to earlier changes. The task that waits for the write's outcome must
     /// call this, and again whenever it is woken.
-    pub fn look_at_held(&self, context: &Context<'_>, is_applied: impl FnOnce() -> bool) {
+    pub(crate) fn look_at_held(&self, context: &Context<'_>, is_applied: impl FnOnce() -> bool) {
         let mut queue = self.0.queue.lock();
         if !queue.held_back.is_empty() && !is_applied() {
             queue.release(Zxid(i64::MAX));
@@ -315,7 +315,7 @@ impl Outbox {
 
     /// Takes about `size` bytes without waiting, and appends them to `taken`. Returns whether more
     /// may follow.
-    pub fn take_now(&self, size: usize, taken: &mut Vec<Outgoing>) -> bool {
+    pub(crate) fn take_now(&self, size: usize, taken: &mut Vec<Outgoing>) -> bool {
         let mut queue = self.0.queue.lock();
         queue.take(size, taken);
         let lives = queue.closed.is_none() || !queue.waiting.is_empty();
@@ -336,7 +336,7 @@ impl Outbox {
 
     /// Waits until something is queued or the connection is closing. Only for the one task that
     /// sends.
-    pub async fn until_filled(&self) {
+    pub(crate) async fn until_filled(&self) {
         loop {
             {
                 let queue = self.0.queue.lock();

@@ -33,13 +33,13 @@ impl OutboxMemory {
     }
 
     /// Sets the limit to a share of the machine's memory.
-    pub fn of_this_machine() -> Self {
+    pub(crate) fn of_this_machine() -> Self {
         let share = machine_memory().unwrap_or(0) / OUTBOXES_MEMORY_DIVISOR;
         Self::new(usize::try_from(share).unwrap_or(usize::MAX).max(OUTBOXES_MEMORY_MIN))
     }
 
     /// Whether the limit is reached.
-    pub fn is_exhausted(&self) -> bool {
+    pub(crate) fn is_exhausted(&self) -> bool {
         self.total.size() >= self.size_max
     }
 
@@ -50,7 +50,7 @@ impl OutboxMemory {
 
     /// Logs that a client was disconnected because it did not read, unless another one was logged
     /// recently.
-    pub fn log_disconnect(&self, peer: SocketAddr) {
+    pub(crate) fn log_disconnect(&self, peer: SocketAddr) {
         if let Some(disconnected) = self.disconnects.count() {
             let unread_bytes = self.total.size();
             tracing::warn!(

@@ -49,7 +49,7 @@ impl Subscription {
     }
 
     /// Whether the subscription resumes at the requested zxid, without a snapshot.
-    pub fn is_resumed(&self) -> bool {
+    pub(crate) fn is_resumed(&self) -> bool {
         self.snapshot.is_none()
     }
 

@@ -97,7 +97,7 @@ impl WatchTable {
     }
 
     /// Removes all watches of a closed connection.
-    pub fn remove_watcher(&mut self, watcher: ConnectionId) {
+    pub(crate) fn remove_watcher(&mut self, watcher: ConnectionId) {
         for key in self.by_watcher.remove(&watcher).unwrap_or_default().keys {
             self.count -= 1;
             if let Some(watchers) = self.by_node.get_mut(&key) {
@@ -119,7 +119,7 @@ impl WatchTable {
     }
 
     /// The number of connections with a watch, and the number of watched nodes.
-    pub fn watchers_and_paths(&self) -> (usize, usize) {
+    pub(crate) fn watchers_and_paths(&self) -> (usize, usize) {
         let paths: HashSet<&Arc<str>> = self.by_node.keys().map(|key| &key.path).collect();
         (self.by_watcher.len(), paths.len())
     }
@@ -129,14 +129,14 @@ impl WatchTable {
     }
 
     /// The number of a connection's watches, and the total length of their paths in bytes.
-    pub fn extent_of(&self, watcher: ConnectionId) -> (usize, usize) {
+    pub(crate) fn extent_of(&self, watcher: ConnectionId) -> (usize, usize) {
         let watches = self.by_watcher.get(&watcher);
         watches.map_or((0, 0), |watches| (watches.keys.len(), watches.size))
     }
 
     /// Returns the events for a change, in ZooKeeper's order, and removes the watches that fire
     /// once.
-    pub fn fire(&mut self, change: &Change) -> Vec<FiredWatch> {
+    pub(crate) fn fire(&mut self, change: &Change) -> Vec<FiredWatch> {
         let mut fired = Vec::new();
         if self.is_empty() {
             return fired;

@@ -16,7 +16,7 @@ type Lines = BTreeMap<MemberId, ServerLine>;
 
 impl Translation {
     /// Translates the members. Returns this member's own line.
-    pub fn ensemble(&mut self, data_dir: &Path) -> Option<ServerLine> {
+    pub(crate) fn ensemble(&mut self, data_dir: &Path) -> Option<ServerLine> {
         let lines = self.server_lines();
         let member_id = self.member_id(data_dir, &lines);
         self.set("dataDir", "id", member_id.to_string());

@@ -3,7 +3,7 @@
 //! listed without their prefix `zookeeper.`.
 
 /// The settings that are used.
-pub const USED: [&str; 63] = [
+pub(crate) const USED: [&str; 63] = [
     "4lw.commands.whitelist",
     "DigestAuthenticationProvider.digestAlg",
     "DigestAuthenticationProvider.superDigest",
@@ -295,7 +295,7 @@ const HOLDS_ANYWAY: [(&str, &str); 16] = [
 
 /// The effect of a setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Meaning {
+pub(crate) enum Meaning {
     Used,
     /// A setting of ZooKeeper's that has no effect here, with the reason.
     WithoutEffect(&'static str),
@@ -304,7 +304,7 @@ pub enum Meaning {
 
 /// Exact names take precedence over patterns: `server.principal` has no effect, although `server.*`
 /// is used.
-pub fn meaning(key: &str) -> Meaning {
+pub(crate) fn meaning(key: &str) -> Meaning {
     let without_effect = |is_it: &dyn Fn(&str) -> bool| {
         let group = WITHOUT_EFFECT.iter().find(|group| group.names.iter().any(|name| is_it(name)));
         group.map(|group| Meaning::WithoutEffect(group.reason))
@@ -323,6 +323,6 @@ pub fn meaning(key: &str) -> Meaning {
 }
 
 /// Whether a setting without effect asks for what this server always does.
-pub fn holds_anyway(key: &str, value: &str) -> bool {
+pub(crate) fn holds_anyway(key: &str, value: &str) -> bool {
     HOLDS_ANYWAY.iter().any(|(name, same)| *name == key && same.eq_ignore_ascii_case(value))
 }

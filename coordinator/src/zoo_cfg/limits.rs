@@ -13,7 +13,7 @@ const TICK_MS: u32 = 3_000;
 const UNLIMITED: &str = "1000000";
 
 impl Translation {
-    pub fn limits(&mut self) {
+    pub(crate) fn limits(&mut self) {
         let tick_ms = self.number("tickTime", TICK_MS, 1..=1_000_000);
         for (key, ticks, ours) in [
             ("minSessionTimeout", 2, "session.timeout.min.ms"),

@@ -17,7 +17,7 @@ const METRICS_PORT: u16 = 7_000;
 
 impl Translation {
     /// Translates the client ports. `own` is this member's own `server.N` line.
-    pub fn client_ports(&mut self, own: Option<&ServerLine>) {
+    pub(crate) fn client_ports(&mut self, own: Option<&ServerLine>) {
         let (own_host, own_port) = match own.and_then(|own| own.client.clone()) {
             Some((host, port)) => (host, Some(port)),
             None => (None, None),
@@ -90,7 +90,7 @@ impl Translation {
     }
 
     /// Translates the stores for connections between members.
-    pub fn quorum_tls(&mut self) {
+    pub(crate) fn quorum_tls(&mut self) {
         if self.given.boolean("sslQuorum", false).is_ok_and(|is_set| is_set) {
             self.stores("ssl.quorum", "peer.tls");
         }
@@ -129,7 +129,7 @@ impl Translation {
     }
 
     /// Translates the address for monitoring, if ZooKeeper's Prometheus provider is enabled.
-    pub fn monitoring(&mut self) {
+    pub(crate) fn monitoring(&mut self) {
         if self.is_monitored() {
             let host = self.given.text("metricsProvider.httpHost", "127.0.0.1");
             let port = self.number("metricsProvider.httpPort", METRICS_PORT, 1..=65_535);

@@ -4,7 +4,7 @@ use std::fmt;
 
 /// A member in a `server.N` line.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ServerLine {
+pub(crate) struct ServerLine {
     /// The `host:port` at which other members connect.
     pub peer_address: String,
     /// ZooKeeper's election port, `host:port`.
@@ -17,7 +17,7 @@ pub struct ServerLine {
 
 impl ServerLine {
     /// Parses the value. The error says what was expected.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
         const FORM: &str = "expected host:port:port[:participant|observer][;[host:]port]";
         let (quorum, client) = match text.split_once(';') {
             Some((quorum, client)) => (quorum, Some(client.trim())),

@@ -26,7 +26,7 @@ const SAME: [(&str, &str); 8] = [
 ];
 
 /// A translation in progress.
-pub struct Translation {
+pub(crate) struct Translation {
     /// The path of the `zoo.cfg`, for errors that do not belong to any line.
     pub file: String,
     /// ZooKeeper's settings, without the prefix `zookeeper.`.
@@ -42,7 +42,7 @@ pub struct Translation {
 }
 
 impl Translation {
-    pub fn new(file: &Path, given: Settings, mistakes: Mistakes) -> Self {
+    pub(crate) fn new(file: &Path, given: Settings, mistakes: Mistakes) -> Self {
         Self {
             file: file.display().to_string(),
             given,
@@ -53,7 +53,7 @@ impl Translation {
         }
     }
 
-    pub fn finish(mut self) -> Result<ZooCfg, ConfigError> {
+    pub(crate) fn finish(mut self) -> Result<ZooCfg, ConfigError> {
         self.look_at_names();
         self.check_what_cannot_be();
         let data_dir = self.data_dirs();
@@ -207,7 +207,7 @@ impl Translation {
     }
 
     /// A number within bounds. If there is an error, records it and returns `default`.
-    pub fn number<T>(&mut self, key: &str, default: T, bounds: RangeInclusive<T>) -> T
+    pub(crate) fn number<T>(&mut self, key: &str, default: T, bounds: RangeInclusive<T>) -> T
     where
         T: FromStr + PartialOrd + Display + Copy,
     {
@@ -216,7 +216,7 @@ impl Translation {
     }
 
     /// Translates the value of a key, if it is set, into an option of ours.
-    pub fn take(&mut self, key: &str, ours: &str, value: impl FnOnce(&str) -> String) {
+    pub(crate) fn take(&mut self, key: &str, ours: &str, value: impl FnOnce(&str) -> String) {
         if let Some(setting) = self.given.get(key) {
             let (value, source) = (value(&setting.value), setting.source);
             self.ours.set(ours.to_owned(), value, source, self.place(key));
@@ -224,7 +224,7 @@ impl Translation {
     }
 
     /// Sets an option of ours. Errors in it are reported at the place of `key`.
-    pub fn set(&mut self, key: &str, ours: &str, value: String) {
+    pub(crate) fn set(&mut self, key: &str, ours: &str, value: String) {
         self.ours.set(ours.to_owned(), value, Source::File, self.place(key));
     }
 
@@ -236,13 +236,13 @@ impl Translation {
         }
     }
 
-    pub fn missing(&mut self, key: &str) {
+    pub(crate) fn missing(&mut self, key: &str) {
         let reason = format!("{key} must be set");
         self.mistakes.add(ConfigError::Malformed { place: self.file.clone(), reason });
     }
 
     /// Records an error at the place of a key.
-    pub fn malformed(&mut self, key: &str, reason: String) {
+    pub(crate) fn malformed(&mut self, key: &str, reason: String) {
         let place = self.given.get(key).map_or(&self.file, |setting| &setting.place);
         self.mistakes.add(ConfigError::Malformed { place: place.clone(), reason });
     }

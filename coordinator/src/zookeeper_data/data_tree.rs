@@ -23,7 +23,7 @@ const PASSWORD_SEED: i64 = 0xb341_5c00;
 
 /// A node with the fields that ZooKeeper stores.
 #[derive(Clone, Debug, PartialEq)]
-pub struct DataNode {
+pub(crate) struct DataNode {
     pub data: Option<Vec<u8>>,
     pub acl: AclList,
     pub czxid: i64,
@@ -42,7 +42,7 @@ pub struct DataNode {
 
 /// The nodes and sessions after a transaction.
 #[derive(Debug)]
-pub struct DataTree {
+pub(crate) struct DataTree {
     pub zxid: i64,
     /// Sorted by path, so that parents precede their children.
     pub nodes: BTreeMap<String, DataNode>,
@@ -53,15 +53,15 @@ pub struct DataTree {
 }
 
 impl DataTree {
-    pub fn new(zxid: i64) -> Self {
+    pub(crate) fn new(zxid: i64) -> Self {
         Self { zxid, nodes: BTreeMap::new(), sessions: BTreeMap::new(), time_ms: 0 }
     }
 
-    pub fn node_count(&self) -> usize {
+    pub(crate) fn node_count(&self) -> usize {
         self.nodes.len()
     }
 
-    pub fn apply(&mut self, transaction: Transaction) {
+    pub(crate) fn apply(&mut self, transaction: Transaction) {
         let Transaction { zxid, time_ms, session_id, changes } = transaction;
         (self.zxid, self.time_ms) = (zxid, time_ms);
         for change in changes {
@@ -140,7 +140,7 @@ impl DataTree {
 
     /// Fails if the snapshot contains parts of changes that are not in any log: then the logs end
     /// too early.
-    pub fn check_end(&self) -> Result<(), Fault> {
+    pub(crate) fn check_end(&self) -> Result<(), Fault> {
         let zxids = self.nodes.values().flat_map(|node| [node.czxid, node.mzxid, node.pzxid]);
         match zxids.max() {
             Some(newest) if newest > self.zxid => {
@@ -151,7 +151,7 @@ impl DataTree {
     }
 
     /// Converts the state to ours.
-    pub fn into_machine(mut self) -> Result<StateMachine, SnapshotError> {
+    pub(crate) fn into_machine(mut self) -> Result<StateMachine, SnapshotError> {
         // Deletes the ephemeral nodes of sessions that no longer exist, as ZooKeeper does at a
         // start.
         let sessions = std::mem::take(&mut self.sessions);
@@ -252,7 +252,7 @@ fn kind_of(owner: i64) -> NodeKind {
 
 /// The password of a session. ZooKeeper does not store it, but derives it from the session ID with
 /// Java's random number generator (a 48-bit linear congruential generator).
-pub fn password_of(session_id: i64) -> [u8; 16] {
+pub(crate) fn password_of(session_id: i64) -> [u8; 16] {
     const MULTIPLIER: u64 = 0x5_deec_e66d;
     const MASK: u64 = (1 << 48) - 1;
     let mut state = ((session_id ^ PASSWORD_SEED).cast_unsigned() ^ MULTIPLIER) & MASK;

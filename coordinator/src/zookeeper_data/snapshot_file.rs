@@ -26,7 +26,7 @@ const LENGTH_MAX: usize = 256 * 1024 * 1024;
 
 /// Reads the snapshot of the state at `zxid`. It may contain parts of later changes, which the log
 /// repeats.
-pub fn read(path: &Path, zxid: i64) -> Result<DataTree, Fault> {
+pub(crate) fn read(path: &Path, zxid: i64) -> Result<DataTree, Fault> {
     let file = BufReader::new(File::open(path).map_err(Fault::io(path))?);
     let extension = path.extension().and_then(|extension| extension.to_str());
     let reader: Box<dyn Read> = match extension {

@@ -9,20 +9,20 @@ use crate::frontends::zookeeper::messages;
 
 /// ZooKeeper's types of transactions.
 mod kind {
-    pub const CREATE: i32 = 1;
-    pub const DELETE: i32 = 2;
-    pub const SET_DATA: i32 = 5;
-    pub const SET_ACL: i32 = 7;
-    pub const CHECK: i32 = 13;
-    pub const MULTI: i32 = 14;
-    pub const CREATE2: i32 = 15;
-    pub const RECONFIG: i32 = 16;
-    pub const CREATE_CONTAINER: i32 = 19;
-    pub const DELETE_CONTAINER: i32 = 20;
-    pub const CREATE_TTL: i32 = 21;
-    pub const ERROR: i32 = -1;
-    pub const CREATE_SESSION: i32 = -10;
-    pub const CLOSE_SESSION: i32 = -11;
+    pub(crate) const CREATE: i32 = 1;
+    pub(crate) const DELETE: i32 = 2;
+    pub(crate) const SET_DATA: i32 = 5;
+    pub(crate) const SET_ACL: i32 = 7;
+    pub(crate) const CHECK: i32 = 13;
+    pub(crate) const MULTI: i32 = 14;
+    pub(crate) const CREATE2: i32 = 15;
+    pub(crate) const RECONFIG: i32 = 16;
+    pub(crate) const CREATE_CONTAINER: i32 = 19;
+    pub(crate) const DELETE_CONTAINER: i32 = 20;
+    pub(crate) const CREATE_TTL: i32 = 21;
+    pub(crate) const ERROR: i32 = -1;
+    pub(crate) const CREATE_SESSION: i32 = -10;
+    pub(crate) const CLOSE_SESSION: i32 = -11;
 }
 
 /// Newer versions append a digest of the tree, which is not checked.
@@ -40,7 +40,7 @@ records! {
 }
 
 #[derive(Debug, PartialEq)]
-pub struct Transaction {
+pub(crate) struct Transaction {
     pub zxid: i64,
     /// Time of the transaction, in milliseconds since 1970.
     pub time_ms: i64,
@@ -52,7 +52,7 @@ pub struct Transaction {
 
 /// One change of the state.
 #[derive(Debug, PartialEq)]
-pub enum LoggedChange {
+pub(crate) enum LoggedChange {
     Create(Created),
     Delete(String),
     SetData {
@@ -74,7 +74,7 @@ pub enum LoggedChange {
 
 /// A created node.
 #[derive(Debug, PartialEq)]
-pub struct Created {
+pub(crate) struct Created {
     pub path: String,
     pub data: Option<Vec<u8>>,
     pub acl: Vec<Acl>,
@@ -86,7 +86,7 @@ pub struct Created {
 }
 
 impl Transaction {
-    pub fn decode(bytes: &[u8]) -> Result<Self, JuteError> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, JuteError> {
         let mut reader = Reader::new(bytes);
         let header: Header = reader.read()?;
         let session_id = header.client_id;

@@ -27,7 +27,7 @@ const END: u8 = b'B';
 
 /// The transactions in one file, in order.
 #[derive(Debug)]
-pub struct TransactionLog {
+pub(crate) struct TransactionLog {
     path: PathBuf,
     bytes: Vec<u8>,
     position: usize,
@@ -59,7 +59,7 @@ fn record(bytes: &[u8]) -> Record<'_> {
 
 impl TransactionLog {
     /// Reads a file. If its header is incomplete, it has no transactions.
-    pub fn open(path: &Path) -> Result<Self, Fault> {
+    pub(crate) fn open(path: &Path) -> Result<Self, Fault> {
         let bytes = std::fs::read(path).map_err(Fault::io(path))?;
         let log = Self { path: path.to_owned(), bytes, position: HEADER_SIZE };
         let is_whole = log.bytes.len() >= HEADER_SIZE;

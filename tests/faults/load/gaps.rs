@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 const LOGGED_FROM: Duration = Duration::from_millis(500);
 
 /// The longest time between two events of the same partition.
-pub struct Gaps {
+pub(crate) struct Gaps {
     /// What is measured, for the log.
     name: &'static str,
     last_at: BTreeMap<i32, Instant>,
@@ -15,12 +15,12 @@ pub struct Gaps {
 }
 
 impl Gaps {
-    pub fn new(name: &'static str) -> Self {
+    pub(crate) fn new(name: &'static str) -> Self {
         Self { name, last_at: BTreeMap::new(), longest: Duration::ZERO }
     }
 
     /// Records that a partition acknowledged a record or returned records.
-    pub fn note(&mut self, partition: i32) {
+    pub(crate) fn note(&mut self, partition: i32) {
         let now = Instant::now();
         if let Some(last) = self.last_at.insert(partition, now) {
             let gap = now - last;
@@ -33,7 +33,7 @@ impl Gaps {
 
     /// Returns the longest gap since the last call, in milliseconds, and counts gaps that have not
     /// ended yet.
-    pub fn take_longest_ms(&mut self) -> f64 {
+    pub(crate) fn take_longest_ms(&mut self) -> f64 {
         let now = Instant::now();
         let lasting = self.last_at.values().map(|last| now - *last).max().unwrap_or_default();
         std::mem::take(&mut self.longest).max(lasting).as_secs_f64() * 1_000.0

@@ -25,7 +25,7 @@ const IDLE: Duration = Duration::from_secs(1);
 
 /// Starts the readers, which run until they are aborted. `gaps` measures the first one, which
 /// follows the writers.
-pub fn start(
+pub(crate) fn start(
     arguments: &Arc<Arguments>,
     readings: &Arc<Mutex<Readings>>,
     gaps: &Arc<Mutex<Gaps>>,
@@ -136,7 +136,7 @@ fn records(
 }
 
 /// Reads all records of the topic.
-pub async fn everything(arguments: &Arguments) -> anyhow::Result<Vec<StoredRecord>> {
+pub(crate) async fn everything(arguments: &Arguments) -> anyhow::Result<Vec<StoredRecord>> {
     let (cluster, ends) = settled_ends(arguments).await?;
     let mut next: BTreeMap<i32, i64> = (0..arguments.partitions).map(|n| (n, 0)).collect();
     let mut consumer = consumer(arguments, cluster, &next);

@@ -19,7 +19,7 @@ const CONNECT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Writes unique values to a partition until `stopping`. After an error a new producer with a new
 /// name takes over.
-pub async fn write(
+pub(crate) async fn write(
     arguments: Arc<Arguments>,
     partition: i32,
     outcomes: Arc<Mutex<Outcomes>>,

@@ -14,7 +14,7 @@ use ottla_protocol::records::BatchOptions;
 use super::{Guarded, TIMEOUT, add, errors, right};
 use crate::helpers::{all_topics, batch, create, produce};
 
-pub fn creation(rights: &[&str]) -> CreateAclsRequest {
+pub(crate) fn creation(rights: &[&str]) -> CreateAclsRequest {
     let mut request = CreateAclsRequest::default();
     for acl in rights.iter().map(|text| right(text)) {
         let new = add(&mut request.creations);

@@ -31,7 +31,7 @@ pub(crate) struct FaultyFrontend<'a> {
 }
 
 impl<'a> FaultyFrontend<'a> {
-    pub fn new(
+    pub(crate) fn new(
         bug: Option<Bug>,
         service: &'a Service,
         session_id: SessionId,
@@ -42,7 +42,7 @@ impl<'a> FaultyFrontend<'a> {
     }
 
     /// Returns the request that the member is to answer instead of the client's.
-    pub fn request(&self, xid: u64, request: ClientRequest) -> ClientRequest {
+    pub(crate) fn request(&self, xid: u64, request: ClientRequest) -> ClientRequest {
         // Whether all earlier requests are answered, so that an early reply overtakes none.
         let is_first = self.answered.get() >= self.asked.replace(xid);
         match (self.bug, request) {
@@ -67,7 +67,7 @@ impl<'a> FaultyFrontend<'a> {
     }
 
     /// Changes a batch of messages to the client as the bug would.
-    pub fn batch(&self, batch: Vec<Outgoing>) -> Vec<Outgoing> {
+    pub(crate) fn batch(&self, batch: Vec<Outgoing>) -> Vec<Outgoing> {
         match self.bug {
             Some(Bug::EventBehindReply) => self.events_last(batch),
             Some(Bug::ReplyBeforeCommit) => self.first_replies(batch),

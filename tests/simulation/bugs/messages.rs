@@ -29,7 +29,7 @@ impl ForwardedProposals {
         self.payloads.extend(forward.payloads.iter().cloned());
     }
 
-    pub fn committed(&mut self, entries: &[Entry]) {
+    pub(crate) fn committed(&mut self, entries: &[Entry]) {
         self.payloads.retain(|payload| entries.iter().all(|entry| entry.payload != *payload));
     }
 

@@ -6,16 +6,16 @@ use crate::invariants::access::SECRET;
 use crate::invariants::multi_atomicity::PAIR;
 
 /// Nodes that are set and read linearizably.
-pub const REGISTERS: [&str; 3] = ["/r/0", "/r/1", "/r/2"];
+pub(crate) const REGISTERS: [&str; 3] = ["/r/0", "/r/1", "/r/2"];
 
 /// Nodes that clients create, set and delete.
-pub const SHORT_LIVED: [&str; 3] = ["/w/0", "/w/1", "/w/2"];
+pub(crate) const SHORT_LIVED: [&str; 3] = ["/w/0", "/w/1", "/w/2"];
 
 /// Parents of sequential nodes: persistent ones, and ephemeral ones.
-pub const SEQUENCES: [&str; 2] = ["/s", "/q"];
+pub(crate) const SEQUENCES: [&str; 2] = ["/s", "/q"];
 
 /// The multis that create the nodes, in order.
-pub fn steps() -> Vec<Vec<Op>> {
+pub(crate) fn steps() -> Vec<Vec<Op>> {
     let plain = |path: &str| Op::Create {
         path: path.to_owned(),
         data: Vec::new(),

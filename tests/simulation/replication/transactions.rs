@@ -60,7 +60,7 @@ const SETTLING: u64 = 4_000;
 
 /// Deliberate bugs in what the simulator does around the product's code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TransactionBug {
+pub(crate) enum TransactionBug {
     /// Markers are sent before the record that decided the outcome is committed. A new coordinator
     /// may lack it, and decide otherwise.
     EarlyMarkers,
@@ -224,7 +224,7 @@ struct Owner {
     since: u64,
 }
 
-pub struct TransactionWorld {
+pub(crate) struct TransactionWorld {
     rng: fastrand::Rng,
     now: u64,
     sequence: u64,

@@ -59,7 +59,7 @@ const BATCH: usize = 4;
 
 /// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct BrokenInvariant {
+pub(crate) struct BrokenInvariant {
     pub invariant: &'static str,
     pub what: String,
 }
@@ -308,7 +308,7 @@ struct Tree {
 }
 
 /// The state of a run.
-pub struct ReplicationWorld {
+pub(crate) struct ReplicationWorld {
     rng: fastrand::Rng,
     now: u64,
     sequence: u64,

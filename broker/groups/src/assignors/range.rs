@@ -12,7 +12,7 @@ use ottla_common::types::TopicId;
 use super::{Assignment, PartitionCounts, Subscriber};
 
 /// See [`Assignor::assign`](super::Assignor::assign).
-pub fn assign(members: &[Subscriber<'_>], topics: &PartitionCounts) -> Vec<Assignment> {
+pub(crate) fn assign(members: &[Subscriber<'_>], topics: &PartitionCounts) -> Vec<Assignment> {
     let mut order: Vec<usize> = (0..members.len()).collect();
     // `false` sorts first, which puts static members first.
     order.sort_by_key(|index| {

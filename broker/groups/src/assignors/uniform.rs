@@ -13,7 +13,7 @@ use ottla_common::types::TopicId;
 use super::{Assignment, PartitionCounts, Subscriber};
 
 /// See [`Assignor::assign`](super::Assignor::assign).
-pub fn assign(members: &[Subscriber<'_>], topics: &PartitionCounts) -> Vec<Assignment> {
+pub(crate) fn assign(members: &[Subscriber<'_>], topics: &PartitionCounts) -> Vec<Assignment> {
     // Ties are broken by position. Sort by id, so that the order of the input does not matter.
     let mut order: Vec<usize> = (0..members.len()).collect();
     order.sort_by_key(|index| members.get(*index).map(|member| member.member_id));

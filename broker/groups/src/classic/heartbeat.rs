@@ -37,7 +37,11 @@ impl ClassicGroup {
     }
 
     /// Starts a member's session timeout again, since it has sent a request.
-    pub fn extend_session(&self, member_id: &str, context: &ClassicContext<'_>) -> ClassicDecision {
+    pub(crate) fn extend_session(
+        &self,
+        member_id: &str,
+        context: &ClassicContext<'_>,
+    ) -> ClassicDecision {
         let mut decision = DecisionBuilder::new(context);
         if let Some(member) = self.members.get(member_id) {
             expect_heartbeat(member, &mut decision);

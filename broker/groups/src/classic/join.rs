@@ -39,7 +39,7 @@ impl JoinRequest {
     }
 
     /// Whether the number of protocols and the size of their metadata are within their limits.
-    pub fn is_within_limits(&self) -> bool {
+    pub(crate) fn is_within_limits(&self) -> bool {
         let protocols = &self.request.protocols;
         let size: usize = protocols.iter().map(|p| p.name.len() + p.metadata.len()).sum();
         protocols.len() <= PROTOCOLS_PER_MEMBER_MAX && size <= MEMBER_METADATA_SIZE_MAX

@@ -63,7 +63,7 @@ impl ClassicMember {
 
     /// Reads a member from the group's record, which has its metadata for the group's protocol
     /// only.
-    pub fn from_record(value: &MemberMetadata, protocol: &str) -> Self {
+    pub(crate) fn from_record(value: &MemberMetadata, protocol: &str) -> Self {
         let rebalance_timeout_ms = match value.rebalance_timeout {
             -1 => value.session_timeout,
             timeout_ms => timeout_ms,
@@ -82,7 +82,7 @@ impl ClassicMember {
         }
     }
 
-    pub fn to_record(&self, protocol: &str, assignment: Bytes) -> MemberMetadata {
+    pub(crate) fn to_record(&self, protocol: &str, assignment: Bytes) -> MemberMetadata {
         MemberMetadata {
             member_id: (&*self.id).into(),
             group_instance_id: self.instance_id.as_deref().map(Into::into),
@@ -124,7 +124,7 @@ impl ClassicMember {
     }
 
     /// The protocols that it supports, each once.
-    pub fn protocol_names(&self) -> BTreeSet<&str> {
+    pub(crate) fn protocol_names(&self) -> BTreeSet<&str> {
         self.protocols.iter().map(|(name, _)| name.as_str()).collect()
     }
 
@@ -134,13 +134,13 @@ impl ClassicMember {
     }
 
     /// Whether it has a parked JoinGroup.
-    pub fn is_joining(&self) -> bool {
+    pub(crate) fn is_joining(&self) -> bool {
         self.joining.is_some()
     }
 
     /// Whether no heartbeats are due: a client with a parked request is alive. New members still
     /// time out, since a client that gives up retries under another id.
-    pub fn is_excused(&self) -> bool {
+    pub(crate) fn is_excused(&self) -> bool {
         !self.is_new && (self.joining.is_some() || self.syncing.is_some())
     }
 }

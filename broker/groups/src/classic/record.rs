@@ -58,7 +58,7 @@ impl ClassicGroupRecord {
 
 impl ClassicGroup {
     /// The group that a record describes.
-    pub fn from_record(id: Arc<str>, value: &GroupMetadataValue) -> Self {
+    pub(crate) fn from_record(id: Arc<str>, value: &GroupMetadataValue) -> Self {
         let mut group = Self::new(id, 0);
         let text = |text: &str| (!text.is_empty()).then(|| text.to_owned());
         group.state_since_ms = Some(value.current_state_timestamp).filter(|at_ms| *at_ms != -1);

@@ -27,7 +27,7 @@ use crate::machine::TimerChange;
 
 /// The response to a JoinGroup.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct JoinResult {
+pub(crate) struct JoinResult {
     pub member_id: KafkaString,
     /// The member's epoch.
     pub generation: i32,
@@ -37,7 +37,7 @@ pub struct JoinResult {
 
 /// The response to a SyncGroup.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SyncResult {
+pub(crate) struct SyncResult {
     /// The protocol that the member prefers.
     pub protocol: KafkaString,
     /// Encoded as a `ConsumerProtocolAssignment`.
@@ -50,7 +50,7 @@ impl ConsumerGroup {
     ///
     /// # Errors
     /// The error for the client.
-    pub fn join_classic(
+    pub(crate) fn join_classic(
         &self,
         request: &JoinGroupRequest,
         is_new_id: bool,
@@ -146,7 +146,7 @@ impl ConsumerGroup {
     ///
     /// # Errors
     /// The error for the client.
-    pub fn sync_classic(
+    pub(crate) fn sync_classic(
         &self,
         request: &SyncGroupRequest,
         context: &ConsumerContext<'_>,
@@ -183,7 +183,7 @@ impl ConsumerGroup {
     ///
     /// # Errors
     /// The sender is not a classic member in its current epoch.
-    pub fn heartbeat_classic(
+    pub(crate) fn heartbeat_classic(
         &mut self,
         request: &HeartbeatRequest,
         context: &ConsumerContext<'_>,
@@ -244,7 +244,7 @@ impl ConsumerGroup {
     ///
     /// # Errors
     /// The error for the client.
-    pub fn leaving_member(
+    pub(crate) fn leaving_member(
         &self,
         member_id: &str,
         instance_id: Option<&str>,
@@ -262,7 +262,7 @@ impl ConsumerGroup {
     }
 
     /// Whether all members except `leaving` use the classic protocol, and there are some.
-    pub fn is_classic_without(&self, leaving: &[KafkaString]) -> bool {
+    pub(crate) fn is_classic_without(&self, leaving: &[KafkaString]) -> bool {
         let rest = self.members.values().filter(|member| !leaving.contains(&member.id));
         let mut rest = rest.peekable();
         rest.peek().is_some() && rest.all(|member| member.classic.is_some())

@@ -17,10 +17,10 @@ use ottla_protocol::wire::KafkaString;
 use crate::assignors::Assignment;
 
 /// The epoch of a static member that has left and will return before its session timeout.
-pub const LEAVE_GROUP_STATIC_MEMBER_EPOCH: i32 = -2;
+pub(crate) const LEAVE_GROUP_STATIC_MEMBER_EPOCH: i32 = -2;
 
 /// The epoch in the heartbeat of a member that leaves permanently.
-pub const LEAVE_GROUP_MEMBER_EPOCH: i32 = -1;
+pub(crate) const LEAVE_GROUP_MEMBER_EPOCH: i32 = -1;
 
 /// Partitions by topic, each with the epoch in which it was assigned. An offset commit with an
 /// older epoch is refused for that partition.
@@ -41,7 +41,7 @@ pub enum MemberState {
 impl MemberState {
     /// The state in a record. An unknown one becomes `UnreleasedPartitions`, which makes the next
     /// heartbeat compute the state again.
-    pub fn from_number(number: i8) -> Self {
+    pub(crate) fn from_number(number: i8) -> Self {
         match number {
             0 => Self::Stable,
             1 => Self::UnrevokedPartitions,
@@ -84,7 +84,7 @@ pub struct ConsumerMember {
 
 impl ConsumerMember {
     /// Whether it owns its part of the target assignment of this epoch.
-    pub fn is_reconciled_to(&self, epoch: i32) -> bool {
+    pub(crate) fn is_reconciled_to(&self, epoch: i32) -> bool {
         self.state == MemberState::Stable && self.epoch == epoch
     }
 
@@ -101,7 +101,7 @@ impl ConsumerMember {
         self.assigned.iter().map(plain).collect()
     }
 
-    pub fn has_same_metadata(&self, other: &Self) -> bool {
+    pub(crate) fn has_same_metadata(&self, other: &Self) -> bool {
         self.instance_id == other.instance_id
             && self.rack_id == other.rack_id
             && (&self.client_id, &self.client_host) == (&other.client_id, &other.client_host)
@@ -112,13 +112,13 @@ impl ConsumerMember {
             && self.classic == other.classic
     }
 
-    pub fn has_same_progress(&self, other: &Self) -> bool {
+    pub(crate) fn has_same_progress(&self, other: &Self) -> bool {
         (self.epoch, self.previous_epoch, self.state)
             == (other.epoch, other.previous_epoch, other.state)
             && (&self.assigned, &self.revoking) == (&other.assigned, &other.revoking)
     }
 
-    pub fn metadata_value(&self) -> ConsumerGroupMemberMetadataValue {
+    pub(crate) fn metadata_value(&self) -> ConsumerGroupMemberMetadataValue {
         ConsumerGroupMemberMetadataValue {
             instance_id: self.instance_id.clone(),
             rack_id: self.rack_id.clone(),
@@ -134,7 +134,7 @@ impl ConsumerMember {
     }
 
     /// Applies its metadata record. `detached` copies a string out of the record's buffer.
-    pub fn set_metadata(&mut self, value: &ConsumerGroupMemberMetadataValue) {
+    pub(crate) fn set_metadata(&mut self, value: &ConsumerGroupMemberMetadataValue) {
         let detached = |text: &Option<KafkaString>| text.as_ref().map(KafkaString::detached);
         self.instance_id = detached(&value.instance_id);
         self.rack_id = detached(&value.rack_id);
@@ -148,7 +148,7 @@ impl ConsumerMember {
         self.classic.clone_from(&value.classic_member_metadata);
     }
 
-    pub fn progress_value(&self) -> ConsumerGroupCurrentMemberAssignmentValue {
+    pub(crate) fn progress_value(&self) -> ConsumerGroupCurrentMemberAssignmentValue {
         ConsumerGroupCurrentMemberAssignmentValue {
             member_epoch: self.epoch,
             previous_member_epoch: self.previous_epoch,
@@ -168,7 +168,7 @@ impl ConsumerMember {
     }
 
     /// Applies the tombstone of its progress.
-    pub fn forget_progress(&mut self) {
+    pub(crate) fn forget_progress(&mut self) {
         (self.epoch, self.previous_epoch, self.state) = (0, 0, MemberState::Stable);
         self.assigned.clear();
         self.revoking.clear();

@@ -21,7 +21,7 @@ use crate::consumer_protocol::{
 use crate::machine::TimerChange;
 
 /// Whether a classic group with members may become a consumer group.
-pub fn may_upgrade(group: &ClassicGroup, settings: &ConsumerGroupSettings) -> bool {
+pub(crate) fn may_upgrade(group: &ClassicGroup, settings: &ConsumerGroupSettings) -> bool {
     settings.may_upgrade && group.is_of_consumers() && group.size() <= settings.size_max
 }
 
@@ -30,7 +30,7 @@ pub fn may_upgrade(group: &ClassicGroup, settings: &ConsumerGroupSettings) -> bo
 ///
 /// # Errors
 /// The broker cannot read a member's subscription or assignment.
-pub fn upgrade(
+pub(crate) fn upgrade(
     group: &ClassicGroup,
     image: &MetadataImage,
 ) -> Result<Vec<ConsumerGroupRecord>, WireError> {

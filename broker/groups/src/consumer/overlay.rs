@@ -12,7 +12,7 @@ use crate::assignors::{Assignment, Assignor};
 
 /// A group with one member changed, added, replaced or removed.
 #[derive(Clone, Copy)]
-pub struct Overlay<'a> {
+pub(crate) struct Overlay<'a> {
     /// The group before the change.
     pub group: &'a ConsumerGroup,
     /// The changed or new member.
@@ -23,7 +23,7 @@ pub struct Overlay<'a> {
 
 impl<'a> Overlay<'a> {
     /// The members in the order of their ids, except that a new one is last.
-    pub fn members(self) -> impl Iterator<Item = &'a ConsumerMember> {
+    pub(crate) fn members(self) -> impl Iterator<Item = &'a ConsumerMember> {
         let (gone, member) = (self.gone, self.member);
         let changed = move |stored: &'a ConsumerMember| match member {
             Some(member) if member.id == stored.id => member,
@@ -34,7 +34,7 @@ impl<'a> Overlay<'a> {
         stored.map(changed).chain(new)
     }
 
-    pub fn is_empty(self) -> bool {
+    pub(crate) fn is_empty(self) -> bool {
         self.members().next().is_none()
     }
 
@@ -46,7 +46,7 @@ impl<'a> Overlay<'a> {
     }
 
     /// The topics that members subscribe to by name.
-    pub fn topic_names(self) -> BTreeSet<&'a KafkaString> {
+    pub(crate) fn topic_names(self) -> BTreeSet<&'a KafkaString> {
         let names = |member: &'a ConsumerMember| &member.topic_names;
         let outdated = self.outdated();
         let is_left = |(name, count): &(&KafkaString, &usize)| {
@@ -56,7 +56,7 @@ impl<'a> Overlay<'a> {
         stored.chain(self.member.into_iter().flat_map(names)).collect()
     }
 
-    pub fn topic_regexes(self) -> BTreeSet<&'a KafkaString> {
+    pub(crate) fn topic_regexes(self) -> BTreeSet<&'a KafkaString> {
         let outdated = self.outdated();
         let is_left = |(regex, count): &(&KafkaString, &usize)| {
             **count > outdated.iter().filter(|member| member.topic_regex == **regex).count()
@@ -67,7 +67,7 @@ impl<'a> Overlay<'a> {
     }
 
     /// How many members ask for each assignor.
-    pub fn votes(self) -> BTreeMap<Assignor, usize> {
+    pub(crate) fn votes(self) -> BTreeMap<Assignor, usize> {
         let mut votes = self.group.counts.assignors.clone();
         for assignor in self.outdated().into_iter().filter_map(requested_assignor) {
             votes.entry(assignor).and_modify(|count| *count -= 1);
@@ -80,7 +80,7 @@ impl<'a> Overlay<'a> {
     }
 
     /// The last target assignment of a member.
-    pub fn target(self, member_id: &KafkaString) -> Option<&'a Assignment> {
+    pub(crate) fn target(self, member_id: &KafkaString) -> Option<&'a Assignment> {
         let stored = self.group.targets.get(member_id);
         let is_heir = self.member.is_some_and(|member| member.id == *member_id);
         stored.or_else(|| self.gone.filter(|_| is_heir).and_then(|id| self.group.targets.get(id)))

@@ -9,7 +9,7 @@ use ottla_common::types::TopicId;
 use super::member::{ConsumerMember, MemberState, OwnedPartitions};
 use crate::assignors::Assignment;
 
-pub struct Goal<'a> {
+pub(crate) struct Goal<'a> {
     /// The epoch of the target assignment.
     pub epoch: i32,
     /// The member's target, without topics that it no longer subscribes to.
@@ -20,7 +20,7 @@ pub struct Goal<'a> {
 
 /// Returns the member after its next step towards its goal. `is_free` returns whether no member
 /// holds a partition.
-pub fn reconcile(
+pub(crate) fn reconcile(
     member: &ConsumerMember,
     goal: &Goal<'_>,
     is_free: impl Fn(TopicId, i32) -> bool,

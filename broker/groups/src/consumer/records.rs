@@ -138,27 +138,27 @@ fn write(kind: i16, key: &impl Encode, value: Option<&impl Encode>) -> Result<Re
 
 /// Builds the records of a decision.
 #[derive(Debug)]
-pub struct RecordBuilder {
+pub(crate) struct RecordBuilder {
     group_id: KafkaString,
     pub records: Vec<ConsumerGroupRecord>,
 }
 
 impl RecordBuilder {
-    pub fn new(group_id: &KafkaString) -> Self {
+    pub(crate) fn new(group_id: &KafkaString) -> Self {
         Self { group_id: group_id.clone(), records: Vec::new() }
     }
 
-    pub fn member(&mut self, member: &ConsumerMember) {
+    pub(crate) fn member(&mut self, member: &ConsumerMember) {
         let key = MemberKey { group_id: self.group_id.clone(), member_id: member.id.clone() };
         self.records.push(ConsumerGroupRecord::Member(key, Some(member.metadata_value())));
     }
 
-    pub fn progress(&mut self, member: &ConsumerMember) {
+    pub(crate) fn progress(&mut self, member: &ConsumerMember) {
         let key = ProgressKey { group_id: self.group_id.clone(), member_id: member.id.clone() };
         self.records.push(ConsumerGroupRecord::Progress(key, Some(member.progress_value())));
     }
 
-    pub fn target(&mut self, member_id: &KafkaString, target: &Assignment) {
+    pub(crate) fn target(&mut self, member_id: &KafkaString, target: &Assignment) {
         let key = TargetKey { group_id: self.group_id.clone(), member_id: member_id.clone() };
         let topics = target.iter().map(|(topic_id, partitions)| TopicPartition {
             topic_id: *topic_id,
@@ -169,7 +169,7 @@ impl RecordBuilder {
         self.records.push(ConsumerGroupRecord::Target(key, Some(value)));
     }
 
-    pub fn remove_member(&mut self, member_id: &KafkaString) {
+    pub(crate) fn remove_member(&mut self, member_id: &KafkaString) {
         let (group_id, member_id) = (self.group_id.clone(), member_id.clone());
         let key = ProgressKey { group_id: group_id.clone(), member_id: member_id.clone() };
         self.records.push(ConsumerGroupRecord::Progress(key, None));
@@ -178,14 +178,14 @@ impl RecordBuilder {
         self.records.push(ConsumerGroupRecord::Member(MemberKey { group_id, member_id }, None));
     }
 
-    pub fn epoch(&mut self, epoch: i32, metadata_hash: i64) {
+    pub(crate) fn epoch(&mut self, epoch: i32, metadata_hash: i64) {
         let value = GroupValue { epoch, metadata_hash, ..GroupValue::default() };
         let key = GroupKey { group_id: self.group_id.clone() };
         self.records.push(ConsumerGroupRecord::Group(key, Some(value)));
     }
 
     /// The epoch of the target assignment.
-    pub fn assignment_epoch(&mut self, assignment_epoch: i32, assignment_timestamp: i64) {
+    pub(crate) fn assignment_epoch(&mut self, assignment_epoch: i32, assignment_timestamp: i64) {
         let rest = AssignmentValue::default();
         let value = AssignmentValue { assignment_epoch, assignment_timestamp, ..rest };
         let key = AssignmentKey { group_id: self.group_id.clone() };
@@ -193,7 +193,7 @@ impl RecordBuilder {
     }
 
     /// The topics that a regular expression matches; `None` if no member uses it any more.
-    pub fn regex(&mut self, regex: &KafkaString, resolved: Option<&ResolvedRegex>) {
+    pub(crate) fn regex(&mut self, regex: &KafkaString, resolved: Option<&ResolvedRegex>) {
         let group_id = self.group_id.clone();
         let key = RegexKey { group_id, regular_expression: regex.clone() };
         let value = resolved.map(|resolved| RegexValue {
@@ -206,7 +206,7 @@ impl RecordBuilder {
     }
 
     /// Removes a group without members.
-    pub fn remove_group(&mut self) {
+    pub(crate) fn remove_group(&mut self) {
         let key = AssignmentKey { group_id: self.group_id.clone() };
         self.records.push(ConsumerGroupRecord::Assignment(key, None));
         let key = GroupKey { group_id: self.group_id.clone() };
@@ -216,7 +216,7 @@ impl RecordBuilder {
 
 impl ConsumerGroup {
     /// Applies a record of this group with its timestamp.
-    pub fn replay_written(&mut self, record: &ConsumerGroupRecord, timestamp_ms: i64) {
+    pub(crate) fn replay_written(&mut self, record: &ConsumerGroupRecord, timestamp_ms: i64) {
         self.replay(record);
         if let ConsumerGroupRecord::Group(_, Some(_)) = record {
             self.epoch_since_ms = timestamp_ms;

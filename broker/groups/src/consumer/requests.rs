@@ -18,7 +18,7 @@ use super::{ConsumerGroup, ConsumerGroupSettings, GroupError};
 use crate::assignors::{Assignment, Assignor};
 
 /// The first version of OffsetCommit that members of the consumer protocol may use.
-pub const MEMBER_EPOCH_VERSION: i16 = 9;
+pub(crate) const MEMBER_EPOCH_VERSION: i16 = 9;
 
 /// Validates the fields of a heartbeat, without the group.
 ///

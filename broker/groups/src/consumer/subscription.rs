@@ -10,7 +10,7 @@ use ottla_protocol::wire::KafkaString;
 
 /// The topics that a regular expression matched when it was last resolved.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ResolvedRegex {
+pub(crate) struct ResolvedRegex {
     pub topics: BTreeSet<KafkaString>,
     /// The zxid of the metadata image that it was resolved against.
     pub version: i64,
@@ -20,7 +20,7 @@ pub struct ResolvedRegex {
 
 /// Finds the topics that a regular expression matches. One that does not compile, which only an
 /// older log can contain, matches none. As in Kafka, internal topics match like others.
-pub fn resolve(pattern: &str, image: &MetadataImage, timestamp_ms: i64) -> ResolvedRegex {
+pub(crate) fn resolve(pattern: &str, image: &MetadataImage, timestamp_ms: i64) -> ResolvedRegex {
     let topics = match compile(pattern) {
         Ok(regex) => {
             let names = image.topics.values().filter(|topic| regex.is_match(&topic.name));
@@ -32,7 +32,7 @@ pub fn resolve(pattern: &str, image: &MetadataImage, timestamp_ms: i64) -> Resol
 }
 
 /// The ids and partition counts of the topics that exist.
-pub fn existing<'a>(
+pub(crate) fn existing<'a>(
     names: impl IntoIterator<Item = &'a KafkaString>,
     image: &MetadataImage,
 ) -> Vec<(TopicId, i32)> {
@@ -46,7 +46,7 @@ pub fn existing<'a>(
 ///
 /// A changed hash bumps the group epoch. Kafka records a different hash in the same field, so a
 /// group whose records Kafka has written rebalances once more than necessary.
-pub fn metadata_hash<'a>(
+pub(crate) fn metadata_hash<'a>(
     names: impl IntoIterator<Item = &'a KafkaString>,
     image: &MetadataImage,
 ) -> i64 {

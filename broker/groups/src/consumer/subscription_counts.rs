@@ -10,7 +10,7 @@ use crate::assignors::Assignor;
 
 /// Never contains a count of 0.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct SubscriptionCounts {
+pub(crate) struct SubscriptionCounts {
     /// Members that subscribe to a topic by name.
     pub names: BTreeMap<KafkaString, usize>,
     /// Members that subscribe with a regular expression.
@@ -20,7 +20,7 @@ pub struct SubscriptionCounts {
 }
 
 impl SubscriptionCounts {
-    pub fn add(&mut self, member: &ConsumerMember) {
+    pub(crate) fn add(&mut self, member: &ConsumerMember) {
         for name in &member.topic_names {
             add(&mut self.names, name);
         }
@@ -32,7 +32,7 @@ impl SubscriptionCounts {
         }
     }
 
-    pub fn remove(&mut self, member: &ConsumerMember) {
+    pub(crate) fn remove(&mut self, member: &ConsumerMember) {
         for name in &member.topic_names {
             remove(&mut self.names, name);
         }
@@ -44,7 +44,7 @@ impl SubscriptionCounts {
 }
 
 /// The assignor that a member asks for, if the broker knows it.
-pub fn requested_assignor(member: &ConsumerMember) -> Option<Assignor> {
+pub(crate) fn requested_assignor(member: &ConsumerMember) -> Option<Assignor> {
     Assignor::from_name(member.assignor.as_deref()?)
 }
 

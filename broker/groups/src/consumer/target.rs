@@ -18,10 +18,10 @@ use super::subscription::{ResolvedRegex, existing};
 use crate::assignors::{Assignment, Assignor, PartitionCounts, Subscriber};
 
 /// Regular expressions with the topics that they match.
-pub type Regexes = BTreeMap<KafkaString, ResolvedRegex>;
+pub(crate) type Regexes = BTreeMap<KafkaString, ResolvedRegex>;
 
 /// The names of all topics that a member subscribes to.
-pub fn names_of<'a>(
+pub(crate) fn names_of<'a>(
     member: &'a ConsumerMember,
     regexes: &'a Regexes,
 ) -> impl Iterator<Item = &'a KafkaString> + use<'a> {
@@ -31,7 +31,7 @@ pub fn names_of<'a>(
 }
 
 /// The part of a target whose topics the member still subscribes to.
-pub fn subscribed_part(
+pub(crate) fn subscribed_part(
     target: &Assignment,
     member: &ConsumerMember,
     regexes: &Regexes,
@@ -50,7 +50,10 @@ pub fn subscribed_part(
 }
 
 /// The names of all topics that any member subscribes to.
-pub fn all_names<'a>(overlay: &Overlay<'a>, regexes: &'a Regexes) -> BTreeSet<&'a KafkaString> {
+pub(crate) fn all_names<'a>(
+    overlay: &Overlay<'a>,
+    regexes: &'a Regexes,
+) -> BTreeSet<&'a KafkaString> {
     let matched = overlay.topic_regexes().into_iter().filter_map(|regex| regexes.get(regex));
     let mut names = overlay.topic_names();
     names.extend(matched.flat_map(|resolved| &resolved.topics));
@@ -58,7 +61,7 @@ pub fn all_names<'a>(overlay: &Overlay<'a>, regexes: &'a Regexes) -> BTreeSet<&'
 }
 
 /// The assignor that most members ask for; the first of the offered ones if no member asks for any.
-pub fn preferred_assignor(overlay: &Overlay<'_>, offered: &[Assignor]) -> Assignor {
+pub(crate) fn preferred_assignor(overlay: &Overlay<'_>, offered: &[Assignor]) -> Assignor {
     let first = offered.first().copied().unwrap_or(Assignor::Uniform);
     let votes = overlay.votes();
     let most = votes.values().copied().max();
@@ -67,7 +70,7 @@ pub fn preferred_assignor(overlay: &Overlay<'_>, offered: &[Assignor]) -> Assign
 }
 
 /// Makes a target for each member, in the order of the members.
-pub fn assign(
+pub(crate) fn assign(
     overlay: &Overlay<'_>,
     regexes: &Regexes,
     assignor: Assignor,

@@ -13,7 +13,7 @@ use crate::limits::TELEMETRY_REGEX_SIZE_MAX;
 pub const METRICS: &str = "metrics";
 
 /// The key for the push interval in milliseconds.
-pub const INTERVAL_MS: &str = "interval.ms";
+pub(crate) const INTERVAL_MS: &str = "interval.ms";
 
 /// The key for the patterns that select clients.
 pub const MATCH: &str = "match";

@@ -6,7 +6,7 @@ const POSIX_CLASSES: [&str; 13] = [
     "Space", "Upper", "XDigit",
 ];
 
-pub fn translate(pattern: &str) -> String {
+pub(crate) fn translate(pattern: &str) -> String {
     let (mut out, mut rest) = (String::new(), pattern);
     // How many character classes are open.
     let mut depth = 0_usize;

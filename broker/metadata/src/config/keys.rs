@@ -10,21 +10,21 @@
 //! that says why the key is ignored or refused.
 
 mod authorizer;
-pub mod effect;
+pub(crate) mod effect;
 mod elsewhere;
 mod group;
 mod groups;
 mod internal;
 mod log;
 mod own;
-pub mod retired;
+pub(crate) mod retired;
 mod security;
 mod server;
 mod topic;
 mod value;
 
-pub use effect::Effect;
-pub use value::Value;
+pub(crate) use effect::Effect;
+pub(crate) use value::Value;
 
 /// The type of a config, with its code in DescribeConfigs (KIP-569).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -133,7 +133,7 @@ impl ConfigKey {
     }
 
     /// Whether DescribeConfigs includes the key even if it is not set.
-    pub fn is_always_listed(&self) -> bool {
+    pub(crate) fn is_always_listed(&self) -> bool {
         !matches!(self.origin, Origin::KafkaInternal | Origin::RunTime | Origin::OttlaOptional)
     }
 }
@@ -143,14 +143,14 @@ impl ConfigKey {
 macro_rules! config_keys {
     (
         $(#[$attribute:meta])*
-        pub const $table:ident: $origin:ident;
+        $visibility:vis const $table:ident: $origin:ident;
         $(
             $kind:ident $name:literal = $default:tt, $valid:expr, $update:ident, $effect:ident:
             $doc:literal;
         )*
     ) => {
         $(#[$attribute])*
-        pub const $table: &[super::ConfigKey] = &[$(
+        $visibility const $table: &[super::ConfigKey] = &[$(
             super::ConfigKey {
                 name: $name,
                 kind: super::ConfigType::$kind,
@@ -169,7 +169,7 @@ macro_rules! config_keys {
 use config_keys;
 
 /// The tables of broker configs, with their titles in the documentation.
-pub const SECTIONS: [(&str, &[ConfigKey]); 10] = [
+pub(crate) const SECTIONS: [(&str, &[ConfigKey]); 10] = [
     ("Server and network", server::SERVER),
     ("Topics, logs and replication", log::LOG),
     ("Groups, offsets and producers", groups::GROUPS),
@@ -184,35 +184,35 @@ pub const SECTIONS: [(&str, &[ConfigKey]); 10] = [
 
 const TOPIC_TABLES: [&[ConfigKey]; 3] = [topic::TOPIC, topic::TOPIC_OWN, topic::TOPIC_INTERNAL];
 
-pub fn broker_keys() -> impl Iterator<Item = &'static ConfigKey> {
+pub(crate) fn broker_keys() -> impl Iterator<Item = &'static ConfigKey> {
     SECTIONS.into_iter().flat_map(|(_, table)| table)
 }
 
-pub fn topic_keys() -> impl Iterator<Item = &'static ConfigKey> {
+pub(crate) fn topic_keys() -> impl Iterator<Item = &'static ConfigKey> {
     TOPIC_TABLES.into_iter().flatten()
 }
 
 /// Finds a broker config by name, without a listener prefix.
-pub fn broker_key(name: &str) -> Option<&'static ConfigKey> {
+pub(crate) fn broker_key(name: &str) -> Option<&'static ConfigKey> {
     broker_keys().find(|key| key.name == name)
 }
 
-pub fn topic_key(name: &str) -> Option<&'static ConfigKey> {
+pub(crate) fn topic_key(name: &str) -> Option<&'static ConfigKey> {
     topic_keys().find(|key| key.name == name)
 }
 
-pub fn group_keys() -> impl Iterator<Item = &'static ConfigKey> {
+pub(crate) fn group_keys() -> impl Iterator<Item = &'static ConfigKey> {
     group::GROUP.iter()
 }
 
-pub fn group_key(name: &str) -> Option<&'static ConfigKey> {
+pub(crate) fn group_key(name: &str) -> Option<&'static ConfigKey> {
     group_keys().find(|key| key.name == name)
 }
 
 /// Finds the key in `listener.name.<listener>.<key>` or
 /// `listener.name.<listener>.<mechanism>.<key>`, which set a security config for a single listener
 /// (KIP-103, KIP-226).
-pub fn listener_key(name: &str) -> Option<&'static ConfigKey> {
+pub(crate) fn listener_key(name: &str) -> Option<&'static ConfigKey> {
     let rest = name.strip_prefix("listener.name.")?;
     let (_, mut key) = rest.split_once('.')?;
     // Drops leading segments, such as the mechanism, until the rest is a known key.
@@ -225,14 +225,14 @@ pub fn listener_key(name: &str) -> Option<&'static ConfigKey> {
 }
 
 /// What stands between the listener and `key` in `listener.name.<listener>.<mechanism>.<key>`.
-pub fn mechanism_in<'a>(name: &'a str, key: &str) -> Option<&'a str> {
+pub(crate) fn mechanism_in<'a>(name: &'a str, key: &str) -> Option<&'a str> {
     let prefix = name.strip_prefix("listener.name.")?.strip_suffix(key)?.strip_suffix('.')?;
     prefix.split_once('.').map(|(_, mechanism)| mechanism)
 }
 
 /// The broker configs that are the defaults of a topic config, in order of precedence. Their names
 /// end with the unit of their values.
-pub fn broker_synonyms_of_topic_key(name: &str) -> &'static [&'static str] {
+pub(crate) fn broker_synonyms_of_topic_key(name: &str) -> &'static [&'static str] {
     match name {
         "acks.all.durability" => &["acks.all.durability"],
         "cleanup.policy" => &["log.cleanup.policy"],
@@ -271,7 +271,7 @@ pub fn broker_synonyms_of_topic_key(name: &str) -> &'static [&'static str] {
 }
 
 /// All names of a broker config, in order of precedence; empty if it has only one.
-pub fn broker_synonyms(name: &str) -> &'static [&'static str] {
+pub(crate) fn broker_synonyms(name: &str) -> &'static [&'static str] {
     match name {
         "log.retention.ms" | "log.retention.minutes" | "log.retention.hours" => {
             &["log.retention.ms", "log.retention.minutes", "log.retention.hours"]

@@ -44,7 +44,7 @@ pub fn own_limits(layers: &BrokerLayers<'_>) -> BTreeMap<String, OwnListenerLimi
 
 /// Looks up the configs of one listener, which may override those of the broker (KIP-103).
 #[derive(Clone, Copy)]
-pub struct ListenerKeys<'a> {
+pub(crate) struct ListenerKeys<'a> {
     pub layers: &'a BrokerLayers<'a>,
     pub listener: &'a str,
 }
@@ -52,7 +52,7 @@ pub struct ListenerKeys<'a> {
 impl<'a> ListenerKeys<'a> {
     /// The text of `listener.name.<listener>.<key>`. For a config of one SASL mechanism, `key` is
     /// `<mechanism>.<key>`. Letter case does not matter.
-    pub fn prefixed(&self, key: &str) -> Option<&'a str> {
+    pub(crate) fn prefixed(&self, key: &str) -> Option<&'a str> {
         let name = format!("{PREFIX}{}.{key}", self.listener);
         let mut set = self.layers.iter().flat_map(|(_, layer)| layer);
         set.find(|(other, _)| other.eq_ignore_ascii_case(&name)).map(|(_, text)| text.as_str())
@@ -60,7 +60,7 @@ impl<'a> ListenerKeys<'a> {
 
     /// The text of the prefixed key, else that of the plain key, else its default. An empty text
     /// counts as a value.
-    pub fn text(&self, key: &str) -> Option<&'a str> {
+    pub(crate) fn text(&self, key: &str) -> Option<&'a str> {
         let plain = || self.layers.iter().find_map(|(_, layer)| layer.get(key)).map(String::as_str);
         self.prefixed(key).or_else(plain).or_else(|| keys::broker_key(key)?.default)
     }
@@ -74,7 +74,7 @@ pub fn protocol_of(endpoint: &Endpoint) -> SecurityProtocol {
 
 /// Parses `NAME:PROTOCOL,…` into a map from listener name to security protocol. The names of the
 /// protocols themselves are always included.
-pub fn parse_protocols(text: &str) -> Result<BTreeMap<String, String>, String> {
+pub(crate) fn parse_protocols(text: &str) -> Result<BTreeMap<String, String>, String> {
     let own_names = SecurityProtocol::ALL.map(|one| (one.to_string(), one.to_string()));
     let mut protocols = BTreeMap::from(own_names);
     for entry in text.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
@@ -89,7 +89,7 @@ pub fn parse_protocols(text: &str) -> Result<BTreeMap<String, String>, String> {
 
 /// Parses `NAME://host:port,…`. An empty host means all interfaces, IPv6 addresses need brackets,
 /// and port 0 means any free port. Names must be unique.
-pub fn parse_listeners(
+pub(crate) fn parse_listeners(
     text: &str,
     protocols: &BTreeMap<String, String>,
 ) -> Result<Vec<Endpoint>, String> {
@@ -130,7 +130,7 @@ fn parse_listener(entry: &str, protocols: &BTreeMap<String, String>) -> Result<E
 
 /// Whether a host means all interfaces. Such a host is valid for listening, but clients cannot
 /// connect to it.
-pub fn is_any_host(host: &str) -> bool {
+pub(crate) fn is_any_host(host: &str) -> bool {
     matches!(host, "" | "0.0.0.0" | "::")
 }
 

@@ -46,7 +46,7 @@ const CLEANER_MEMORY_MIN: i64 = 1024 * 1024;
 
 /// A constraint that does not hold.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Violation {
+pub(crate) struct Violation {
     /// Changing either of them may fix it.
     pub keys: [&'static str; 2],
     /// The keys with their values, and the constraint.
@@ -54,7 +54,7 @@ pub struct Violation {
 }
 
 /// Returns the constraints that do not hold.
-pub fn violations(layers: &BrokerLayers<'_>) -> Vec<Violation> {
+pub(crate) fn violations(layers: &BrokerLayers<'_>) -> Vec<Violation> {
     let mut found: Vec<Violation> =
         ORDERED.iter().filter_map(|(lower, upper)| ordered(layers, lower, upper)).collect();
     found.extend(cleaner_memory(layers));

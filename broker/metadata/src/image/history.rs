@@ -13,7 +13,7 @@ use super::{MetadataImage, TopicImage};
 impl MetadataImage {
     /// Whether this snapshot cannot follow `earlier`, because the tree was restored from an older
     /// copy in between. Zxids alone do not tell: those of the lost history are used again.
-    pub fn contradicts(&self, earlier: &Self) -> bool {
+    pub(crate) fn contradicts(&self, earlier: &Self) -> bool {
         // `repairs` counts the repairs of a restored tree. If it has changed, other brokers have
         // noticed a restore that this one missed, or the tree is from before the last repair.
         if self.zxid < earlier.zxid || self.history.value.repairs != earlier.history.value.repairs {

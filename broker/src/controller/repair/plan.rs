@@ -32,7 +32,7 @@ use crate::controller::writes::{TreeChange, topic_check};
 
 /// The writes that bring a tree up to date with an image.
 #[derive(Debug, Default)]
-pub struct Plan {
+pub(crate) struct Plan {
     /// Each change is one atomic write, guarded by the node versions that were read.
     pub changes: Vec<TreeChange>,
     /// Topics that the lost history had probably deleted and that the restored tree contains again.
@@ -41,7 +41,7 @@ pub struct Plan {
 
 impl Plan {
     /// Compares the image `known` from the lost history with the restored `tree`.
-    pub fn of(known: &MetadataImage, tree: &MetadataImage) -> Self {
+    pub(crate) fn of(known: &MetadataImage, tree: &MetadataImage) -> Self {
         let mut plan = Self::default();
         for topic in known.topics.values() {
             // The topic was taken out of the trash after the copy was made.

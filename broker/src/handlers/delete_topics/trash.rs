@@ -29,7 +29,10 @@ use crate::handlers::shared::context::{Context, Parts};
 /// A broker that takes longer to list its trash counts as down.
 const PEER_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub async fn serve(context: &Context, request: TrashRequest) -> Result<TrashReply, AdminError> {
+pub(crate) async fn serve(
+    context: &Context,
+    request: TrashRequest,
+) -> Result<TrashReply, AdminError> {
     let mut reply = TrashReply::default();
     match request {
         TrashRequest::List { name } => reply.topics = list(context, name.as_deref()).await,
@@ -183,6 +186,6 @@ async fn own_holdings(
     found.await.unwrap_or_default()
 }
 
-pub fn invalid(error: &serde_json::Error) -> AdminError {
+pub(crate) fn invalid(error: &serde_json::Error) -> AdminError {
     AdminError::new(ErrorCode::InvalidRequest, format!("Invalid request for the trash: {error}"))
 }

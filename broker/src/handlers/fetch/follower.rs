@@ -39,12 +39,12 @@ use crate::replication::throttle::Throttle;
 const WAIT_MAX: Duration = Duration::from_millis(FETCH_WAIT_MAX_MS);
 
 /// A broker and its broker epoch.
-pub type Follower = (BrokerId, i64);
+pub(crate) type Follower = (BrokerId, i64);
 
 /// Returns the follower that sent this fetch; `None` if it came from a consumer. Fails with
 /// CLUSTER_AUTHORIZATION_FAILED if the connection is not authenticated as that broker, and
 /// STALE_BROKER_EPOCH if the broker has registered again since.
-pub fn of(context: &Context, request: &FetchRequest) -> Result<Option<Follower>, ErrorCode> {
+pub(crate) fn of(context: &Context, request: &FetchRequest) -> Result<Option<Follower>, ErrorCode> {
     let (replica_id, broker_epoch) = match request.replica_id {
         ..0 => (request.replica_state.replica_id, request.replica_state.replica_epoch),
         replica_id => (replica_id, -1),
@@ -65,7 +65,7 @@ pub fn of(context: &Context, request: &FetchRequest) -> Result<Option<Follower>,
     Ok(Some((broker_id, broker_epoch)))
 }
 
-pub fn serve(
+pub(crate) fn serve(
     context: Context,
     request: FetchRequest,
     follower: Follower,

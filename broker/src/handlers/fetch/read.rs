@@ -31,7 +31,7 @@ const LEADER_HINTS_FROM: i16 = 12;
 const ENDPOINTS_FROM: i16 = 16;
 
 /// A consumer's fetch in progress.
-pub struct ConsumerFetch {
+pub(crate) struct ConsumerFetch {
     context: Context,
     session: FetchContext,
     limits: Limits,
@@ -43,13 +43,13 @@ pub struct ConsumerFetch {
 const FOLLOWER_READS_FROM: i16 = 11;
 
 /// The consumer's rack, if it named one and this broker uses racks for replica selection.
-pub fn rack_of(context: &Context, request: &FetchRequest) -> Option<String> {
+pub(crate) fn rack_of(context: &Context, request: &FetchRequest) -> Option<String> {
     let cares = sends_to_followers(context) && !request.rack_id.is_empty();
     cares.then(|| request.rack_id.to_string())
 }
 
 /// Whether this broker sends consumers to followers in their rack.
-pub fn sends_to_followers(context: &Context) -> bool {
+pub(crate) fn sends_to_followers(context: &Context) -> bool {
     let selector = context.parts.config.replication.replica_selector_class.as_deref();
     selector == Some(RACK_AWARE_SELECTOR)
 }
@@ -62,7 +62,7 @@ enum ReadPlace {
 }
 
 /// The results of one read, one for each wanted partition.
-pub struct FetchRead {
+pub(crate) struct FetchRead {
     partitions: Vec<PartitionData>,
     /// The total size of the records.
     size: u64,
@@ -74,13 +74,13 @@ pub struct FetchRead {
 
 impl FetchRead {
     /// Whether the response should be sent now.
-    pub fn is_enough(&self, min_bytes: u64) -> bool {
+    pub(crate) fn is_enough(&self, min_bytes: u64) -> bool {
         self.is_urgent || self.readable == 0 || self.size >= min_bytes
     }
 }
 
 impl ConsumerFetch {
-    pub fn new(
+    pub(crate) fn new(
         context: Context,
         session: FetchContext,
         limits: Limits,
@@ -89,16 +89,16 @@ impl ConsumerFetch {
         Self { context, session, limits, rack }
     }
 
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.session.wanted.len()
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.session.wanted.is_empty()
     }
 
     /// Reads what is available now.
-    pub fn read(&self) -> FetchRead {
+    pub(crate) fn read(&self) -> FetchRead {
         let mut read = FetchRead {
             partitions: Vec::with_capacity(self.session.wanted.len()),
             size: 0,
@@ -189,7 +189,7 @@ impl ConsumerFetch {
 
     /// Waits until enough is available or the deadline has passed, and responds with what is
     /// available then.
-    pub async fn respond_later(mut self, deadline: Instant) -> Result<EncodedFrame, Close> {
+    pub(crate) async fn respond_later(mut self, deadline: Instant) -> Result<EncodedFrame, Close> {
         // Registers with the partitions before checking them again, so that no append is missed.
         let mut waiter = FetchWaiter::new();
         let mut watched = Vec::with_capacity(self.session.wanted.len());
@@ -243,7 +243,7 @@ impl ConsumerFetch {
         available >= self.limits.min_bytes
     }
 
-    pub fn respond(&self, read: FetchRead) -> Result<EncodedFrame, Close> {
+    pub(crate) fn respond(&self, read: FetchRead) -> Result<EncodedFrame, Close> {
         let answer = self.context.answer();
         if self.context.charge.as_ref().is_some_and(|charge| !charge.fetched(read.size)) {
             return self.respond_nothing(&answer);

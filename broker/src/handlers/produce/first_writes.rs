@@ -30,7 +30,7 @@ const ADDS_PARTITIONS_FROM: i16 = 12;
 
 /// The transactional batches of a request.
 #[derive(Debug, Default)]
-pub struct FirstWrites {
+pub(crate) struct FirstWrites {
     /// The error of all partitions of the request.
     refusal: Option<ErrorCode>,
     /// How each batch may be appended.
@@ -42,7 +42,11 @@ pub struct FirstWrites {
 }
 
 impl FirstWrites {
-    pub fn find(context: &Context, request: &ProduceRequest, transactional_id: &str) -> Self {
+    pub(crate) fn find(
+        context: &Context,
+        request: &ProduceRequest,
+        transactional_id: &str,
+    ) -> Self {
         let mut found = Self::default();
         let batches = request.topic_data.iter().enumerate().flat_map(|(place, topic)| {
             let partitions = topic.partition_data.iter().enumerate();
@@ -73,7 +77,7 @@ impl FirstWrites {
 
     /// For a request without a transactional ID. Its batches are judged by their own flags: there
     /// is no ID that could authorize a transactional one, so such a batch fails the whole request.
-    pub fn without_id(context: &Context, request: &ProduceRequest) -> Self {
+    pub(crate) fn without_id(context: &Context, request: &ProduceRequest) -> Self {
         let mut partitions = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
         let is_denied = context.parts.authorizer.is_some()
             && partitions.any(|data| transactional_header(data).is_some());
@@ -109,17 +113,17 @@ impl FirstWrites {
     }
 
     /// The error of the whole request, if any.
-    pub fn refusal(&self) -> Option<ErrorCode> {
+    pub(crate) fn refusal(&self) -> Option<ErrorCode> {
         self.refusal
     }
 
     /// Whether there is nothing to ask the coordinator.
-    pub fn are_verified(&self) -> bool {
+    pub(crate) fn are_verified(&self) -> bool {
         self.unverified.is_empty()
     }
 
     /// Asks the transaction's coordinator. Batches that it does not confirm are refused.
-    pub async fn verify(&mut self, context: &Context, transactional_id: &str) {
+    pub(crate) async fn verify(&mut self, context: &Context, transactional_id: &str) {
         let Some(producer) = self.producer else { return };
         let unverified = std::mem::take(&mut self.unverified);
         let (places, partitions): (Vec<_>, Vec<_>) = unverified.into_iter().unzip();
@@ -142,7 +146,7 @@ impl FirstWrites {
     }
 
     /// How a transactional batch may be appended. Without a transactional ID, it may not.
-    pub fn take(&mut self, place: BatchPlace) -> Result<Verification, AppendRefused> {
+    pub(crate) fn take(&mut self, place: BatchPlace) -> Result<Verification, AppendRefused> {
         self.batches.remove(&place).unwrap_or_else(|| {
             Err(AppendRefused::new(ErrorCode::TransactionalIdAuthorizationFailed, -1))
         })

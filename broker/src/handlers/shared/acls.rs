@@ -11,7 +11,7 @@ use super::context::Context;
 use crate::controller::admin::AdminError;
 
 /// Checks that there is an authorizer, and that the client has a right on the cluster.
-pub fn authorize(context: &Context, operation: Operation) -> Result<(), AdminError> {
+pub(crate) fn authorize(context: &Context, operation: Operation) -> Result<(), AdminError> {
     if context.parts.authorizer.is_none() {
         return Err(AdminError::new(ErrorCode::SecurityDisabled, "No Authorizer is configured."));
     }
@@ -29,7 +29,7 @@ pub fn decoded<T>(what: &str, code: i8, decode: fn(i8) -> Option<T>) -> Result<T
 }
 
 /// The fields that the filters of DescribeAcls and DeleteAcls have in common.
-pub struct WireFilter<'a> {
+pub(crate) struct WireFilter<'a> {
     pub resource_type: i8,
     pub name: Option<&'a str>,
     pub pattern_type: i8,
@@ -40,7 +40,7 @@ pub struct WireFilter<'a> {
 }
 
 impl WireFilter<'_> {
-    pub fn decode(&self) -> Result<AclFilter, AdminError> {
+    pub(crate) fn decode(&self) -> Result<AclFilter, AdminError> {
         Ok(AclFilter {
             resource_type: or_any("resource type", self.resource_type, ResourceType::from_code)?,
             name: self.name.map(str::to_owned),

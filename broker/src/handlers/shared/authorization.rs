@@ -5,7 +5,7 @@
 //! The ACLs come from the metadata image at the time when the request arrived. Without an
 //! authorizer, and for other brokers, everything is allowed.
 
-pub use ottla_common::acl::AclOperation as Operation;
+pub(crate) use ottla_common::acl::AclOperation as Operation;
 use ottla_common::acl::{Access, CLUSTER_NAME, Requester, ResourceType, Verdict, WILDCARD};
 use ottla_common::audit::{AuditKind, shortened};
 use ottla_groups::decision::TopicViewer;
@@ -64,7 +64,7 @@ impl<'a> Resource<'a> {
 impl Context {
     /// Whether the client may do what it has asked for. Logs, counts and audits a denial.
     #[inline]
-    pub fn is_authorized(&self, operation: Operation, resource: Resource<'_>) -> bool {
+    pub(crate) fn is_authorized(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.authorizer().is_none_or(|authorizer| {
             let access = resource.access(operation);
             self.report(authorizer, access, self.decide(authorizer, access))
@@ -74,18 +74,22 @@ impl Context {
     /// The same answer, but a denial is not logged, counted or audited. For listings, and for one
     /// of several alternative rights.
     #[inline]
-    pub fn is_authorized_unaudited(&self, operation: Operation, resource: Resource<'_>) -> bool {
+    pub(crate) fn is_authorized_unaudited(
+        &self,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> bool {
         let decide = |authorizer| self.decide(authorizer, resource.access(operation));
         self.authorizer().is_none_or(|authorizer| decide(authorizer).is_allowed())
     }
 
-    pub fn may_create_topic(&self, name: &str) -> bool {
+    pub(crate) fn may_create_topic(&self, name: &str) -> bool {
         self.is_authorized_unaudited(Operation::Create, Resource::Cluster)
             || self.is_authorized(Operation::Create, Resource::Topic(name))
     }
 
     /// Whether there can be any topic that the client may write to. Reports a denial.
-    pub fn may_write_any_topic(&self) -> bool {
+    pub(crate) fn may_write_any_topic(&self) -> bool {
         self.authorizer().is_none_or(|authorizer| {
             let access = Resource::Topic(WILDCARD).access(Operation::Write);
             let (acls, policy) = (&self.image.acls, authorizer.policy());
@@ -115,7 +119,7 @@ impl Context {
     }
 
     /// `None` if the client may describe all topics in any case.
-    pub fn topic_viewer(&self) -> Option<TopicViewer> {
+    pub(crate) fn topic_viewer(&self) -> Option<TopicViewer> {
         let policy = self.authorizer()?.policy().clone();
         let Requester { principal, host } = self.requester();
         Some(TopicViewer { policy, principal: principal.clone(), host })

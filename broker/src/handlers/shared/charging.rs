@@ -117,7 +117,7 @@ impl Charge {
     }
 
     /// The maximum number of bytes that a fetch may return.
-    pub fn fetch_bytes_max(&self) -> Option<u64> {
+    pub(crate) fn fetch_bytes_max(&self) -> Option<u64> {
         let most = self.quotas.fetch_bytes_max(self.client())?;
         // The cast saturates: values outside the range become the nearest limit.
         #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
@@ -187,7 +187,7 @@ impl Charge {
 }
 
 /// Awaits a future and charges the time of its polls to the request.
-pub async fn working<T>(mut future: BoxFuture<T>, charge: Option<&Charge>) -> T {
+pub(crate) async fn working<T>(mut future: BoxFuture<T>, charge: Option<&Charge>) -> T {
     let Some(charge) = charge else { return future.await };
     poll_fn(|context| charge.work(|| future.as_mut().poll(context))).await
 }

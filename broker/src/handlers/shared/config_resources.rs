@@ -14,20 +14,20 @@ use crate::controller::admin::AdminError;
 use crate::controller::configs::{ConfigChange, refusal};
 
 /// The resource types of Kafka's protocol.
-pub const TOPIC: i8 = 2;
+pub(crate) const TOPIC: i8 = 2;
 /// A broker, or all brokers if the name is empty.
-pub const BROKER: i8 = 4;
-pub const BROKER_LOGGER: i8 = 8;
+pub(crate) const BROKER: i8 = 4;
+pub(crate) const BROKER_LOGGER: i8 = 8;
 /// Subscriptions to client metrics.
-pub const CLIENT_METRICS: i8 = 16;
+pub(crate) const CLIENT_METRICS: i8 = 16;
 /// Consumer, share and streams groups.
-pub const GROUP: i8 = 32;
+pub(crate) const GROUP: i8 = 32;
 
 /// The error message for duplicate resources in a request.
-pub const NAMED_TWICE: &str = "Each resource must appear at most once.";
+pub(crate) const NAMED_TWICE: &str = "Each resource must appear at most once.";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ConfigResource<'a> {
+pub(crate) enum ConfigResource<'a> {
     /// May not exist.
     Topic(&'a str),
     /// May not exist.
@@ -42,7 +42,7 @@ pub enum ConfigResource<'a> {
 }
 
 /// An error code and message.
-pub type ApiError = (ErrorCode, String);
+pub(crate) type ApiError = (ErrorCode, String);
 
 /// The resource whose ACLs govern the configs of this one.
 fn acl_resource(resource_type: i8, name: &str) -> Resource<'_> {
@@ -54,7 +54,7 @@ fn acl_resource(resource_type: i8, name: &str) -> Resource<'_> {
 }
 
 /// Must come before all validation, whose errors could reveal configs.
-pub fn authorize(
+pub(crate) fn authorize(
     context: &Context,
     operation: Operation,
     resource_type: i8,
@@ -66,7 +66,7 @@ pub fn authorize(
 }
 
 /// Parses a resource type and name.
-pub fn resource<'a>(
+pub(crate) fn resource<'a>(
     context: &Context,
     resource_type: i8,
     name: &'a str,
@@ -123,7 +123,7 @@ fn check_topic_name(name: &str) -> Result<(), ApiError> {
 
 /// The log levels of this process. Fails if the broker is embedded in a program that has set up its
 /// own logging.
-pub fn log_levels() -> Result<LogLevels, ApiError> {
+pub(crate) fn log_levels() -> Result<LogLevels, ApiError> {
     LogLevels::of_this_process().ok_or_else(|| {
         let text = "The logs of this process are not this broker's to set.";
         (ErrorCode::InvalidRequest, text.to_owned())
@@ -131,7 +131,7 @@ pub fn log_levels() -> Result<LogLevels, ApiError> {
 }
 
 /// Changes the configs of a resource that has passed [`authorize`].
-pub async fn change(
+pub(crate) async fn change(
     context: &Context,
     resource_type: i8,
     name: &str,

@@ -165,7 +165,7 @@ impl Context {
 
     /// Creates an internal topic unless it exists. Returns the context with the newest image, which
     /// may lack the topic if the creation failed or takes long.
-    pub async fn with_internal_topic(self, topic: InternalTopic) -> Self {
+    pub(crate) async fn with_internal_topic(self, topic: InternalTopic) -> Self {
         let ensuring = self.parts.admin.ensure_internal_topic(topic);
         if let Ok(Err(error)) = tokio::time::timeout(CREATION_TIMEOUT, ensuring).await {
             tracing::warn!(topic = topic.name(), %error, "cannot create an internal topic");
@@ -174,14 +174,18 @@ impl Context {
     }
 
     /// Whether this client has a quota for creating and deleting partitions.
-    pub fn limits_mutations(&self) -> bool {
+    pub(crate) fn limits_mutations(&self) -> bool {
         self.charge.as_ref().is_some_and(|charge| charge.limits_mutations())
     }
 
     /// Charges partitions that are about to be created or deleted (KIP-599). If the client has
     /// exceeded its quota, returns THROTTLING_QUOTA_EXCEEDED, or only throttles clients below
     /// version `strict_from`, which do not know that error.
-    pub fn charge_mutation(&self, partitions: usize, strict_from: i16) -> Result<(), AdminError> {
+    pub(crate) fn charge_mutation(
+        &self,
+        partitions: usize,
+        strict_from: i16,
+    ) -> Result<(), AdminError> {
         match &self.charge {
             Some(charge) => charge.mutate(partitions, self.version() >= strict_from),
             None => Ok(()),
@@ -194,13 +198,13 @@ impl Context {
     }
 
     /// A live broker with an endpoint for this client's listener.
-    pub fn reachable_broker(&self, id: BrokerId) -> Option<(&BrokerImage, &Endpoint)> {
+    pub(crate) fn reachable_broker(&self, id: BrokerId) -> Option<(&BrokerImage, &Endpoint)> {
         let broker = self.image.brokers.get(&id)?;
         Some((broker, self.endpoint(broker)?))
     }
 
     /// A partition's leader and leader epoch, for clients that asked the wrong broker (KIP-951).
-    pub fn leader_of(&self, topic: &str, partition: i32) -> Option<(BrokerId, i32)> {
+    pub(crate) fn leader_of(&self, topic: &str, partition: i32) -> Option<(BrokerId, i32)> {
         let image = self.image.topic(topic)?.partition(partition)?;
         let (leader, leader_epoch) = self.elected(topic, partition, image);
         Some((leader?, leader_epoch))

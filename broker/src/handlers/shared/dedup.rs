@@ -5,7 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Keeps the first item of each key. Returns the keys that had duplicates.
-pub fn keep_first<T, K: Ord + Clone>(items: &mut Vec<T>, key: impl Fn(&T) -> K) -> BTreeSet<K> {
+pub(crate) fn keep_first<T, K: Ord + Clone>(
+    items: &mut Vec<T>,
+    key: impl Fn(&T) -> K,
+) -> BTreeSet<K> {
     let (mut seen, mut duplicates) = (BTreeSet::new(), BTreeSet::new());
     items.retain(|item| {
         let key = key(item);
@@ -19,14 +22,14 @@ pub fn keep_first<T, K: Ord + Clone>(items: &mut Vec<T>, key: impl Fn(&T) -> K) 
 }
 
 /// Returns the keys that occur more than once.
-pub fn duplicates<K: Ord + Clone>(keys: impl IntoIterator<Item = K>) -> BTreeSet<K> {
+pub(crate) fn duplicates<K: Ord + Clone>(keys: impl IntoIterator<Item = K>) -> BTreeSet<K> {
     let mut seen = BTreeSet::new();
     keys.into_iter().filter(|key| !seen.insert(key.clone())).collect()
 }
 
 /// Keeps the first occurrence of each partition. `parts` returns a topic's key and partitions.
 /// Topics are not merged, since some clients send one topic entry for each partition.
-pub fn keep_first_partitions<T, K: Ord>(
+pub(crate) fn keep_first_partitions<T, K: Ord>(
     topics: &mut [T],
     parts: impl Fn(&mut T) -> (K, &mut Vec<i32>),
 ) {

@@ -13,7 +13,7 @@ use crate::security::delegation::TokenKey;
 
 /// The key of the tokens, if this client may make requests about them. It must have logged in, and
 /// not with a token: otherwise a token could be used to outlive itself.
-pub fn admit(context: &Context) -> Result<TokenKey, ErrorCode> {
+pub(crate) fn admit(context: &Context) -> Result<TokenKey, ErrorCode> {
     let identity = context.connection.identity();
     if identity.is_token || identity.principal.is_anonymous() {
         return Err(ErrorCode::DelegationTokenRequestNotAllowed);
@@ -23,7 +23,7 @@ pub fn admit(context: &Context) -> Result<TokenKey, ErrorCode> {
 
 /// The token with this HMAC, if the client is its owner, requester or renewer, or else
 /// `is_administrator`.
-pub fn managed(
+pub(crate) fn managed(
     context: &Context,
     hmac: &[u8],
     is_administrator: bool,
@@ -37,7 +37,7 @@ pub fn managed(
 }
 
 /// Lets a valid token expire after a period, at most at its maximum. Returns the time.
-pub async fn expire_after(
+pub(crate) async fn expire_after(
     context: &Context,
     token: &DelegationToken,
     now_ms: i64,
@@ -53,7 +53,7 @@ pub async fn expire_after(
     Ok(at_ms)
 }
 
-pub fn audit(
+pub(crate) fn audit(
     context: &Context,
     operation: Operation,
     token: &DelegationToken,
@@ -64,12 +64,12 @@ pub fn audit(
 }
 
 /// The period that a client asks for, within the configured limit. 0 or less asks for the limit.
-pub fn limited(asked_ms: i64, limit_ms: i64) -> i64 {
+pub(crate) fn limited(asked_ms: i64, limit_ms: i64) -> i64 {
     if asked_ms > 0 { asked_ms.min(limit_ms) } else { limit_ms }
 }
 
 /// The requester of a token for a response. Empty before version 3, which has no field for it.
-pub fn shown_requester(context: &Context, requester: &Principal) -> Principal {
+pub(crate) fn shown_requester(context: &Context, requester: &Principal) -> Principal {
     match context.version() {
         3.. => requester.clone(),
         _ => Principal { kind: String::new(), name: String::new() },

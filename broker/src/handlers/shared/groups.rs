@@ -17,11 +17,11 @@ use crate::internal_topics::{DelayedReply, UncommittedReply};
 use crate::network::{Close, Reply};
 
 /// A reply that waits for the commit of its records, or an immediate error.
-pub type Pending<T> = Result<UncommittedReply<T>, ErrorCode>;
+pub(crate) type Pending<T> = Result<UncommittedReply<T>, ErrorCode>;
 
 impl Context {
     /// Runs `decide` on a group's shard, which may write records.
-    pub fn write_group<T>(
+    pub(crate) fn write_group<T>(
         &self,
         group_id: &str,
         decide: impl FnOnce(&mut GroupShard, &mut GroupTurn) -> T,
@@ -31,13 +31,17 @@ impl Context {
     }
 
     /// Reads from a group's shard.
-    pub fn read_group<T>(&self, group_id: &str, look: impl FnOnce(&GroupShard) -> T) -> Pending<T> {
+    pub(crate) fn read_group<T>(
+        &self,
+        group_id: &str,
+        look: impl FnOnce(&GroupShard) -> T,
+    ) -> Pending<T> {
         let groups = &self.parts.groups;
         groups.read(partition_of(groups, group_id)?, look)
     }
 
     /// Runs `decide` on a group's shard for a request that may wait for other members.
-    pub fn ask_group(
+    pub(crate) fn ask_group(
         &self,
         group_id: &str,
         decide: impl FnOnce(&mut GroupShard, Ticket, &mut GroupTurn),
@@ -46,14 +50,14 @@ impl Context {
         groups.park(partition_of(groups, group_id)?, decide)
     }
 
-    pub fn group_client(&self) -> GroupClient {
+    pub(crate) fn group_client(&self) -> GroupClient {
         let id = self.header.client_id.as_deref().unwrap_or_default().to_owned();
         GroupClient::new(id, java_address(self.connection.peer.ip()))
     }
 }
 
 /// Replies once all records on which the response depends are committed.
-pub fn reply_when<T, R>(
+pub(crate) fn reply_when<T, R>(
     context: &Context,
     pending: Pending<T>,
     respond: impl FnOnce(Result<T, ErrorCode>) -> R + Send + 'static,
@@ -73,7 +77,7 @@ where
 
 /// Replies once every result is committed or has failed. `respond` receives the results in the
 /// order of `pending`, each with its key, such as a group ID.
-pub fn reply_when_all<K, T, R>(
+pub(crate) fn reply_when_all<K, T, R>(
     context: &Context,
     pending: Vec<(K, Pending<T>)>,
     respond: impl FnOnce(Vec<(K, Result<T, ErrorCode>)>) -> R + Send + 'static,
@@ -99,7 +103,7 @@ where
 
 /// Replies once the group has answered. This may take as long as a rebalance, so the request's
 /// memory is released: the group has taken what it needs.
-pub fn reply_when_answered<R: ApiResponse>(
+pub(crate) fn reply_when_answered<R: ApiResponse>(
     context: &Context,
     waiting: Result<DelayedReply<GroupResponse>, ErrorCode>,
     respond: impl FnOnce(Result<GroupResponse, ErrorCode>) -> R + Send + 'static,
@@ -115,7 +119,7 @@ pub fn reply_when_answered<R: ApiResponse>(
 
 /// The code of each offset in a request: the error of its check, or else the result of its commit.
 /// `committed` has the results of those that passed the check.
-pub fn offset_results(
+pub(crate) fn offset_results(
     checks: &[Option<ErrorCode>],
     committed: Result<Vec<ErrorCode>, ErrorCode>,
 ) -> Vec<ErrorCode> {

@@ -10,13 +10,13 @@ use super::authorization::{Operation, Resource};
 use super::context::Context;
 
 /// Kafka's message for UNKNOWN_TOPIC_OR_PARTITION.
-pub const UNKNOWN_TOPIC: &str = "This server does not host this topic-partition.";
+pub(crate) const UNKNOWN_TOPIC: &str = "This server does not host this topic-partition.";
 
 /// Kafka's message for UNKNOWN_TOPIC_ID.
-pub const UNKNOWN_TOPIC_ID: &str = "This server does not host this topic ID.";
+pub(crate) const UNKNOWN_TOPIC_ID: &str = "This server does not host this topic ID.";
 
 /// A partition as in the responses of Metadata and DescribeTopicPartitions.
-pub struct PartitionView {
+pub(crate) struct PartitionView {
     /// LEADER_NOT_AVAILABLE or LISTENER_NOT_FOUND if clients cannot reach the leader.
     pub error: ErrorCode,
     /// -1 if there is no leader that clients can reach.
@@ -31,7 +31,12 @@ pub struct PartitionView {
 
 impl PartitionView {
     /// The partition as seen by clients of the context's listener.
-    pub fn new(context: &Context, topic: &str, index: i32, partition: &PartitionImage) -> Self {
+    pub(crate) fn new(
+        context: &Context,
+        topic: &str,
+        index: i32,
+        partition: &PartitionImage,
+    ) -> Self {
         let (leader, leader_epoch) = context.elected(topic, index, partition);
         let leader = leader.filter(|id| context.image.brokers.contains_key(id));
         let (error, leader_id) = match leader {
@@ -51,25 +56,25 @@ impl PartitionView {
     }
 }
 
-pub fn numbers(brokers: &[BrokerId]) -> Vec<i32> {
+pub(crate) fn numbers(brokers: &[BrokerId]) -> Vec<i32> {
     brokers.iter().map(|id| id.0).collect()
 }
 
 /// A topic as a request names it: by name, or by ID if the request's version uses IDs.
 #[derive(Clone, Copy, Debug)]
-pub enum AskedTopic<'a> {
+pub(crate) enum AskedTopic<'a> {
     Name(&'a str),
     Id(TopicId),
 }
 
 impl<'a> AskedTopic<'a> {
-    pub fn new(by_id: bool, name: &'a str, id: TopicId) -> Self {
+    pub(crate) fn new(by_id: bool, name: &'a str, id: TopicId) -> Self {
         if by_id { Self::Id(id) } else { Self::Name(name) }
     }
 
     /// Finds the topic, if the client may perform an operation on it. A name is authorized whether
     /// or not it exists; an unknown ID has no name to authorize.
-    pub fn authorized(
+    pub(crate) fn authorized(
         self,
         context: &Context,
         operation: Operation,
@@ -89,7 +94,7 @@ impl<'a> AskedTopic<'a> {
 }
 
 /// Finds a topic whose offsets a client may commit.
-pub fn readable_topic<'a>(
+pub(crate) fn readable_topic<'a>(
     context: &'a Context,
     by_id: bool,
     name: &str,

@@ -22,7 +22,7 @@ pub type Committing<T> = BoxFuture<Result<T, ErrorCode>>;
 
 /// What a request does while the markers of the client's last transaction are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WhileEnding {
+pub(crate) enum WhileEnding {
     /// Replies CONCURRENT_TRANSACTIONS.
     Refuse,
     /// Waits for the markers, within the limits of [`Verifier::retry_delay`]. Retrying here is
@@ -37,7 +37,7 @@ impl Context {
     /// wait for a producer ID under its lock. If it needs one, for a new transactional ID or a
     /// producer whose epochs are used up, this fetches one, gives it to the shard and runs `decide`
     /// again.
-    pub fn write_transaction<T: Send + 'static>(
+    pub(crate) fn write_transaction<T: Send + 'static>(
         &self,
         transactional_id: &str,
         while_ending: WhileEnding,
@@ -81,7 +81,7 @@ impl Context {
     }
 
     /// Reads from the shard of a transactional ID.
-    pub fn read_transaction<T>(
+    pub(crate) fn read_transaction<T>(
         &self,
         transactional_id: &str,
         look: impl FnOnce(&TransactionShard) -> T,
@@ -92,13 +92,13 @@ impl Context {
 
     /// Whether leaders verify that a transaction is ongoing before its first write. Clients from
     /// `transaction.version` 2 on let the leaders add their partitions in any case.
-    pub fn verifies_transactions(&self) -> bool {
+    pub(crate) fn verifies_transactions(&self) -> bool {
         self.parts.dynamic.at(&self.image).config.transactions.partition_verification
     }
 }
 
 /// Replies once the result is committed.
-pub fn reply_when_committed<T, R>(
+pub(crate) fn reply_when_committed<T, R>(
     context: &Context,
     committing: Committing<T>,
     respond: impl FnOnce(Result<T, ErrorCode>) -> R + Send + 'static,

@@ -60,7 +60,7 @@ pub const SILENCE_MAX_MS: u64 = 1_000;
 
 /// How long a follower's fetch may be held: half of [`SILENCE_MAX_MS`], so that the next fetch
 /// arrives in time.
-pub const FETCH_WAIT_MAX_MS: u64 = SILENCE_MAX_MS / 2;
+pub(crate) const FETCH_WAIT_MAX_MS: u64 = SILENCE_MAX_MS / 2;
 
 /// How long a leader in doubt accepts records with `acks=all`. They are safe but, if the leader is
 /// cut off from all brokers, its clients should look for the new leader instead of waiting.
@@ -90,7 +90,7 @@ pub struct Successor {
 impl Leadership {
     /// The replicas that could be elected in this leader's place; `None` if unknown, because
     /// another writer has changed the record.
-    pub fn successors(&self, settings: PartitionSettings) -> Option<Vec<BrokerId>> {
+    pub(crate) fn successors(&self, settings: PartitionSettings) -> Option<Vec<BrokerId>> {
         let pending = match &self.change {
             Change::None => None,
             Change::UnderWay(proposal) => Some(&proposal.state),
@@ -132,7 +132,7 @@ impl Leadership {
     }
 
     /// Notes that the leadership is certain, so that the next doubt is timed from its own start.
-    pub fn end_doubt(&mut self) {
+    pub(crate) fn end_doubt(&mut self) {
         self.doubtful_since_ms = None;
     }
 

@@ -24,13 +24,13 @@ impl Partition {
     }
 
     /// How far all replicas are compacted, as far as this one knows.
-    pub fn cleaned_everywhere(&self) -> i64 {
+    pub(crate) fn cleaned_everywhere(&self) -> i64 {
         let offsets = self.log().offsets();
         offsets.cleaned.min(offsets.cleaned_elsewhere)
     }
 
     /// Takes [`Partition::cleaned_everywhere`] from the leader. Fails if the role has changed.
-    pub fn note_cleaned_everywhere(
+    pub(crate) fn note_cleaned_everywhere(
         &self,
         leader_epoch: i32,
         offset: i64,

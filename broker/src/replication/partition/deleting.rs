@@ -12,13 +12,13 @@ impl Partition {
     /// Lets the log delete by age and size if this broker leads; a follower deletes only what its
     /// leader has deleted. Call it before each round of retention, since a move may have replaced
     /// the log.
-    pub fn take_retention_role(&self) {
+    pub(crate) fn take_retention_role(&self) {
         self.log().set_follower(!self.is_leader());
     }
 
     /// Deletes the records before `offset`; -1 means all committed ones. Returns the new log start
     /// offset, which counts after [`Partition::write_start`].
-    pub fn delete_records_before(&self, offset: i64) -> Result<i64, ErrorCode> {
+    pub(crate) fn delete_records_before(&self, offset: i64) -> Result<i64, ErrorCode> {
         if !self.leads_for_sure() {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
@@ -38,7 +38,7 @@ impl Partition {
     }
 
     /// Brings the log start offset to disk, with those of all logs in the same directory.
-    pub fn write_start(&self) -> Result<(), ErrorCode> {
+    pub(crate) fn write_start(&self) -> Result<(), ErrorCode> {
         self.with_log(|log| log.write_start()).map_err(|error| self.deletion_failed(&error))
     }
 
@@ -55,7 +55,7 @@ impl Partition {
     ///
     /// [`ErrorCode::RequestTimedOut`] at the deadline, [`ErrorCode::NotLeaderOrFollower`] if the
     /// leadership is lost meanwhile.
-    pub async fn deleted_everywhere(
+    pub(crate) async fn deleted_everywhere(
         &self,
         offset: i64,
         deadline: Instant,

@@ -42,7 +42,7 @@ pub enum FollowError {
 
 /// One partition's data from a leader's response.
 #[derive(Clone, Debug)]
-pub struct Fetched {
+pub(crate) struct Fetched {
     /// The leader epoch of the request.
     pub leader_epoch: i32,
     /// Whole batches; the first ones may be in the log already.
@@ -53,7 +53,7 @@ pub struct Fetched {
 
 /// The position from which a follower continues to fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FollowPosition {
+pub(crate) struct FollowPosition {
     pub ends: Ends,
     pub log_start_offset: i64,
     /// The leader epoch of its last record; -1 if its log is empty.
@@ -114,7 +114,7 @@ impl Partition {
         Err(FollowError::LacksCommitted { offset, high_watermark })
     }
 
-    pub fn follow_position(&self) -> FollowPosition {
+    pub(crate) fn follow_position(&self) -> FollowPosition {
         let offsets = self.log().offsets();
         FollowPosition {
             ends: Ends { log_end_offset: offsets.end, flushed_offset: offsets.flushed },
@@ -127,7 +127,7 @@ impl Partition {
     }
 
     /// Sets a callback for whenever more of the log is on disk; `None` removes it.
-    pub fn on_flushed(&self, signal: Option<FlushSignal>) {
+    pub(crate) fn on_flushed(&self, signal: Option<FlushSignal>) {
         *self.flush_signal.lock() = signal;
     }
 
@@ -147,7 +147,7 @@ impl Partition {
     /// Appends the records that the leader sent, and updates the high watermark and log start.
     /// Requests a flush with disk durability. Fails if the role has changed, the records do not
     /// continue the log, or the disk fails.
-    pub fn append_fetched(&self, fetched: Fetched) -> Result<(), FollowError> {
+    pub(crate) fn append_fetched(&self, fetched: Fetched) -> Result<(), FollowError> {
         let Fetched { leader_epoch, records, high_watermark, log_start_offset } = fetched;
         self.following(leader_epoch, || {
             let records = new_records(records, self.log().log_end_offset(), leader_epoch)?;
@@ -171,7 +171,7 @@ impl Partition {
 
     /// Truncates the records that the leader does not have. Fails if the role has changed, if
     /// committed records would be lost, or if the disk fails.
-    pub fn truncate_diverging(
+    pub(crate) fn truncate_diverging(
         &self,
         leader_epoch: i32,
         diverging: DivergingEpoch,
@@ -190,7 +190,7 @@ impl Partition {
 
     /// Empties the log and restarts it at the leader's log start offset, because the leader no
     /// longer has the records after this log's end.
-    pub fn start_over_at(&self, leader_epoch: i32, offset: i64) -> Result<(), FollowError> {
+    pub(crate) fn start_over_at(&self, leader_epoch: i32, offset: i64) -> Result<(), FollowError> {
         self.following(leader_epoch, || Ok(self.log().truncate_fully_and_start_at(offset)?))
     }
 }

@@ -11,7 +11,7 @@ use crate::replication::leadership::succession::{LeadershipStatus, Successor};
 
 impl Partition {
     /// Whether this broker leads the partition and can prove that no other broker does.
-    pub fn leads_for_sure(&self) -> bool {
+    pub(crate) fn leads_for_sure(&self) -> bool {
         self.leadership_status(&self.role.read()) == LeadershipStatus::Certain
     }
 

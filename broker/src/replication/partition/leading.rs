@@ -24,7 +24,7 @@ use crate::replication::leadership::{
 use crate::replication::settings::{Durability, PartitionSettings};
 
 #[derive(Clone, Copy, Debug)]
-pub struct FollowerPosition {
+pub(crate) struct FollowerPosition {
     /// The follower and its broker epoch.
     pub follower: (BrokerId, i64),
     /// The follower's current leader epoch.
@@ -48,7 +48,7 @@ impl Partition {
 
     /// Appends the broker's own records with `acks=all`, if it still leads in
     /// `expected_leader_epoch`.
-    pub fn append_own(
+    pub(crate) fn append_own(
         &self,
         records: Bytes,
         expected_leader_epoch: i32,
@@ -125,7 +125,7 @@ impl Partition {
 
     /// Requests a flush of records that no client waits for, with disk durability. Monitoring and
     /// consumers that read from followers look at the high watermark without asking this leader.
-    pub fn flush_tail(&self) {
+    pub(crate) fn flush_tail(&self) {
         let ends = self.ends();
         if self.needs_disk() && self.is_leader() && ends.flushed_offset < ends.log_end_offset {
             self.request_flush();
@@ -135,7 +135,7 @@ impl Partition {
     /// Returns the log end and leader epoch, for [`Partition::committed`], if records acknowledged
     /// with `acks=1` may be uncommitted only because no request has waited for a flush. Requests
     /// that flush.
-    pub fn uncommitted_end(&self) -> Option<(i64, i32)> {
+    pub(crate) fn uncommitted_end(&self) -> Option<(i64, i32)> {
         let end = match &*self.role.read() {
             Role::Leader { leader_epoch, leadership, .. } if self.needs_disk() => {
                 let end_offset = self.log().log_end_offset();
@@ -225,7 +225,7 @@ impl Partition {
 
     /// Records a follower's fetch position. Returns whether the follower should join the ISR. An
     /// error means that the position does not count; the follower receives it.
-    pub fn follower_fetched(&self, position: FollowerPosition) -> Result<bool, ErrorCode> {
+    pub(crate) fn follower_fetched(&self, position: FollowerPosition) -> Result<bool, ErrorCode> {
         let FollowerPosition { follower: (broker_id, broker_epoch), ends, now_ms, .. } = position;
         let log_start_offset = position.log_start_offset;
         let durability = self.settings().durability;
@@ -282,7 +282,7 @@ impl Partition {
 
     /// Returns the ISR change that is due, if this broker leads, and marks it as in flight. Returns
     /// `None` without a session, since the change could not be written.
-    pub fn propose_isr(&self, round: &IsrRound<'_>) -> Option<Proposal> {
+    pub(crate) fn propose_isr(&self, round: &IsrRound<'_>) -> Option<Proposal> {
         let has_session = match &*self.role.read() {
             Role::Leader { broker_epoch, .. } => (self.shared.lease)(*broker_epoch),
             Role::Follower { .. } => false,
@@ -298,7 +298,7 @@ impl Partition {
     }
 
     /// Applies the outcome of a proposal.
-    pub fn resolve_isr(&self, proposal: &Proposal, outcome: Outcome) {
+    pub(crate) fn resolve_isr(&self, proposal: &Proposal, outcome: Outcome) {
         self.with_leadership(|leadership, _| {
             if leadership.leader_epoch() == proposal.state.leader_epoch {
                 leadership.resolve(proposal, outcome);
@@ -310,12 +310,12 @@ impl Partition {
     }
 
     /// The in-sync followers, each with its log end offset; empty if this broker does not lead.
-    pub fn in_sync_followers(&self) -> Vec<(BrokerId, i64)> {
+    pub(crate) fn in_sync_followers(&self) -> Vec<(BrokerId, i64)> {
         self.with_leadership(|leadership, _| leadership.in_sync_followers()).unwrap_or_default()
     }
 
     /// Whether sends to this follower are throttled. Followers in the ISR never are.
-    pub fn is_throttled_for(&self, follower: BrokerId) -> bool {
+    pub(crate) fn is_throttled_for(&self, follower: BrokerId) -> bool {
         self.throttled.0.load(Ordering::Relaxed)
             && self.isr().is_some_and(|isr| !isr.contains(&follower))
     }

@@ -24,7 +24,7 @@ impl Partition {
     /// Copies the next piece of the log to its new directory. When little is left, blocks appends,
     /// copies the rest and switches to the new log. Blocks on the disk. Fails if a disk fails or
     /// the log cannot be read.
-    pub fn continue_move(self: &Arc<Self>) -> Result<MoveStep, CopyError> {
+    pub(crate) fn continue_move(self: &Arc<Self>) -> Result<MoveStep, CopyError> {
         let name = self.topic_partition();
         // The future log, as Kafka calls it, is the copy in the new directory.
         let Some(future) = self.shared.logs.future(name) else { return Ok(MoveStep::CalledOff) };

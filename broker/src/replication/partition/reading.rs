@@ -23,7 +23,7 @@ use crate::replication::waiting::FetchWaiter;
 impl Partition {
     /// Checks that this replica can serve a client with the given leader epoch: as the leader or,
     /// if allowed, as a follower.
-    pub fn check_serves(
+    pub(crate) fn check_serves(
         &self,
         current_leader_epoch: i32,
         follower_allowed: bool,
@@ -151,13 +151,13 @@ impl Partition {
     }
 
     /// Whether a follower's log with this end is a prefix of this log.
-    pub fn has_prefix(&self, end: LogEnd) -> bool {
+    pub(crate) fn has_prefix(&self, end: LogEnd) -> bool {
         let log_end_offset = self.log().log_end_offset();
         is_prefix(end, log_end_offset, |epoch| self.log().end_offset_for_leader_epoch(epoch))
     }
 
     /// Estimates the bytes available to a reader at `offset`. Cheap; used for `min_bytes`.
-    pub fn available_bytes(&self, offset: i64, reader: Reader) -> u64 {
+    pub(crate) fn available_bytes(&self, offset: i64, reader: Reader) -> u64 {
         let upper_bound = self.upper_bound(reader);
         if offset >= upper_bound {
             return 0;
@@ -177,7 +177,7 @@ impl Partition {
 
     /// Marks the partition in a follower's session when there is more to send, until the session
     /// ends.
-    pub fn watch_as_leader(&self, session: &Arc<FollowerSession>, key: Key) {
+    pub(crate) fn watch_as_leader(&self, session: &Arc<FollowerSession>, key: Key) {
         let mut watching = self.watching.lock();
         let is_known = watching
             .iter()
@@ -188,7 +188,7 @@ impl Partition {
         }
     }
 
-    pub fn unwatch(&self, session: &Arc<FollowerSession>, key: Key) {
+    pub(crate) fn unwatch(&self, session: &Arc<FollowerSession>, key: Key) {
         let is_it =
             |known: &Weak<FollowerSession>| std::ptr::eq(known.as_ptr(), Arc::as_ptr(session));
         self.watching.lock().retain(|(known, at)| !(*at == key && is_it(known)));
@@ -220,7 +220,7 @@ impl Partition {
 
     /// Answers ListOffsets for one partition. `timestamp` is a time or one of the special values -1
     /// to -6.
-    pub fn list_offset(
+    pub(crate) fn list_offset(
         &self,
         timestamp: i64,
         isolation: Isolation,
@@ -279,7 +279,7 @@ impl Partition {
 
     /// The largest leader epoch that is not above `leader_epoch`, and its end offset; (-1, -1) for
     /// an epoch after the latest one.
-    pub fn end_offset_for_leader_epoch(&self, leader_epoch: i32) -> (i32, i64) {
+    pub(crate) fn end_offset_for_leader_epoch(&self, leader_epoch: i32) -> (i32, i64) {
         self.log().end_offset_for_leader_epoch(leader_epoch)
     }
 }

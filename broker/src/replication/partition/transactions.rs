@@ -35,7 +35,7 @@ impl Partition {
 
     /// [`Partition::first_write`] for offsets that are committed in a transaction, whose batch does
     /// not exist yet.
-    pub fn first_write_of(
+    pub(crate) fn first_write_of(
         &self,
         producer_id: i64,
         producer_epoch: i16,
@@ -62,7 +62,7 @@ impl Partition {
     }
 
     /// Appends the marker with `acks=all`, in `expected_leader_epoch` if it is given.
-    pub fn append_marker(
+    pub(crate) fn append_marker(
         &self,
         marker: TransactionMarker,
         expected_leader_epoch: Option<i32>,
@@ -71,9 +71,9 @@ impl Partition {
     }
 
     /// As the first leader of a restored topic, aborts the transactions that were open at its
-    /// deletion. Their markers may have been dropped since, and the next commit of the same producer
-    /// would make their records visible.
-    pub fn abort_open_transactions(&self) {
+    /// deletion. Their markers may have been dropped since, and the next commit of the same
+    /// producer would make their records visible.
+    pub(crate) fn abort_open_transactions(&self) {
         let producers = self.log().active_producers().into_iter();
         for open in producers.filter(|it| it.current_txn_start_offset >= 0 && self.is_leader()) {
             let marker = TransactionMarker {

@@ -26,7 +26,7 @@ pub struct LocalMarkers {
 
 /// A marker that may not be committed in all its partitions yet.
 #[must_use]
-pub struct UncommittedMarker {
+pub(crate) struct UncommittedMarker {
     partitions: Vec<PartitionMarker>,
     deadline: Instant,
 }
@@ -42,18 +42,8 @@ enum PartitionMarker {
     Offsets(UncommittedReply<()>),
 }
 
-/// Appends a marker to partitions and waits for the commits. Returns one error code for each
-/// partition.
-pub async fn write_markers(
-    parts: &LocalMarkers,
-    marker: TransactionMarker,
-    partitions: &[TopicPartition],
-) -> Vec<ErrorCode> {
-    append_markers(parts, marker, partitions).committed().await
-}
-
 /// Appends a marker to partitions.
-pub fn append_markers(
+pub(crate) fn append_markers(
     parts: &LocalMarkers,
     marker: TransactionMarker,
     partitions: &[TopicPartition],
@@ -86,7 +76,7 @@ impl LocalMarkers {
 
 impl UncommittedMarker {
     /// Waits for the commits. Returns one error code for each partition.
-    pub async fn committed(self) -> Vec<ErrorCode> {
+    pub(crate) async fn committed(self) -> Vec<ErrorCode> {
         let Self { partitions, deadline } = self;
         let mut codes = Vec::with_capacity(partitions.len());
         for partition in partitions {

@@ -17,7 +17,7 @@ use ottla_protocol::messages::write_txn_markers::{
 
 use super::queues::Delivery;
 
-pub fn request(batch: &[Delivery]) -> WriteTxnMarkersRequest {
+pub(crate) fn request(batch: &[Delivery]) -> WriteTxnMarkersRequest {
     let markers = batch.iter().map(|delivery| WritableTxnMarker {
         producer_id: delivery.marker.producer_id,
         producer_epoch: delivery.marker.producer_epoch,
@@ -44,7 +44,10 @@ fn topics(delivery: &Delivery) -> Vec<WritableTxnMarkerTopic> {
 }
 
 /// One error code for each partition of each delivery.
-pub fn results(batch: &[Delivery], response: &WriteTxnMarkersResponse) -> Vec<Vec<ErrorCode>> {
+pub(crate) fn results(
+    batch: &[Delivery],
+    response: &WriteTxnMarkersResponse,
+) -> Vec<Vec<ErrorCode>> {
     // A producer may have two deliveries in one batch, if some of its partitions came later.
     let mut codes = BTreeMap::new();
     for WritableTxnMarkerResult { producer_id, topics, .. } in &response.markers {
@@ -66,7 +69,7 @@ pub fn results(batch: &[Delivery], response: &WriteTxnMarkersResponse) -> Vec<Ve
 }
 
 /// The same error for each partition of each delivery.
-pub fn failures(batch: &[Delivery], code: ErrorCode) -> Vec<Vec<ErrorCode>> {
+pub(crate) fn failures(batch: &[Delivery], code: ErrorCode) -> Vec<Vec<ErrorCode>> {
     batch.iter().map(|delivery| vec![code; delivery.partitions.len()]).collect()
 }
 

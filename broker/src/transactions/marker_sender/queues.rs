@@ -41,7 +41,7 @@ const REPORT_RETRY_MS: u64 = 500;
 
 /// A transaction's marker on its way to some of its partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Delivery {
+pub(crate) struct Delivery {
     /// The partition of `__transaction_state` that has the transaction.
     pub state_partition: i32,
     pub job_id: MarkerJobId,
@@ -53,7 +53,7 @@ pub struct Delivery {
 }
 
 impl Delivery {
-    pub fn new(state_partition: i32, job: MarkerJob) -> Self {
+    pub(crate) fn new(state_partition: i32, job: MarkerJob) -> Self {
         let MarkerJob { job_id, transactional_id, marker, partitions } = job;
         Self { state_partition, job_id, transactional_id, marker, partitions, attempts: 0 }
     }
@@ -72,7 +72,7 @@ impl Delivery {
 
 /// The sizes of two queues, for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct QueueSizes {
+pub(crate) struct QueueSizes {
     /// Deliveries to partitions without a leader.
     pub without_leader: usize,
     /// Written deliveries that are not reported to their shard yet.
@@ -80,7 +80,7 @@ pub struct QueueSizes {
 }
 
 #[derive(Debug, Default)]
-pub struct MarkerQueues {
+pub(crate) struct MarkerQueues {
     shards: BTreeMap<i32, ShardReports>,
     brokers: BTreeMap<BrokerId, BrokerQueue>,
     without_leader: Vec<Delivery>,
@@ -114,7 +114,7 @@ struct BrokerQueue {
 
 impl MarkerQueues {
     /// Adds a marker that a shard has handed out.
-    pub fn add(&mut self, delivery: Delivery, image: &MetadataImage) {
+    pub(crate) fn add(&mut self, delivery: Delivery, image: &MetadataImage) {
         let epoch = delivery.marker.coordinator_epoch;
         let number = delivery.state_partition;
         let shard = self.shards.entry(number).or_insert_with(|| ShardReports::new(epoch));
@@ -127,7 +127,7 @@ impl MarkerQueues {
 
     /// Drops the markers of all shards but these. The others have new leaders, which write their
     /// markers again.
-    pub fn keep_shards(&mut self, state_partitions: &BTreeSet<i32>) {
+    pub(crate) fn keep_shards(&mut self, state_partitions: &BTreeSet<i32>) {
         let before = self.shards.len();
         self.shards.retain(|number, _| state_partitions.contains(number));
         if self.shards.len() < before {
@@ -175,14 +175,14 @@ impl MarkerQueues {
     }
 
     /// Looks again for the leaders that were missing.
-    pub fn image_changed(&mut self, image: &MetadataImage) {
+    pub(crate) fn image_changed(&mut self, image: &MetadataImage) {
         for delivery in std::mem::take(&mut self.without_leader) {
             self.route(delivery, image);
         }
     }
 
     /// Queues failed deliveries whose delay is over, at the leaders that their partitions have now.
-    pub fn retry_due(&mut self, now_ms: u64, image: &MetadataImage) {
+    pub(crate) fn retry_due(&mut self, now_ms: u64, image: &MetadataImage) {
         while self.failed.first_key_value().is_some_and(|((due_ms, _), _)| *due_ms <= now_ms)
             && let Some((_, delivery)) = self.failed.pop_first()
         {
@@ -191,7 +191,7 @@ impl MarkerQueues {
     }
 
     /// The next request to a broker. Its result goes to [`MarkerQueues::answered`].
-    pub fn next_batch(&mut self) -> Option<(BrokerId, Vec<Delivery>)> {
+    pub(crate) fn next_batch(&mut self) -> Option<(BrokerId, Vec<Delivery>)> {
         let is_ready = |queue: &BrokerQueue| {
             !queue.waiting.is_empty() && queue.requests_in_flight < REQUESTS_PER_BROKER_MAX
         };
@@ -201,7 +201,7 @@ impl MarkerQueues {
     }
 
     /// Takes the results of a request: one error code for each partition of each delivery.
-    pub fn answered(
+    pub(crate) fn answered(
         &mut self,
         broker: BrokerId,
         results: Vec<(Delivery, Vec<ErrorCode>)>,
@@ -255,7 +255,7 @@ impl MarkerQueues {
     }
 
     /// The next deliveries to report to a shard.
-    pub fn next_report(&mut self, now_ms: u64) -> Option<(i32, Vec<Delivery>)> {
+    pub(crate) fn next_report(&mut self, now_ms: u64) -> Option<(i32, Vec<Delivery>)> {
         let is_ready =
             |shard: &ShardReports| !shard.written.is_empty() && shard.not_before_ms <= now_ms;
         let (number, shard) = self.shards.iter_mut().find(|(_, shard)| is_ready(shard))?;
@@ -265,7 +265,12 @@ impl MarkerQueues {
 
     /// Puts a report that the shard did not accept back at the front of its queue, for a retry
     /// after a delay. Without the report, the shard would keep waiting for these markers.
-    pub fn report_failed(&mut self, state_partition: i32, written: Vec<Delivery>, now_ms: u64) {
+    pub(crate) fn report_failed(
+        &mut self,
+        state_partition: i32,
+        written: Vec<Delivery>,
+        now_ms: u64,
+    ) {
         if let Some(shard) = self.shards.get_mut(&state_partition) {
             written.into_iter().rev().for_each(|delivery| shard.written.push_front(delivery));
             shard.not_before_ms = now_ms.saturating_add(REPORT_RETRY_MS);
@@ -274,13 +279,13 @@ impl MarkerQueues {
 
     /// When [`MarkerQueues::retry_due`] or [`MarkerQueues::next_report`] has something to do again,
     /// by the monotonic clock.
-    pub fn next_deadline_ms(&self) -> Option<u64> {
+    pub(crate) fn next_deadline_ms(&self) -> Option<u64> {
         let retry_ms = self.failed.first_key_value().map(|((due_ms, _), _)| *due_ms);
         let reports = self.shards.values().filter(|shard| !shard.written.is_empty());
         reports.map(|shard| shard.not_before_ms).chain(retry_ms).min()
     }
 
-    pub fn sizes(&self) -> QueueSizes {
+    pub(crate) fn sizes(&self) -> QueueSizes {
         QueueSizes {
             without_leader: self.without_leader.len(),
             unreported: self.shards.values().map(|shard| shard.written.len()).sum(),

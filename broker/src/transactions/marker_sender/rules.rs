@@ -10,7 +10,7 @@ const RETRY_DELAY_MAX_MS: u64 = 500;
 
 /// Where the marker for a partition is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Destination {
+pub(crate) enum Destination {
     Leader(BrokerId),
     /// There is no leader, or its broker is not registered.
     NoLeader,
@@ -19,7 +19,7 @@ pub enum Destination {
 }
 
 impl Destination {
-    pub fn of(partition: &TopicPartition, image: &MetadataImage) -> Self {
+    pub(crate) fn of(partition: &TopicPartition, image: &MetadataImage) -> Self {
         let topic = image.topic(&partition.topic);
         let Some(found) = topic.and_then(|topic| topic.partition(partition.partition)) else {
             return Self::Deleted;
@@ -31,7 +31,7 @@ impl Destination {
 
 /// What a leader's error code means for the marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MarkerResult {
+pub(crate) enum MarkerResult {
     Written,
     /// To be repeated, at the leader that the partition has then. There is no limit: a transaction
     /// without its marker holds up all consumers that read committed records.
@@ -41,7 +41,7 @@ pub enum MarkerResult {
 }
 
 impl MarkerResult {
-    pub fn of(code: ErrorCode) -> Self {
+    pub(crate) fn of(code: ErrorCode) -> Self {
         match code {
             // Brokers that cannot store a marker cannot have stored a transaction either.
             ErrorCode::None
@@ -56,7 +56,7 @@ impl MarkerResult {
 }
 
 /// The delay after a failed attempt, if `attempts` have failed before it.
-pub fn retry_delay_ms(attempts: u32) -> u64 {
+pub(crate) fn retry_delay_ms(attempts: u32) -> u64 {
     (RETRY_DELAY_MIN_MS << attempts.min(16)).min(RETRY_DELAY_MAX_MS)
 }
 

@@ -21,24 +21,24 @@ pub(super) struct BatchWriter<'a> {
 }
 
 impl<'a> BatchWriter<'a> {
-    pub fn new(segment: &'a Segment, index_interval_bytes: u32) -> Self {
+    pub(crate) fn new(segment: &'a Segment, index_interval_bytes: u32) -> Self {
         Self { segment, index_interval_bytes, headers: Vec::new(), batches: Vec::new(), size: 0 }
     }
 
-    pub fn push(&mut self, header: BatchHeader, bytes: Bytes) -> Result<(), StorageError> {
+    pub(crate) fn push(&mut self, header: BatchHeader, bytes: Bytes) -> Result<(), StorageError> {
         self.size += bytes.len();
         self.headers.push(header);
         self.batches.push(bytes);
         if self.size >= WRITE_BYTES { self.flush() } else { Ok(()) }
     }
 
-    pub fn push_aborted(&self, entry: AbortedEntry) -> Result<(), StorageError> {
+    pub(crate) fn push_aborted(&self, entry: AbortedEntry) -> Result<(), StorageError> {
         let appended = self.segment.append_aborted(entry);
         appended.map_err(self.segment.error("note an aborted transaction of"))
     }
 
     /// Appends the collected batches. The caller syncs the segment.
-    pub fn flush(&mut self) -> Result<(), StorageError> {
+    pub(crate) fn flush(&mut self) -> Result<(), StorageError> {
         if self.headers.is_empty() {
             return Ok(());
         }

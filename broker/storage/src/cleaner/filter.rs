@@ -11,7 +11,7 @@ use super::key_map::KeyMap;
 
 /// What one run of the cleaner over a log (a pass) knows about the batch at hand.
 #[derive(Clone, Copy, Debug)]
-pub struct Judge<'a> {
+pub(crate) struct Judge<'a> {
     pub keys: &'a KeyMap,
     /// Wall time.
     pub now_ms: i64,
@@ -27,7 +27,7 @@ pub struct Judge<'a> {
 
 /// What remains of a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Remains {
+pub(crate) enum Remains {
     Nothing,
     /// The unchanged batch.
     Original,
@@ -38,7 +38,7 @@ pub enum Remains {
 impl Judge<'_> {
     /// # Errors
     /// If the records cannot be read.
-    pub fn judge(&self, batch: &RecordBatch) -> Result<Remains, BatchError> {
+    pub(crate) fn judge(&self, batch: &RecordBatch) -> Result<Remains, BatchError> {
         let header = &batch.header;
         // The delete horizon is the time from which the batch's tombstones, or its marker, may be
         // removed (KIP-534). The first pass that finds them removable sets it.

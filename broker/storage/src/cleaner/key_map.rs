@@ -8,7 +8,7 @@
 
 use std::hash::{BuildHasher, RandomState};
 
-pub const SLOT_BYTES: usize = 24;
+pub(crate) const SLOT_BYTES: usize = 24;
 
 /// The map is not filled beyond this if there is memory for more slots.
 const LOAD_PERCENT_IF_ROOM: usize = 66;
@@ -17,7 +17,7 @@ const LOAD_PERCENT_IF_ROOM: usize = 66;
 type Slot = [u64; 3];
 
 #[derive(Debug)]
-pub struct KeyMap {
+pub(crate) struct KeyMap {
     slots: Vec<Slot>,
     count: usize,
     count_max: usize,
@@ -28,7 +28,7 @@ pub struct KeyMap {
 impl KeyMap {
     /// Allocates slots for `keys_max` keys, or as many as fit into `memory_bytes`, but at least 16.
     /// The map counts as full when `load_percent` of its slots are used.
-    pub fn new(memory_bytes: usize, load_percent: usize, keys_max: usize) -> Self {
+    pub(crate) fn new(memory_bytes: usize, load_percent: usize, keys_max: usize) -> Self {
         // Below 100, because `place` needs a free slot to end its search.
         let load_percent = load_percent.clamp(1, 95);
         // A few more than necessary, since a map that is nearly full is slow.
@@ -46,23 +46,19 @@ impl KeyMap {
     }
 
     /// The number of keys.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.count
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.count == 0
     }
 
     /// The keys of all dirty records up to this offset are in the map; initially -1. Compaction
     /// keeps every record above it.
-    pub fn latest_offset(&self) -> i64 {
+    pub(crate) fn latest_offset(&self) -> i64 {
         self.latest_offset
     }
 
     /// Lets compaction proceed up to `offset`. `put` does not advance the latest offset: the caller
     /// does, once all keys of a batch are in the map.
-    pub fn set_latest_offset(&mut self, offset: i64) {
+    pub(crate) fn set_latest_offset(&mut self, offset: i64) {
         self.latest_offset = self.latest_offset.max(offset);
     }
 
@@ -83,7 +79,7 @@ impl KeyMap {
 
     /// Sets a key's newest offset. Returns `false`, and changes nothing, if the map is full.
     #[must_use]
-    pub fn put(&mut self, key: &[u8], offset: i64) -> bool {
+    pub(crate) fn put(&mut self, key: &[u8], offset: i64) -> bool {
         if self.count >= self.count_max {
             return false;
         }
@@ -96,7 +92,7 @@ impl KeyMap {
     }
 
     /// A key's newest offset.
-    pub fn get(&self, key: &[u8]) -> Option<i64> {
+    pub(crate) fn get(&self, key: &[u8]) -> Option<i64> {
         let (place, _) = self.place(key);
         let offset = self.slots.get(place)?[2].checked_sub(1)?;
         i64::try_from(offset).ok()
@@ -110,7 +106,7 @@ mod tests {
     #[test]
     fn a_key_has_its_newest_offset() {
         let mut map = KeyMap::new(1 << 16, 90, 1000);
-        assert!(map.is_empty() && map.get(b"a").is_none());
+        assert_eq!((map.len(), map.get(b"a")), (0, None));
         for offset in 0..2000_i64 {
             assert!(map.put(&(offset % 700).to_be_bytes(), offset));
         }

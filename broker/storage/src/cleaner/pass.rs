@@ -30,7 +30,7 @@ use crate::segment::batch_scan::{
 
 /// Why a pass did not come to its end.
 #[derive(Debug, thiserror::Error)]
-pub enum CleanError {
+pub(crate) enum CleanError {
     /// The broker stops, or the cleaner's config changes.
     #[error("compaction was stopped")]
     Stopped,
@@ -45,7 +45,7 @@ pub enum CleanError {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Cleaned {
+pub(crate) struct Cleaned {
     /// The log is compacted up to here.
     pub end_offset: i64,
     /// How many keys the dirty part has.
@@ -60,10 +60,10 @@ pub struct Cleaned {
 
 /// Called with the number of bytes that were read or written. Waits to keep to the rate limit, and
 /// returns `false` if the pass has to stop.
-pub type Spend<'a> = &'a dyn Fn(u64) -> bool;
+pub(crate) type Spend<'a> = &'a dyn Fn(u64) -> bool;
 
 /// What [`selection`](super::selection) needs to know about a log.
-pub fn view(log: &Log) -> Result<LogView, StorageError> {
+pub(crate) fn view(log: &Log) -> Result<LogView, StorageError> {
     log.check_usable()?;
     let wants_first = log.config().max_compaction_lag_ms < i64::MAX;
     let cleaned_offset = Some(log.offsets().cleaned).filter(|cleaned| *cleaned > 0);
@@ -92,7 +92,7 @@ pub fn view(log: &Log) -> Result<LogView, StorageError> {
 ///
 /// # Errors
 /// If the pass did not come to its end.
-pub fn clean(
+pub(crate) fn clean(
     log: &Log,
     cleanable: &Cleanable,
     config: &CleanerConfig,

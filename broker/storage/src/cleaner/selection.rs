@@ -11,7 +11,7 @@
 use std::cmp::Ordering;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SegmentView {
+pub(crate) struct SegmentView {
     pub base_offset: i64,
     /// The offset after the last batch.
     pub end_offset: i64,
@@ -25,7 +25,7 @@ pub struct SegmentView {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LogView {
+pub(crate) struct LogView {
     /// The last one is active.
     pub segments: Vec<SegmentView>,
     pub start_offset: i64,
@@ -36,7 +36,7 @@ pub struct LogView {
 
 /// The topic configs that compaction depends on.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct CompactionRules {
+pub(crate) struct CompactionRules {
     /// `min.compaction.lag.ms`.
     pub min_lag_ms: i64,
     /// `max.compaction.lag.ms`.
@@ -47,7 +47,7 @@ pub struct CompactionRules {
 
 /// The part of a log that a pass compacts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Cleanable {
+pub(crate) struct Cleanable {
     /// Everything before it has been compacted already.
     pub first_dirty_offset: i64,
     /// Nothing from here on is changed.
@@ -61,7 +61,7 @@ pub struct Cleanable {
 
 impl Cleanable {
     /// The dirty share of what a pass would rewrite.
-    pub fn dirty_ratio(&self) -> f64 {
+    pub(crate) fn dirty_ratio(&self) -> f64 {
         let all = self.clean_bytes.saturating_add(self.dirty_bytes);
         if all == 0 { 0.0 } else { self.dirty_bytes as f64 / all as f64 }
     }
@@ -69,7 +69,7 @@ impl Cleanable {
 
 /// The end of the last pass. If truncation or retention has removed that offset since, the start of
 /// the log.
-pub fn first_dirty_offset(view: &LogView) -> i64 {
+pub(crate) fn first_dirty_offset(view: &LogView) -> i64 {
     let end = view.segments.last().map_or(view.start_offset, |active| active.end_offset);
     match view.cleaned_offset {
         Some(offset) if (view.start_offset..=end).contains(&offset) => offset,
@@ -78,7 +78,7 @@ pub fn first_dirty_offset(view: &LogView) -> i64 {
 }
 
 /// The part of a log that may be compacted, if there is any.
-pub fn cleanable(view: &LogView, rules: &CompactionRules, now_ms: i64) -> Option<Cleanable> {
+pub(crate) fn cleanable(view: &LogView, rules: &CompactionRules, now_ms: i64) -> Option<Cleanable> {
     let (_active, closed) = view.segments.split_last()?;
     let first_dirty_offset = first_dirty_offset(view);
     let newest_allowed_ms = now_ms.saturating_sub(rules.min_lag_ms);
@@ -112,19 +112,19 @@ pub fn cleanable(view: &LogView, rules: &CompactionRules, now_ms: i64) -> Option
 }
 
 /// Whether enough is dirty, or has been for long enough, for a pass.
-pub fn is_due(cleanable: &Cleanable, rules: &CompactionRules) -> bool {
+pub(crate) fn is_due(cleanable: &Cleanable, rules: &CompactionRules) -> bool {
     cleanable.dirty_bytes > 0
         && (cleanable.is_overdue || cleanable.dirty_ratio() > rules.min_dirty_ratio)
 }
 
 /// Overdue logs come first, then the dirtiest.
-pub fn by_urgency(one: &Cleanable, other: &Cleanable) -> Ordering {
+pub(crate) fn by_urgency(one: &Cleanable, other: &Cleanable) -> Ordering {
     other.is_overdue.cmp(&one.is_overdue).then(other.dirty_ratio().total_cmp(&one.dirty_ratio()))
 }
 
 /// The limits of a segment that is merged from several.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct MergeLimits {
+pub(crate) struct MergeLimits {
     /// `segment.bytes`.
     pub segment_bytes: u64,
     /// `segment.index.bytes`.
@@ -133,7 +133,7 @@ pub struct MergeLimits {
 
 /// A segment that can be merged with its neighbours.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct MergeCandidate {
+pub(crate) struct MergeCandidate {
     pub base_offset: i64,
     /// The offset after the last batch.
     pub end_offset: i64,
@@ -145,7 +145,7 @@ pub struct MergeCandidate {
 
 /// How many segments to merge into each new one, in order: as many as fit even if no record is
 /// removed.
-pub fn merge_counts(segments: &[MergeCandidate], limits: MergeLimits) -> Vec<usize> {
+pub(crate) fn merge_counts(segments: &[MergeCandidate], limits: MergeLimits) -> Vec<usize> {
     let mut counts = Vec::new();
     let mut rest = segments;
     while let Some((first, others)) = rest.split_first() {

@@ -19,7 +19,7 @@ struct Aborted {
 
 /// The transactions at the current position of a pass.
 #[derive(Debug, Default)]
-pub struct CleanedTransactions {
+pub(crate) struct CleanedTransactions {
     /// Aborted transactions that begin later, by first offset and producer ID.
     ahead: BTreeMap<(i64, i64), AbortedEntry>,
     /// Open aborted transactions, by producer ID.
@@ -30,7 +30,7 @@ pub struct CleanedTransactions {
 
 /// What happens to a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BatchDecision {
+pub(crate) enum BatchDecision {
     /// The batch stays, or only some of its records do.
     Keep,
     /// The batch belongs to an aborted transaction, or is a marker that is not needed any more.
@@ -41,7 +41,7 @@ pub enum BatchDecision {
 
 impl CleanedTransactions {
     /// Starts before all of these transactions.
-    pub fn new(aborted: impl IntoIterator<Item = AbortedEntry>) -> Self {
+    pub(crate) fn new(aborted: impl IntoIterator<Item = AbortedEntry>) -> Self {
         let ahead =
             aborted.into_iter().map(|entry| ((entry.first_offset, entry.producer_id), entry));
         Self { ahead: ahead.collect(), ..Self::default() }
@@ -58,7 +58,7 @@ impl CleanedTransactions {
     }
 
     /// The next batch has data.
-    pub fn see_data(
+    pub(crate) fn see_data(
         &mut self,
         producer_id: i64,
         last_offset: i64,
@@ -77,7 +77,7 @@ impl CleanedTransactions {
     }
 
     /// The next batch is a control batch.
-    pub fn see_control(
+    pub(crate) fn see_control(
         &mut self,
         producer_id: i64,
         offset: i64,
@@ -102,7 +102,7 @@ impl CleanedTransactions {
 
 /// The content of a control batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Control {
+pub(crate) enum Control {
     Marker(Marker),
     Other,
     Empty,

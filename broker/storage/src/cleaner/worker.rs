@@ -22,9 +22,9 @@ use super::selection::{Cleanable, CompactionRules, by_urgency, cleanable, is_due
 const WAIT_MICROS_MIN: u64 = 20_000;
 
 /// Returns all logs, including those in offline directories.
-pub type LogSource = Box<dyn Fn() -> Vec<Arc<Log>> + Send + Sync>;
+pub(crate) type LogSource = Box<dyn Fn() -> Vec<Arc<Log>> + Send + Sync>;
 
-pub struct Cleaner {
+pub(crate) struct Cleaner {
     shared: Arc<Shared>,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
@@ -46,7 +46,7 @@ struct Shared {
 
 impl Cleaner {
     /// Nothing is compacted before [`Cleaner::start_threads`].
-    pub fn new(config: CleanerConfig, logs: LogSource, trusted: Arc<TrustedClock>) -> Self {
+    pub(crate) fn new(config: CleanerConfig, logs: LogSource, trusted: Arc<TrustedClock>) -> Self {
         let allowance = config.bytes_per_second_max.map(|bytes| Mutex::new(Allowance::new(bytes)));
         let shared = Arc::new(Shared {
             config,
@@ -63,7 +63,7 @@ impl Cleaner {
 
     /// Starts the threads that are missing: all at first, later those that could not be started or
     /// have panicked.
-    pub fn start_threads(&self) -> std::io::Result<()> {
+    pub(crate) fn start_threads(&self) -> std::io::Result<()> {
         let mut threads = self.threads.lock();
         threads.retain(|thread| !thread.is_finished());
         for number in threads.len()..self.shared.config.threads {
@@ -74,12 +74,12 @@ impl Cleaner {
         Ok(())
     }
 
-    pub fn config(&self) -> CleanerConfig {
+    pub(crate) fn config(&self) -> CleanerConfig {
         self.shared.config
     }
 
     /// Stops the threads and waits for them.
-    pub fn stop(&self) {
+    pub(crate) fn stop(&self) {
         *self.shared.stopping.lock() = true;
         self.shared.stopped.notify_all();
         for thread in std::mem::take(&mut *self.threads.lock()) {

@@ -19,7 +19,7 @@ use crate::formats::checkpoints::{
 };
 
 #[derive(Clone, Debug, Default)]
-pub struct DirCheckpoints {
+pub(crate) struct DirCheckpoints {
     /// Everything before them is on disk, and so are its indexes.
     pub recovery_points: CheckpointOffsets,
     pub high_watermarks: CheckpointOffsets,
@@ -74,14 +74,14 @@ pub(crate) struct CheckpointFiles {
 }
 
 impl CheckpointFiles {
-    pub fn new(file_system: FileSystem, dir: &Path, reserve: Arc<SpaceReserve>) -> Self {
+    pub(crate) fn new(file_system: FileSystem, dir: &Path, reserve: Arc<SpaceReserve>) -> Self {
         let (dir, written_starts) = (dir.to_owned(), AtomicU64::new(0));
         Self { file_system, dir, reserve, state: Mutex::default(), written_starts }
     }
 
     /// Reads the files. A damaged one counts as missing: recovery then reads all logs from their
     /// beginning, high watermarks start at the log start, and logs at their first segment.
-    pub fn load(&self) -> Result<DirCheckpoints, StorageError> {
+    pub(crate) fn load(&self) -> Result<DirCheckpoints, StorageError> {
         let load = |name: &str| -> Result<Option<CheckpointOffsets>, StorageError> {
             let path = self.dir.join(name);
             match read_offsets(&self.file_system, &path)? {
@@ -115,19 +115,22 @@ impl CheckpointFiles {
 
     /// What the files say.
     #[cfg(test)]
-    pub fn written(&self) -> DirCheckpoints {
+    pub(crate) fn written(&self) -> DirCheckpoints {
         self.state.lock().written.clone()
     }
 
     /// Reads one value without copying all of them.
-    pub fn read<T>(&self, read: impl FnOnce(&DirCheckpoints) -> T) -> T {
+    pub(crate) fn read<T>(&self, read: impl FnOnce(&DirCheckpoints) -> T) -> T {
         read(&self.state.lock().written)
     }
 
     /// Changes the checkpoints and writes the files that differ. Changes exclude one another. Who
     /// truncates or deletes a log changes the log first and then its checkpoints, so what `change`
     /// reads from a log is never overwritten by an older value.
-    pub fn update(&self, change: impl FnOnce(&mut DirCheckpoints)) -> Result<(), StorageError> {
+    pub(crate) fn update(
+        &self,
+        change: impl FnOnce(&mut DirCheckpoints),
+    ) -> Result<(), StorageError> {
         let mut state = self.state.lock();
         let current = &state.written;
         let mut new = current.clone();
@@ -155,7 +158,7 @@ impl CheckpointFiles {
     /// To be called before a log is truncated to `offset`. If the recovery point on disk were
     /// higher, the records written there next would not be checked after a crash. They are not
     /// compacted either.
-    pub fn lower_recovery_point(
+    pub(crate) fn lower_recovery_point(
         &self,
         topic_partition: &TopicPartition,
         offset: i64,
@@ -174,21 +177,21 @@ impl CheckpointFiles {
         self.write(RECOVERY_POINT_FILE, &current.recovery_points)
     }
 
-    /// Changes a log start offset in memory: the file has a line for each log, so it is written once
-    /// for many changes. Returns the ticket for [`CheckpointFiles::has_written`].
-    pub fn note_log_start(&self, topic_partition: &TopicPartition, offset: i64) -> u64 {
+    /// Changes a log start offset in memory: the file has a line for each log, so it is written
+    /// once for many changes. Returns the ticket for [`CheckpointFiles::has_written`].
+    pub(crate) fn note_log_start(&self, topic_partition: &TopicPartition, offset: i64) -> u64 {
         let mut state = self.state.lock();
         state.written.log_start_offsets.insert(topic_partition.clone(), offset);
         state.noted_starts += 1;
         state.noted_starts
     }
 
-    pub fn has_written(&self, ticket: u64) -> bool {
+    pub(crate) fn has_written(&self, ticket: u64) -> bool {
         self.written_starts.load(Ordering::Acquire) >= ticket
     }
 
     /// Writes the log start offsets that were noted.
-    pub fn write_log_starts(&self) -> Result<(), StorageError> {
+    pub(crate) fn write_log_starts(&self) -> Result<(), StorageError> {
         let state = self.state.lock();
         if !self.has_written(state.noted_starts) {
             self.write(LOG_START_FILE, &state.written.log_start_offsets)?;
@@ -199,7 +202,7 @@ impl CheckpointFiles {
 
     /// To be called before a new log of this name is created: it must not inherit the offsets of an
     /// earlier one, even after a crash.
-    pub fn forget(&self, topic_partition: &TopicPartition) -> Result<(), StorageError> {
+    pub(crate) fn forget(&self, topic_partition: &TopicPartition) -> Result<(), StorageError> {
         if !self.state.lock().written.contains(topic_partition) {
             return Ok(());
         }
@@ -209,7 +212,7 @@ impl CheckpointFiles {
     /// To be called after a log was deleted and its folder renamed. The next write leaves it out.
     /// Until then its entries do no harm, since a new log of the name calls
     /// [`CheckpointFiles::forget`] first.
-    pub fn forget_deleted(&self, topic_partition: &TopicPartition, folder: &Path) {
+    pub(crate) fn forget_deleted(&self, topic_partition: &TopicPartition, folder: &Path) {
         let mut state = self.state.lock();
         if state.written.contains(topic_partition) {
             state.deleted.insert(folder.to_owned(), topic_partition.clone());
@@ -218,7 +221,7 @@ impl CheckpointFiles {
 
     /// To be called before the folders of deleted logs are removed: after a crash, a log that the
     /// files name and that has no folder at all would seem to be lost.
-    pub fn write_deletions(&self, folders: &[PathBuf]) -> Result<(), StorageError> {
+    pub(crate) fn write_deletions(&self, folders: &[PathBuf]) -> Result<(), StorageError> {
         let is_pending = |folder| self.state.lock().deleted.contains_key(folder);
         match folders.iter().any(is_pending) {
             true => self.update(|_| {}),

@@ -20,7 +20,7 @@ use crate::disk::files::FileSystem;
 use crate::error::StorageError;
 
 /// Kafka ignores this file.
-pub const GENERATION_FILE: &str = "directory-generation";
+pub(crate) const GENERATION_FILE: &str = "directory-generation";
 
 const BOOT_ID_FILE: &str = "/proc/sys/kernel/random/boot_id";
 

@@ -49,7 +49,7 @@ pub(crate) struct KnownLog {
 
 impl KnownLog {
     /// A checksum of the leader epochs between the log's start and its recovery point.
-    pub fn checksum_of(&self, mut epochs: LeaderEpochs) -> u32 {
+    pub(crate) fn checksum_of(&self, mut epochs: LeaderEpochs) -> u32 {
         epochs.truncate_from_start(self.log_start_offset);
         epochs.truncate_from_end(self.recovery_point);
         epochs.entries().iter().fold(0, |crc, entry| {
@@ -81,12 +81,12 @@ pub(crate) struct Inventory {
 }
 
 impl Inventory {
-    pub fn new(file_system: FileSystem, dir: &Path) -> Self {
+    pub(crate) fn new(file_system: FileSystem, dir: &Path) -> Self {
         Self { file_system, dir: dir.to_owned(), state: Mutex::default() }
     }
 
     /// `shutdown_epoch` is the broker epoch of a clean stop.
-    pub fn load(&self, shutdown_epoch: Option<i64>) -> Result<(), StorageError> {
+    pub(crate) fn load(&self, shutdown_epoch: Option<i64>) -> Result<(), StorageError> {
         let path = self.dir.join(INVENTORY_FILE);
         let content = self.file_system.read(&path).map_err(StorageError::io("read", &path))?;
         let Some(content) = content else { return Ok(()) };
@@ -101,7 +101,7 @@ impl Inventory {
     }
 
     /// What to compare a log with; `None` if its files can only be checked for plausibility.
-    pub fn known(&self, topic_partition: &TopicPartition) -> Option<KnownLog> {
+    pub(crate) fn known(&self, topic_partition: &TopicPartition) -> Option<KnownLog> {
         let state = self.state.lock();
         let known = state.logs.get(topic_partition).cloned().filter(|_| state.is_checking);
         // After a crash, a log that is not listed is a new one: none of its files are known.
@@ -109,13 +109,13 @@ impl Inventory {
     }
 
     /// Whether the logs cannot have changed since the file was written.
-    pub fn is_exact(&self) -> bool {
+    pub(crate) fn is_exact(&self) -> bool {
         self.state.lock().is_exact
     }
 
     /// To be called once the start has opened all logs that it can. A log that is opened later,
     /// after a move or for a new topic, is not the one that the file describes.
-    pub fn end_check(
+    pub(crate) fn end_check(
         &self,
         is_unopened: impl Fn(&TopicPartition) -> bool,
     ) -> Result<(), StorageError> {
@@ -128,7 +128,7 @@ impl Inventory {
     }
 
     /// Replaces the file if it differs. `broker_epoch` is -1 unless all logs are closed.
-    pub fn write<'a>(
+    pub(crate) fn write<'a>(
         &self,
         broker_epoch: i64,
         logs: impl Iterator<Item = (&'a TopicPartition, KnownLog)>,

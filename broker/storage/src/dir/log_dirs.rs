@@ -119,7 +119,7 @@ impl LogDir {
     }
 
     /// Writes `meta.properties`, if that changes anything.
-    pub fn set_properties(&self, properties: MetaProperties) -> Result<(), StorageError> {
+    pub(crate) fn set_properties(&self, properties: MetaProperties) -> Result<(), StorageError> {
         let mut current = self.properties.lock();
         let path = self.path.join(crate::formats::meta_properties::FILE);
         if *current != properties || !self.file_system.exists(&path) {
@@ -135,7 +135,7 @@ impl LogDir {
     }
 
     /// Moves to a generation above `known`, and returns it. It is on disk then.
-    pub fn advance_generation(&self, known: i64) -> Result<i64, StorageError> {
+    pub(crate) fn advance_generation(&self, known: i64) -> Result<i64, StorageError> {
         self.check_online()?;
         self.generation.advance(&self.file_system, &self.path, known)
     }
@@ -147,7 +147,7 @@ impl LogDir {
 
     /// # Errors
     /// If the directory is offline.
-    pub fn check_online(&self) -> Result<(), StorageError> {
+    pub(crate) fn check_online(&self) -> Result<(), StorageError> {
         if !self.offline.load(Ordering::Acquire) {
             return Ok(());
         }
@@ -186,7 +186,7 @@ impl LogDir {
 
     /// Takes the directory offline for a disk failure. A shortage of space or file handles is
     /// temporary, so the directory stays online; a full disk releases the reserve.
-    pub fn fail_unless_shortage(self: &std::sync::Arc<Self>, error: &StorageError) {
+    pub(crate) fn fail_unless_shortage(self: &std::sync::Arc<Self>, error: &StorageError) {
         if error.is_disk_full() {
             self.reserve.release();
             self.space.refused(&self.path, self.free_bytes(), error);
@@ -209,7 +209,7 @@ impl LogDir {
     }
 
     /// Checks whether a disk that was full has room again.
-    pub fn check_space(&self) {
+    pub(crate) fn check_space(&self) {
         self.space.check(&self.path, || self.free_bytes());
     }
 
@@ -281,7 +281,7 @@ impl LogDir {
 
     /// Whether the last run ended cleanly. Removes the mark, which only the next clean stop writes
     /// again, and loads the inventory.
-    pub fn take_clean_shutdown(&self) -> Result<bool, StorageError> {
+    pub(crate) fn take_clean_shutdown(&self) -> Result<bool, StorageError> {
         let path = self.path.join(CLEAN_SHUTDOWN_FILE);
         let mark = self.file_system.read(&path).map_err(StorageError::io("read", &path))?;
         // Our own clean stop leaves no journal. A program that does not know it has left the mark.
@@ -308,12 +308,12 @@ impl LogDir {
 
     /// A log could not be opened or closed. The directory will not be marked as cleanly closed, so
     /// that the next start recovers that log.
-    pub fn note_unclean(&self) {
+    pub(crate) fn note_unclean(&self) {
         self.has_unclean.store(true, Ordering::Release);
     }
 
     /// Marks the directory as cleanly closed, if all its logs were.
-    pub fn write_clean_shutdown(&self, broker_epoch: i64) -> Result<(), StorageError> {
+    pub(crate) fn write_clean_shutdown(&self, broker_epoch: i64) -> Result<(), StorageError> {
         if self.has_unclean.load(Ordering::Acquire) {
             warn!(directory = %self.path.display(), "some logs were not closed cleanly");
             return Ok(());
@@ -325,7 +325,7 @@ impl LogDir {
     }
 
     /// Releases the directory to other brokers, though its logs may still be referenced here.
-    pub fn unlock(&self) {
+    pub(crate) fn unlock(&self) {
         *self.lock.lock() = None;
     }
 
@@ -334,12 +334,16 @@ impl LogDir {
     }
 
     /// The options for opening a log as after a crash, with the offsets in the checkpoint files.
-    pub fn open_options(&self, topic_partition: &TopicPartition, now_ms: i64) -> OpenOptions {
+    pub(crate) fn open_options(
+        &self,
+        topic_partition: &TopicPartition,
+        now_ms: i64,
+    ) -> OpenOptions {
         self.checkpoints.read(|written| OpenOptions::new(written, topic_partition, now_ms))
     }
 
     /// Where the compacted part of a log ends, if it was ever compacted.
-    pub fn cleaner_offset(&self, topic_partition: &TopicPartition) -> Option<i64> {
+    pub(crate) fn cleaner_offset(&self, topic_partition: &TopicPartition) -> Option<i64> {
         self.checkpoints.read(|written| written.cleaner_offsets.get(topic_partition).copied())
     }
 }

@@ -7,7 +7,7 @@ use crate::disk::files::Syncing;
 use crate::formats::checkpoints::CheckpointOffsets;
 
 #[derive(Clone, Copy, Debug)]
-pub struct OpenOptions {
+pub(crate) struct OpenOptions {
     /// The directory was closed cleanly.
     pub was_clean: bool,
     /// Everything before it is on disk; 0 if nothing is known to be.
@@ -32,7 +32,7 @@ pub struct OpenOptions {
 
 impl OpenOptions {
     /// For a log that was not closed cleanly.
-    pub fn new(
+    pub(crate) fn new(
         checkpoints: &DirCheckpoints,
         topic_partition: &TopicPartition,
         now_ms: i64,

@@ -12,7 +12,7 @@ use crate::formats::checkpoints::{PARTITION_METADATA_FILE, TOPIC_ID_CHECKSUM_KEY
 use crate::formats::meta_properties;
 
 /// An operator creates this file to hand a directory over.
-pub const ADOPTION_FILE: &str = "adopted-from-kafka";
+pub(crate) const ADOPTION_FILE: &str = "adopted-from-kafka";
 
 /// Reads only. A directory that cannot be read passes, and fails when it is opened.
 ///

@@ -37,7 +37,7 @@ pub(crate) struct Discard<'a> {
 }
 
 impl<'a> Discard<'a> {
-    pub fn new(
+    pub(crate) fn new(
         trash: &'a Trash,
         log: &'a TopicPartition,
         topic_id: Option<TopicId>,
@@ -47,7 +47,7 @@ impl<'a> Discard<'a> {
     }
 
     /// Permits moving the log's start past `offsets`. Their files go later.
-    pub fn start(&self, offsets: Range<i64>) -> Result<(), StorageError> {
+    pub(crate) fn start(&self, offsets: Range<i64>) -> Result<(), StorageError> {
         self.check(&offsets)?;
         self.report(&offsets, 0, None);
         Ok(())
@@ -55,7 +55,7 @@ impl<'a> Discard<'a> {
 
     /// Takes a `.log` file out of its log. Unless it went to the trash, returns its new name,
     /// `*.deleted`, which the caller removes when no reader needs it.
-    pub fn segment(
+    pub(crate) fn segment(
         &mut self,
         file: &DataFile,
         offsets: Range<i64>,
@@ -89,7 +89,7 @@ impl<'a> Discard<'a> {
     }
 
     /// Cuts a `.log` file at `position`. The caller syncs it.
-    pub fn tail(
+    pub(crate) fn tail(
         &mut self,
         file: &DataFile,
         position: u64,
@@ -104,7 +104,7 @@ impl<'a> Discard<'a> {
 
     /// Replaces a `.log` file by `replacement`, a copy without the bytes in `range`. The caller
     /// syncs the folder.
-    pub fn middle(
+    pub(crate) fn middle(
         &mut self,
         file: &DataFile,
         range: Range<u64>,
@@ -190,7 +190,7 @@ impl ClosedLog {
     }
 
     /// To be called before the log is taken out of service, so that a refusal changes nothing.
-    pub fn check(&self, reason: &Reason) -> Result<(), StorageError> {
+    pub(crate) fn check(&self, reason: &Reason) -> Result<(), StorageError> {
         match reason.permits_log(self) {
             true => Ok(()),
             false => Err(refusal(format!("the log {}", self.kept.name), reason)),

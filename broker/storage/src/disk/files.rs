@@ -141,7 +141,7 @@ impl FileSystem {
 
     /// [`FileSystem::open`] for writes that bypass the page cache, if the file system offers that.
     /// They must be of whole blocks from aligned memory. The file stays open.
-    pub fn open_direct(&self, path: &Path) -> io::Result<DataFile> {
+    pub(crate) fn open_direct(&self, path: &Path) -> io::Result<DataFile> {
         let file = self.open(path)?;
         file.keep_open();
         match rustix::fs::fcntl_setfl(file.handle()?, OFlags::DIRECT) {
@@ -162,7 +162,7 @@ impl FileSystem {
 
     /// Replaces a small file. After a crash it has either the old or the new content: the new
     /// content is written to a temporary file and synced, then renamed, and the folder synced.
-    pub fn write_atomically(&self, path: &Path, content: &[u8]) -> io::Result<()> {
+    pub(crate) fn write_atomically(&self, path: &Path, content: &[u8]) -> io::Result<()> {
         self.replace(path, content, Syncing::Each)
     }
 
@@ -201,14 +201,14 @@ impl FileSystem {
     }
 
     /// When a file was last modified, in milliseconds since 1970.
-    pub fn modified_ms(&self, path: &Path) -> io::Result<i64> {
+    pub(crate) fn modified_ms(&self, path: &Path) -> io::Result<i64> {
         let modified = std::fs::metadata(path)?.modified()?;
         let since_epoch = modified.duration_since(UNIX_EPOCH).unwrap_or_default();
         Ok(i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX))
     }
 
     /// In milliseconds since 1970.
-    pub fn set_modified_ms(&self, path: &Path, modified_ms: i64) -> io::Result<()> {
+    pub(crate) fn set_modified_ms(&self, path: &Path, modified_ms: i64) -> io::Result<()> {
         let since_epoch = Duration::from_millis(u64::try_from(modified_ms).unwrap_or(0));
         OpenOptions::new().write(true).open(path)?.set_modified(UNIX_EPOCH + since_epoch)
     }
@@ -291,12 +291,12 @@ impl FileSystem {
 
     /// Whether too many files are open because they have unsynced data. Syncing them allows closing
     /// them.
-    pub fn is_crowded(&self) -> bool {
+    pub(crate) fn is_crowded(&self) -> bool {
         self.open_files.is_crowded()
     }
 
     #[cfg(test)]
-    pub fn open_count(&self) -> usize {
+    pub(crate) fn open_count(&self) -> usize {
         self.open_files.count()
     }
 
@@ -362,7 +362,7 @@ pub struct AppendFailure {
 
 /// What had been written to a file when a sync of its volume began.
 #[derive(Debug)]
-pub struct BegunSync {
+pub(crate) struct BegunSync {
     writes: u64,
     length: u64,
 }
@@ -402,14 +402,14 @@ impl DataFile {
     }
 
     /// To be called before the file is renamed or removed. Current readers can continue.
-    pub fn keep_open(&self) {
+    pub(crate) fn keep_open(&self) {
         // If it cannot be opened, readers get the error for a deleted file.
         self.slot.lose_name(self.handle().ok());
     }
 
     /// Must be called before the folder is renamed, if the file is no longer read. It is not opened
     /// again, because another file may soon have its path.
-    pub fn forget_name(&self) {
+    pub(crate) fn forget_name(&self) {
         self.slot.lose_name(None);
     }
 
@@ -451,7 +451,7 @@ impl DataFile {
 
     /// Writes all buffers, one after another, without copying them. After an error, some of the
     /// bytes may have been written.
-    pub fn write_all_vectored_at(
+    pub(crate) fn write_all_vectored_at(
         &self,
         buffers: &mut [IoSlice<'_>],
         position: u64,
@@ -493,7 +493,7 @@ impl DataFile {
     }
 
     /// Truncates the file, or extends it with zeros. Refuses to shorten a segment.
-    pub fn set_length(&self, length: u64) -> io::Result<()> {
+    pub(crate) fn set_length(&self, length: u64) -> io::Result<()> {
         if is_segment(&self.path) && length < self.length()? {
             return Err(protected());
         }
@@ -513,7 +513,11 @@ impl DataFile {
 
     /// Writes at `end`, the end of the file, and cuts off what a failed write has left. That counts
     /// as a write that has to be synced.
-    pub fn append_at(&self, buffers: &mut [IoSlice<'_>], end: u64) -> Result<(), AppendFailure> {
+    pub(crate) fn append_at(
+        &self,
+        buffers: &mut [IoSlice<'_>],
+        end: u64,
+    ) -> Result<(), AppendFailure> {
         self.write_all_vectored_at(buffers, end).map_err(|source| {
             // A file that could not be opened was not written to.
             let is_undone =
@@ -522,7 +526,7 @@ impl DataFile {
         })
     }
 
-    pub fn has_unsynced_writes(&self) -> bool {
+    pub(crate) fn has_unsynced_writes(&self) -> bool {
         self.slot.has_unsynced_writes()
     }
 
@@ -539,7 +543,7 @@ impl DataFile {
     /// Drops clean pages from the page cache, so that the next read shows what is on disk: the
     /// kernel also marks pages as clean that it failed to write. Does nothing on file systems that
     /// do not support this.
-    pub fn drop_cached(&self) -> io::Result<()> {
+    pub(crate) fn drop_cached(&self) -> io::Result<()> {
         self.file_system.before(FileOperation::DropCached, &self.path)?;
         match rustix::fs::fadvise(self.handle()?, 0, None, Advice::DontNeed) {
             Err(Errno::INVAL | Errno::OPNOTSUPP | Errno::NOSYS) => Ok(()),
@@ -549,7 +553,7 @@ impl DataFile {
 
     /// Syncs the file's data and length. After a failure the data may be lost although the kernel
     /// would report success the next time, so all later calls fail.
-    pub fn sync_data(&self) -> io::Result<()> {
+    pub(crate) fn sync_data(&self) -> io::Result<()> {
         // It was synced before it was closed, and cannot be opened again.
         if self.slot.is_gone() {
             return Ok(());
@@ -573,7 +577,7 @@ impl DataFile {
     }
 
     /// To be called before a sync of the volume, and [`DataFile::end_sync`] after it.
-    pub fn begin_sync(&self) -> BegunSync {
+    pub(crate) fn begin_sync(&self) -> BegunSync {
         let length = match &self.file_system.hook {
             Some(_) => self.length().unwrap_or(0),
             None => 0,
@@ -582,7 +586,7 @@ impl DataFile {
     }
 
     /// Everything written before [`DataFile::begin_sync`] is on disk.
-    pub fn end_sync(&self, begun: &BegunSync) {
+    pub(crate) fn end_sync(&self, begun: &BegunSync) {
         self.slot.note_synced(begun.writes);
         if let Some(hook) = &self.file_system.hook {
             hook.synced(&self.path, begun.length);

@@ -85,22 +85,22 @@ impl Default for OpenFiles {
 }
 
 impl OpenFiles {
-    pub fn new(idle_max: usize, open_max: usize) -> Self {
+    pub(crate) fn new(idle_max: usize, open_max: usize) -> Self {
         Self { idle_max, open_max, queue: Mutex::default() }
     }
 
     /// How many files are open.
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.queue.lock().files.len()
     }
 
     /// Whether too many files are open because they have unsynced data.
-    pub fn is_crowded(&self) -> bool {
+    pub(crate) fn is_crowded(&self) -> bool {
         self.count() > self.open_max
     }
 
     /// Takes over a file that was just opened.
-    pub fn admit(&self, file: File) -> Arc<Slot> {
+    pub(crate) fn admit(&self, file: File) -> Arc<Slot> {
         let state = State {
             file: Some(Arc::new(file)),
             was_used: true,
@@ -120,12 +120,12 @@ impl OpenFiles {
     }
 
     /// Forgets a file that is not needed any more.
-    pub fn remove(&self, slot: &Slot) {
+    pub(crate) fn remove(&self, slot: &Slot) {
         self.queue.lock().files.remove(&slot.place.load(Ordering::Relaxed));
     }
 
     /// Opens a file, after closing idle ones if too many are open.
-    pub fn with_room<T>(&self, open: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    pub(crate) fn with_room<T>(&self, open: impl Fn() -> io::Result<T>) -> io::Result<T> {
         match open() {
             Err(error) if is_too_many_open(&error) => {
                 // Each file is considered twice: recently used ones are spared the first time.
@@ -157,7 +157,7 @@ impl OpenFiles {
     }
 
     /// The open file. Calls `open` if it is closed.
-    pub fn get(
+    pub(crate) fn get(
         &self,
         slot: &Arc<Slot>,
         open: impl Fn() -> io::Result<File>,
@@ -197,20 +197,20 @@ impl Slot {
 
     /// The file is about to be renamed or removed. It stays open if it is, or if the caller passes
     /// it.
-    pub fn lose_name(&self, file: Option<Arc<File>>) {
+    pub(crate) fn lose_name(&self, file: Option<Arc<File>>) {
         let mut state = self.state.lock();
         state.has_name = false;
         state.file = state.file.take().or(file);
     }
 
     /// Whether the file is closed and has lost its name. All its data was on disk, then.
-    pub fn is_gone(&self) -> bool {
+    pub(crate) fn is_gone(&self) -> bool {
         let state = self.state.lock();
         state.file.is_none() && !state.has_name
     }
 
     /// Calls `write`, and counts it as unsynced.
-    pub fn note_write<T>(&self, write: impl FnOnce() -> T) -> T {
+    pub(crate) fn note_write<T>(&self, write: impl FnOnce() -> T) -> T {
         self.state.lock().begun += 1;
         let written = write();
         self.state.lock().ended += 1;
@@ -218,7 +218,7 @@ impl Slot {
     }
 
     /// Calls `sync`, and counts earlier writes as synced if it succeeds.
-    pub fn note_sync(&self, sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+    pub(crate) fn note_sync(&self, sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         // Data that is being written meanwhile may be on disk or not.
         let ended = self.ended_writes();
         sync()?;
@@ -226,17 +226,17 @@ impl Slot {
         Ok(())
     }
 
-    pub fn has_unsynced_writes(&self) -> bool {
+    pub(crate) fn has_unsynced_writes(&self) -> bool {
         let state = self.state.lock();
         state.begun != state.synced
     }
 
-    pub fn ended_writes(&self) -> u64 {
+    pub(crate) fn ended_writes(&self) -> u64 {
         self.state.lock().ended
     }
 
     /// The first `writes` writes are on disk.
-    pub fn note_synced(&self, writes: u64) {
+    pub(crate) fn note_synced(&self, writes: u64) {
         let mut state = self.state.lock();
         state.synced = state.synced.max(writes);
     }

@@ -41,17 +41,17 @@ struct ReserveSize {
 }
 
 impl SpaceReserve {
-    pub fn new(file_system: &FileSystem, dir: &Path) -> Self {
+    pub(crate) fn new(file_system: &FileSystem, dir: &Path) -> Self {
         let (file_system, dir) = (file_system.clone(), dir.to_owned());
         Self { file_system, dir, is_released: AtomicBool::new(false), size: Mutex::default() }
     }
 
-    pub fn is_released(&self) -> bool {
+    pub(crate) fn is_released(&self) -> bool {
         self.is_released.load(Ordering::Acquire)
     }
 
     /// Takes as much as this number of logs needs, if there is room.
-    pub fn keep(&self, logs: usize) {
+    pub(crate) fn keep(&self, logs: usize) {
         let Ok((total, free)) = self.file_system.volume_bytes(&self.dir) else { return };
         let mut size = self.size.lock();
         // In steps, so that the file does not grow with every new log.
@@ -91,7 +91,7 @@ impl SpaceReserve {
     }
 
     /// Frees the space. Returns whether there was any.
-    pub fn release(&self) -> bool {
+    pub(crate) fn release(&self) -> bool {
         let mut size = self.size.lock();
         let before = size.held;
         if before > 0 {
@@ -102,12 +102,12 @@ impl SpaceReserve {
     }
 
     /// Frees what an earlier run has held, for recovery.
-    pub fn release_earlier(&self) {
+    pub(crate) fn release_earlier(&self) {
         self.remove(&mut self.size.lock());
     }
 
     /// Frees the space if the writes of a clean stop may need it.
-    pub fn release_if_needed(&self) {
+    pub(crate) fn release_if_needed(&self) {
         let held = self.size.lock().held;
         if self.file_system.volume_bytes(&self.dir).is_ok_and(|(_, free)| free < held) {
             self.release();
@@ -119,7 +119,7 @@ impl SpaceReserve {
     ///
     /// # Errors
     /// That of a full disk.
-    pub fn admit(&self, is_essential: bool) -> Result<(), StorageError> {
+    pub(crate) fn admit(&self, is_essential: bool) -> Result<(), StorageError> {
         if !self.is_released() {
             return Ok(());
         }
@@ -132,7 +132,7 @@ impl SpaceReserve {
         }
     }
 
-    pub fn full(&self) -> StorageError {
+    pub(crate) fn full(&self) -> StorageError {
         StorageError::io("append to", &self.dir)(io::ErrorKind::StorageFull.into())
     }
 }

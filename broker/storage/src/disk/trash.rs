@@ -23,7 +23,7 @@ use tracing::{info, warn};
 use super::files::FileSystem;
 use super::folder_names::TRASH_FOLDER;
 use manifest::MANIFEST_FILE;
-pub use manifest::TrashedLog;
+pub(crate) use manifest::TrashedLog;
 
 pub(crate) const DEFAULT_RETENTION_MS: i64 = 24 * 60 * 60 * 1000;
 

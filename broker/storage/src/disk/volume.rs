@@ -32,7 +32,7 @@ const KERNEL_MIN: (u32, u32) = (5, 8);
 const LOGS_MIN: usize = if cfg!(test) { 4 } else { 64 };
 
 #[derive(Debug)]
-pub struct Volume {
+pub(crate) struct Volume {
     folder: File,
     path: PathBuf,
     file_system: FileSystem,
@@ -46,7 +46,7 @@ pub struct Volume {
 
 impl Volume {
     /// The volume of a folder; `None` if it cannot be synced as a whole.
-    pub fn of(file_system: &FileSystem, path: &Path) -> Option<Self> {
+    pub(crate) fn of(file_system: &FileSystem, path: &Path) -> Option<Self> {
         let uname = rustix::system::uname();
         let is_new = version_of(uname.release().to_str().ok()?) >= Some(KERNEL_MIN);
         let kind = i128::from(rustix::fs::statfs(path).ok()?.f_type);
@@ -61,7 +61,7 @@ impl Volume {
 
     /// To be called before a log's files are written. Its folder may be a symbolic link or a mount
     /// point; then all logs sync their own files.
-    pub fn note_folder(&self, folder: &Path) {
+    pub(crate) fn note_folder(&self, folder: &Path) {
         if folder.metadata().is_ok_and(|metadata| metadata.dev() != self.device)
             && !self.is_partial.swap(true, Ordering::AcqRel)
         {
@@ -71,7 +71,7 @@ impl Volume {
     }
 
     /// How to sync this many logs that were written to.
-    pub fn syncing(volume: Option<&Self>, logs: usize) -> Syncing {
+    pub(crate) fn syncing(volume: Option<&Self>, logs: usize) -> Syncing {
         let is_possible = volume.is_some_and(|volume| {
             !volume.has_failed.load(Ordering::Acquire) && !volume.is_partial.load(Ordering::Acquire)
         });
@@ -83,7 +83,7 @@ impl Volume {
     /// # Errors
     /// If anything could not be written since the volume was opened. It may belong to another
     /// program.
-    pub fn sync(&self) -> io::Result<()> {
+    pub(crate) fn sync(&self) -> io::Result<()> {
         let _one_at_a_time = self.syncing.lock();
         if self.has_failed.load(Ordering::Acquire) {
             return Err(io::Error::other("something on this volume could not be written before"));
@@ -98,7 +98,7 @@ impl Volume {
 }
 
 /// Syncs files of one volume, all at once if they are many.
-pub fn sync_files(volume: Option<&Volume>, files: &[&DataFile]) -> Result<(), StorageError> {
+pub(crate) fn sync_files(volume: Option<&Volume>, files: &[&DataFile]) -> Result<(), StorageError> {
     let is_together = Volume::syncing(volume, files.len()) == Syncing::Later;
     if let Some(volume) = volume.filter(|_| is_together) {
         let begun: Vec<_> = files.iter().map(|file| file.begin_sync()).collect();

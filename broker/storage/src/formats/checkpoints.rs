@@ -25,18 +25,18 @@ use super::leader_epochs::{EpochEntry, LeaderEpochs};
 use crate::disk::files::{FileSystem, Syncing};
 use crate::error::StorageError;
 
-pub const RECOVERY_POINT_FILE: &str = "recovery-point-offset-checkpoint";
-pub const HIGH_WATERMARK_FILE: &str = "replication-offset-checkpoint";
-pub const LOG_START_FILE: &str = "log-start-offset-checkpoint";
-pub const CLEANER_FILE: &str = "cleaner-offset-checkpoint";
-pub const LEADER_EPOCH_FILE: &str = "leader-epoch-checkpoint";
-pub const PARTITION_METADATA_FILE: &str = "partition.metadata";
+pub(crate) const RECOVERY_POINT_FILE: &str = "recovery-point-offset-checkpoint";
+pub(crate) const HIGH_WATERMARK_FILE: &str = "replication-offset-checkpoint";
+pub(crate) const LOG_START_FILE: &str = "log-start-offset-checkpoint";
+pub(crate) const CLEANER_FILE: &str = "cleaner-offset-checkpoint";
+pub(crate) const LEADER_EPOCH_FILE: &str = "leader-epoch-checkpoint";
+pub(crate) const PARTITION_METADATA_FILE: &str = "partition.metadata";
 
 /// Begins the third line of `partition.metadata`.
 pub(crate) const TOPIC_ID_CHECKSUM_KEY: &str = "ottla_checksum";
 
 /// Kafka ignores this file.
-pub const MISSING_OFFSETS_FILE: &str = "missing-offsets";
+pub(crate) const MISSING_OFFSETS_FILE: &str = "missing-offsets";
 
 /// The offsets from `first` up to, but not including, `next`. Among missing offsets, an empty range
 /// says that the log may have had an unknown number of records from there on.
@@ -48,14 +48,14 @@ pub struct OffsetRange {
 
 /// The outcome of reading a small file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Content<T> {
+pub(crate) enum Content<T> {
     Missing,
     Found(T),
     /// With what is wrong.
     Damaged(String),
 }
 
-pub type CheckpointOffsets = BTreeMap<TopicPartition, i64>;
+pub(crate) type CheckpointOffsets = BTreeMap<TopicPartition, i64>;
 
 fn checksum_blanks(text: &str) -> String {
     let crc = crc32c::checksum(text.as_bytes());
@@ -129,7 +129,7 @@ fn write(file_system: &FileSystem, path: &Path, text: String) -> Result<(), Stor
     file_system.write_atomically(path, text.as_bytes()).map_err(StorageError::io("write", path))
 }
 
-pub fn read_offsets(
+pub(crate) fn read_offsets(
     file_system: &FileSystem,
     path: &Path,
 ) -> Result<Content<CheckpointOffsets>, StorageError> {
@@ -140,7 +140,7 @@ pub fn read_offsets(
     read(file_system, path, |content| Ok(parse_lines(content, parse)?.into_iter().collect()))
 }
 
-pub fn write_offsets(
+pub(crate) fn write_offsets(
     file_system: &FileSystem,
     path: &Path,
     offsets: &CheckpointOffsets,
@@ -153,7 +153,7 @@ pub fn write_offsets(
     write(file_system, path, text)
 }
 
-pub fn read_epochs(
+pub(crate) fn read_epochs(
     file_system: &FileSystem,
     folder: &Path,
 ) -> Result<Content<LeaderEpochs>, StorageError> {
@@ -172,7 +172,7 @@ pub fn read_epochs(
     })
 }
 
-pub fn write_epochs(
+pub(crate) fn write_epochs(
     file_system: &FileSystem,
     folder: &Path,
     epochs: &LeaderEpochs,
@@ -188,7 +188,7 @@ pub fn write_epochs(
 }
 
 /// In order.
-pub fn read_missing_offsets(
+pub(crate) fn read_missing_offsets(
     file_system: &FileSystem,
     folder: &Path,
 ) -> Result<Content<Vec<OffsetRange>>, StorageError> {
@@ -200,7 +200,7 @@ pub fn read_missing_offsets(
 }
 
 /// Replaces the file, or removes it if nothing is missing. This is on disk when the call returns.
-pub fn write_missing_offsets(
+pub(crate) fn write_missing_offsets(
     file_system: &FileSystem,
     folder: &Path,
     missing: &[OffsetRange],
@@ -217,7 +217,7 @@ pub fn write_missing_offsets(
     write(file_system, &path, text)
 }
 
-pub fn read_topic_id(
+pub(crate) fn read_topic_id(
     file_system: &FileSystem,
     folder: &Path,
 ) -> Result<Content<TopicId>, StorageError> {
@@ -244,7 +244,7 @@ fn checksum_of(topic_id: TopicId) -> String {
 }
 
 /// Does not sync the file. The first flush of the log does: many partitions are created at once.
-pub fn write_topic_id(
+pub(crate) fn write_topic_id(
     file_system: &FileSystem,
     folder: &Path,
     topic_id: TopicId,

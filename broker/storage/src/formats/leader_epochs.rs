@@ -1,5 +1,6 @@
-//! Where each leader epoch of a partition begins (KIP-101). Pure; [`crate::log::leader_epoch_cache`]
-//! keeps them for a log, and [`super::checkpoints`] has the format of their file.
+//! Where each leader epoch of a partition begins (KIP-101). Pure;
+//! [`crate::log::leader_epoch_cache`] keeps them for a log, and [`super::checkpoints`] has the
+//! format of their file.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEntry {
@@ -16,7 +17,7 @@ pub struct LeaderEpochs {
 
 impl LeaderEpochs {
     /// Entries that contradict earlier ones win, as later appends would.
-    pub fn from_entries(entries: impl IntoIterator<Item = EpochEntry>) -> Self {
+    pub(crate) fn from_entries(entries: impl IntoIterator<Item = EpochEntry>) -> Self {
         let mut epochs = Self::default();
         for entry in entries {
             epochs.assign(entry.leader_epoch, entry.start_offset);
@@ -54,7 +55,7 @@ impl LeaderEpochs {
     }
 
     /// The epoch that an offset was, or would be, appended in.
-    pub fn epoch_for_offset(&self, offset: i64) -> Option<i32> {
+    pub(crate) fn epoch_for_offset(&self, offset: i64) -> Option<i32> {
         let count = self.entries.partition_point(|entry| entry.start_offset <= offset);
         count.checked_sub(1).and_then(|number| self.entries.get(number)).map(|e| e.leader_epoch)
     }
@@ -88,7 +89,7 @@ impl LeaderEpochs {
 
     /// Removes epochs that end at `start_offset` or before it, and moves the start of the epoch
     /// that contains it there. Returns whether anything changed.
-    pub fn truncate_from_start(&mut self, start_offset: i64) -> bool {
+    pub(crate) fn truncate_from_start(&mut self, start_offset: i64) -> bool {
         let count = self.entries.partition_point(|entry| entry.start_offset <= start_offset);
         let Some(number) = count.checked_sub(1) else { return false };
         self.entries.drain(..number);

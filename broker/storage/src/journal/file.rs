@@ -12,44 +12,44 @@ use crate::disk::files::{DataFile, FileSystem};
 
 /// No partition's folder can have one of these names, which would end in `-<number>`. Kafka ignores
 /// the files.
-pub const FILES: [&str; 2] = ["journal.a", "journal.b"];
+pub(crate) const FILES: [&str; 2] = ["journal.a", "journal.b"];
 /// The names that earlier versions use. They are replayed and never written.
-pub const EARLIER_FILES: [&str; 2] = ["journal-0", "journal-1"];
+pub(crate) const EARLIER_FILES: [&str; 2] = ["journal-0", "journal-1"];
 /// The entries of logs that a replay could not write to.
-pub const PENDING_FILE: &str = "journal.pending";
+pub(crate) const PENDING_FILE: &str = "journal.pending";
 /// A copy of a damaged file, until all logs know that they may lack records.
-pub const DAMAGED_FILE: &str = "journal.damaged";
+pub(crate) const DAMAGED_FILE: &str = "journal.damaged";
 /// The same afterwards, for operators.
-pub const KEPT_FILE: &str = "journal.kept";
+pub(crate) const KEPT_FILE: &str = "journal.kept";
 
-pub fn paths(dir: &Path) -> [PathBuf; 2] {
+pub(crate) fn paths(dir: &Path) -> [PathBuf; 2] {
     FILES.map(|name| dir.join(name))
 }
 
 #[derive(Debug)]
-pub struct JournalFile {
+pub(crate) struct JournalFile {
     file: DataFile,
     size: u64,
 }
 
 impl JournalFile {
     /// A file without commits. The caller syncs the folder.
-    pub fn create(file_system: &FileSystem, path: &Path, size: u64) -> io::Result<Self> {
+    pub(crate) fn create(file_system: &FileSystem, path: &Path, size: u64) -> io::Result<Self> {
         let mut created = Self { file: file_system.open_direct(path)?, size: 0 };
         created.grow(size)?;
         Ok(created)
     }
 
-    pub fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         self.file.path()
     }
 
-    pub fn size(&self) -> u64 {
+    pub(crate) fn size(&self) -> u64 {
         self.size
     }
 
     /// Extends the file to at least `size`. If that fails, it keeps its size and can still be used.
-    pub fn grow(&mut self, size: u64) -> io::Result<()> {
+    pub(crate) fn grow(&mut self, size: u64) -> io::Result<()> {
         let mut zeros = AlignedBuffer::new(COMMIT_BYTES_MAX);
         let mut end = self.size;
         while end < size {
@@ -67,13 +67,13 @@ impl JournalFile {
     }
 
     /// Brings whole blocks from aligned memory to disk.
-    pub fn write(&self, blocks: &[u8], position: u64) -> io::Result<()> {
+    pub(crate) fn write(&self, blocks: &[u8], position: u64) -> io::Result<()> {
         self.file.write_all_at(blocks, position)?;
         self.file.sync_data()
     }
 
     /// Voids all commits, by overwriting the first.
-    pub fn clear(&self) -> io::Result<()> {
+    pub(crate) fn clear(&self) -> io::Result<()> {
         self.write(AlignedBuffer::new(BLOCK_BYTES).bytes(), 0)
     }
 }

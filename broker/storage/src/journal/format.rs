@@ -29,26 +29,26 @@ use ottla_common::types::{TopicId, Uuid};
 use ottla_protocol::crc32c;
 
 /// Direct I/O needs addresses, positions and lengths that are multiples of the disk's block.
-pub const BLOCK_BYTES: usize = 4096;
+pub(crate) const BLOCK_BYTES: usize = 4096;
 
 /// The largest commit, with its header and padding. Small in tests, so that they fill files.
-pub const COMMIT_BYTES_MAX: usize = if cfg!(test) { 16 * 1024 } else { 1024 * 1024 };
+pub(crate) const COMMIT_BYTES_MAX: usize = if cfg!(test) { 16 * 1024 } else { 1024 * 1024 };
 
-pub const COMMIT_HEADER_BYTES: usize = 28;
+pub(crate) const COMMIT_HEADER_BYTES: usize = 28;
 const ENTRY_HEADER_BYTES: usize = 46;
 const MAGIC: [u8; 4] = *b"OJN1";
 const CRC_COVERS_FROM: usize = 8;
 
 /// Identifies one pass over a journal file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LapId {
+pub(crate) struct LapId {
     pub number: u64,
     pub salt: u64,
 }
 
 impl LapId {
     /// The lap in the header of a commit, even if the rest of the header is invalid.
-    pub fn claimed_by(commit: &[u8]) -> Self {
+    pub(crate) fn claimed_by(commit: &[u8]) -> Self {
         let mut fields = commit.get(CRC_COVERS_FROM..).unwrap_or_default();
         let mut field = || fields.try_get_u64().unwrap_or(0);
         Self { number: field(), salt: field() }
@@ -57,7 +57,7 @@ impl LapId {
 
 /// Where the batches of an entry belong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct EntryPlace<'a> {
+pub(crate) struct EntryPlace<'a> {
     pub folder_name: &'a str,
     pub topic_id: TopicId,
     pub base_offset: i64,
@@ -67,16 +67,16 @@ pub struct EntryPlace<'a> {
 
 /// Zeroed memory that begins at a block boundary.
 #[derive(Debug, Default)]
-pub struct AlignedBuffer {
+pub(crate) struct AlignedBuffer {
     memory: Vec<u8>,
 }
 
 impl AlignedBuffer {
-    pub fn new(size: usize) -> Self {
+    pub(crate) fn new(size: usize) -> Self {
         Self { memory: vec![0; size + BLOCK_BYTES] }
     }
 
-    pub fn bytes(&mut self) -> &mut [u8] {
+    pub(crate) fn bytes(&mut self) -> &mut [u8] {
         let size = self.memory.len().saturating_sub(BLOCK_BYTES);
         let start = self.memory.as_ptr().addr().wrapping_neg() % BLOCK_BYTES;
         self.memory.get_mut(start..start + size).unwrap_or_default()
@@ -85,7 +85,7 @@ impl AlignedBuffer {
 
 /// Collects the entries of one commit after another.
 #[derive(Debug)]
-pub struct CommitBuffer {
+pub(crate) struct CommitBuffer {
     buffer: AlignedBuffer,
     /// Where the next entry begins.
     end: usize,
@@ -98,18 +98,18 @@ impl Default for CommitBuffer {
 }
 
 impl CommitBuffer {
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.end = COMMIT_HEADER_BYTES;
     }
 
     /// The space that the commit takes in a file.
-    pub fn padded_size(&self) -> usize {
+    pub(crate) fn padded_size(&self) -> usize {
         self.end.next_multiple_of(BLOCK_BYTES)
     }
 
     /// Adds an entry with `length` bytes of batches, which `read` fills in. Returns `false` if the
     /// commit has no room for it.
-    pub fn add(
+    pub(crate) fn add(
         &mut self,
         place: &EntryPlace<'_>,
         length: usize,
@@ -131,7 +131,7 @@ impl CommitBuffer {
     }
 
     /// Completes the commit. Returns the blocks to write.
-    pub fn seal(&mut self, lap: LapId) -> &[u8] {
+    pub(crate) fn seal(&mut self, lap: LapId) -> &[u8] {
         let (end, padded_size) = (self.end, self.padded_size());
         let (blocks, _) = self.buffer.bytes().split_at_mut(padded_size);
         let (commit, padding) = blocks.split_at_mut(end);
@@ -148,7 +148,7 @@ impl CommitBuffer {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct CommitHeader {
+pub(crate) struct CommitHeader {
     pub lap: LapId,
     /// The bytes of header and entries.
     pub size: usize,
@@ -157,7 +157,7 @@ pub struct CommitHeader {
 
 impl CommitHeader {
     /// `None` if no commit begins with these bytes.
-    pub fn parse(bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
         let mut fields = bytes.strip_prefix(&MAGIC)?;
         let crc = fields.try_get_u32().ok()?;
         let lap = LapId { number: fields.try_get_u64().ok()?, salt: fields.try_get_u64().ok()? };
@@ -166,7 +166,7 @@ impl CommitHeader {
     }
 
     /// The entries of the commit with this header; `None` if it was not written completely.
-    pub fn entries<'a>(&self, commit: &'a [u8]) -> Option<Vec<(EntryPlace<'a>, &'a [u8])>> {
+    pub(crate) fn entries<'a>(&self, commit: &'a [u8]) -> Option<Vec<(EntryPlace<'a>, &'a [u8])>> {
         if crc32c::checksum(commit.get(CRC_COVERS_FROM..self.size)?) != self.crc {
             return None;
         }

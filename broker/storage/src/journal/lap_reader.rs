@@ -12,7 +12,7 @@ use crate::error::StorageError;
 /// in about 32 bits.
 const FLIPPED_SALT_BITS_MAX: u32 = 4;
 
-pub struct LapReader {
+pub(crate) struct LapReader {
     file: DataFile,
     /// The intact commits, with their positions.
     commits: Vec<(u64, CommitHeader)>,
@@ -20,7 +20,7 @@ pub struct LapReader {
 }
 
 impl LapReader {
-    pub fn open(file_system: &FileSystem, path: &Path) -> io::Result<Self> {
+    pub(crate) fn open(file_system: &FileSystem, path: &Path) -> io::Result<Self> {
         let file = file_system.open(path)?;
         let mut reader = Self { file, commits: Vec::new(), is_damaged: false };
         let mut first_block = vec![0; BLOCK_BYTES];
@@ -72,22 +72,22 @@ impl LapReader {
         Ok(())
     }
 
-    pub fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         self.file.path()
     }
 
     /// Orders the files; 0 if there are no commits.
-    pub fn lap_number(&self) -> u64 {
+    pub(crate) fn lap_number(&self) -> u64 {
         self.commits.first().map_or(0, |(_, header)| header.lap.number)
     }
 
     /// Whether a commit that was complete once is unreadable.
-    pub fn is_damaged(&self) -> bool {
+    pub(crate) fn is_damaged(&self) -> bool {
         self.is_damaged
     }
 
     /// The entries of all intact commits, in order.
-    pub fn for_each_entry(
+    pub(crate) fn for_each_entry(
         &self,
         mut each: impl FnMut(&EntryPlace<'_>, &[u8]) -> io::Result<()>,
     ) -> Result<(), StorageError> {

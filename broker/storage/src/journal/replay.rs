@@ -43,7 +43,7 @@ pub(crate) struct Replayed {
 
 impl Journal {
     /// Whether the last run left anything to replay.
-    pub fn is_left_over(&self) -> Result<bool, StorageError> {
+    pub(crate) fn is_left_over(&self) -> Result<bool, StorageError> {
         let names = [[PENDING_FILE, DAMAGED_FILE], FILES, EARLIER_FILES].concat();
         Ok(!self.present(&names)?.is_empty())
     }
@@ -63,7 +63,10 @@ impl Journal {
     ///
     /// # Errors
     /// If the disk fails. The files are kept for the next start.
-    pub fn replay(&self, recovery_points: &CheckpointOffsets) -> Result<Replayed, StorageError> {
+    pub(crate) fn replay(
+        &self,
+        recovery_points: &CheckpointOffsets,
+    ) -> Result<Replayed, StorageError> {
         let mut laps = Vec::new();
         // Oldest first. Files of both names are left by an earlier version that ran after this one.
         for names in [[PENDING_FILE].as_slice(), &FILES, &EARLIER_FILES] {
@@ -157,7 +160,7 @@ impl Journal {
     }
 
     /// Renames the copy of a damaged file, so that later starts do not report it again.
-    pub fn forget_damage(&self) -> Result<(), StorageError> {
+    pub(crate) fn forget_damage(&self) -> Result<(), StorageError> {
         let from = self.dir.join(DAMAGED_FILE);
         let renamed = self.file_system.rename(&from, &self.dir.join(KEPT_FILE));
         renamed.map_err(StorageError::io("rename", &from))

@@ -32,7 +32,7 @@ pub enum AppendOrigin {
 }
 
 #[derive(Clone, Debug)]
-pub struct ValidBatch {
+pub(crate) struct ValidBatch {
     /// Replaces the header in `bytes`. Lacks the offset and the leader epoch.
     pub head: PatchedHeader,
     pub bytes: Bytes,
@@ -67,7 +67,7 @@ pub(crate) fn batch_error(error: BatchError) -> AppendError {
     }
 }
 
-pub fn validate_for_leader(
+pub(crate) fn validate_for_leader(
     mut records: Bytes,
     config: &LogConfig,
     origin: AppendOrigin,

@@ -21,7 +21,7 @@ struct State {
 
 impl CleaningState {
     /// Whether a pass, one compaction of the log, may begin.
-    pub fn is_available(&self, monotonic_ms: u64) -> bool {
+    pub(crate) fn is_available(&self, monotonic_ms: u64) -> bool {
         let state = self.state.lock();
         let is_excluded = state.uncleanable.is_some() || monotonic_ms < state.paused_until_ms;
         !(state.in_progress || state.is_moving || is_excluded)
@@ -29,49 +29,49 @@ impl CleaningState {
 
     /// Checks nothing. The cleaner holds its `queue` lock from `is_available` to this call, so
     /// that two of its threads cannot pick the same log.
-    pub fn begin(&self) {
+    pub(crate) fn begin(&self) {
         self.state.lock().in_progress = true;
     }
 
     /// Ends a pass. After a failure, other logs get their turn until `paused_until_ms`.
-    pub fn end(&self, paused_until_ms: Option<u64>) {
+    pub(crate) fn end(&self, paused_until_ms: Option<u64>) {
         let mut state = self.state.lock();
         state.in_progress = false;
         state.paused_until_ms = paused_until_ms.unwrap_or(state.paused_until_ms);
     }
 
     /// Whether a pass is running. Retention deletes no segments during a pass.
-    pub fn is_in_progress(&self) -> bool {
+    pub(crate) fn is_in_progress(&self) -> bool {
         self.state.lock().in_progress
     }
 
     /// Whether the log is being copied to another directory. Compaction could then remove a
     /// tombstone that the copy does not have yet, and the copy would keep the deleted record.
-    pub fn is_moving(&self) -> bool {
+    pub(crate) fn is_moving(&self) -> bool {
         self.state.lock().is_moving
     }
 
-    pub fn set_moving(&self, is_moving: bool) {
+    pub(crate) fn set_moving(&self, is_moving: bool) {
         self.state.lock().is_moving = is_moving;
     }
 
     /// Excludes the log from compaction until the broker restarts.
-    pub fn set_uncleanable(&self, reason: String) {
+    pub(crate) fn set_uncleanable(&self, reason: String) {
         self.state.lock().uncleanable = Some(reason);
     }
 
-    pub fn set_last_error(&self, error: Option<String>) {
+    pub(crate) fn set_last_error(&self, error: Option<String>) {
         self.state.lock().last_error = error;
     }
 
     /// Why compaction makes no progress, if it has failed.
-    pub fn failure(&self) -> Option<String> {
+    pub(crate) fn failure(&self) -> Option<String> {
         let state = self.state.lock();
         state.uncleanable.clone().or_else(|| state.last_error.clone())
     }
 
     #[cfg(test)]
-    pub fn is_uncleanable(&self) -> bool {
+    pub(crate) fn is_uncleanable(&self) -> bool {
         self.state.lock().uncleanable.is_some()
     }
 }

@@ -22,13 +22,13 @@ pub(crate) struct DeletedFiles {
 impl DeletedFiles {
     /// `due_ms` is the wall time of the removal; 0 for the next call of
     /// [`DeletedFiles::remove_due`].
-    pub fn add(&self, paths: impl IntoIterator<Item = PathBuf>, due_ms: i64) {
+    pub(crate) fn add(&self, paths: impl IntoIterator<Item = PathBuf>, due_ms: i64) {
         self.files.lock().extend(paths.into_iter().map(|path| DeletedFile { due_ms, path }));
     }
 
     /// Removes the files that are due; `delay_ms` is `file.delete.delay.ms`. Does not retry a
     /// failed removal: recovery removes leftover `*.deleted` files.
-    pub fn remove_due(&self, file_system: &FileSystem, now_ms: i64, delay_ms: i64) {
+    pub(crate) fn remove_due(&self, file_system: &FileSystem, now_ms: i64, delay_ms: i64) {
         let mut due = Vec::new();
         // If the clock went back, nothing waits for longer than the usual delay.
         let latest_ms = now_ms.saturating_add(delay_ms);

@@ -19,7 +19,7 @@ pub(crate) struct FlushRequest {
 
 impl FlushRequest {
     /// Returns whether the caller has to put the log into the queue.
-    pub fn request(&self) -> bool {
+    pub(crate) fn request(&self) -> bool {
         loop {
             let current = self.state.load(Ordering::Acquire);
             let next = match current {
@@ -35,12 +35,12 @@ impl FlushRequest {
     }
 
     /// Call before the flush determines what to write, so that a later request causes another one.
-    pub fn begin(&self) {
+    pub(crate) fn begin(&self) {
         self.state.store(RUNNING, Ordering::Release);
     }
 
     /// Returns whether the caller has to put the log into the queue again.
-    pub fn end(&self) -> bool {
+    pub(crate) fn end(&self) -> bool {
         let was_requested_again = !self.replace(RUNNING, IDLE);
         if was_requested_again {
             // Only keeps the state accurate: `request` treats `REQUESTED_AGAIN` like `QUEUED`, and

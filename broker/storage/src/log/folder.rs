@@ -47,7 +47,7 @@ impl UnsyncedNames {
 
 impl LogFolder {
     /// `is_new` if the folder or files in it were just created.
-    pub fn new(
+    pub(crate) fn new(
         topic_partition: TopicPartition,
         dir: Arc<LogDir>,
         path: PathBuf,
@@ -64,27 +64,27 @@ impl LogFolder {
         Self { topic_partition, dir, path, topic_id, closed, unsynced, journal_guard }
     }
 
-    pub fn topic_partition(&self) -> &TopicPartition {
+    pub(crate) fn topic_partition(&self) -> &TopicPartition {
         &self.topic_partition
     }
 
-    pub fn dir(&self) -> &Arc<LogDir> {
+    pub(crate) fn dir(&self) -> &Arc<LogDir> {
         &self.dir
     }
 
-    pub fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
-    pub fn file_system(&self) -> &FileSystem {
+    pub(crate) fn file_system(&self) -> &FileSystem {
         self.dir.file_system()
     }
 
-    pub fn topic_id(&self) -> Option<TopicId> {
+    pub(crate) fn topic_id(&self) -> Option<TopicId> {
         *self.topic_id.lock()
     }
 
-    pub fn set_topic_id(&self, topic_id: TopicId) -> Result<(), StorageError> {
+    pub(crate) fn set_topic_id(&self, topic_id: TopicId) -> Result<(), StorageError> {
         write_topic_id(self.file_system(), &self.path, topic_id)?;
         *self.topic_id.lock() = Some(topic_id);
         self.unsynced.topic_id.store(true, Ordering::Release);
@@ -93,12 +93,12 @@ impl LogFolder {
     }
 
     /// The only way to drop records of this log.
-    pub fn discard(&self, reason: Reason) -> Discard<'_> {
+    pub(crate) fn discard(&self, reason: Reason) -> Discard<'_> {
         Discard::new(self.dir.trash(), &self.topic_partition, self.topic_id(), reason)
     }
 
     /// Whether the log may be read and written.
-    pub fn check_usable(&self) -> Result<(), StorageError> {
+    pub(crate) fn check_usable(&self) -> Result<(), StorageError> {
         self.dir.check_online()?;
         if self.is_closed() {
             return Err(StorageError::Closed { path: self.path.clone() });
@@ -106,17 +106,17 @@ impl LogFolder {
         Ok(())
     }
 
-    pub fn is_closed(&self) -> bool {
+    pub(crate) fn is_closed(&self) -> bool {
         self.closed.load(Ordering::Acquire)
     }
 
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         self.closed.store(true, Ordering::Release);
     }
 
     /// Takes the log directory offline for a disk failure, but not for a shortage of space or file
     /// handles. Returns the error for passing on.
-    pub fn failed(&self, error: StorageError) -> StorageError {
+    pub(crate) fn failed(&self, error: StorageError) -> StorageError {
         match &error {
             // The log was truncated while somebody read there.
             StorageError::Io { source, .. } if source.kind() == ErrorKind::UnexpectedEof => {}
@@ -126,47 +126,47 @@ impl LogFolder {
     }
 
     /// [`LogFolder::failed`] for reads, which may find that the files of a closed log are gone.
-    pub fn read_failed(&self, error: StorageError) -> StorageError {
+    pub(crate) fn read_failed(&self, error: StorageError) -> StorageError {
         match self.is_closed() {
             true => StorageError::Closed { path: self.path.clone() },
             false => self.failed(error),
         }
     }
 
-    pub fn journal_guard(&self) -> &JournalGuard {
+    pub(crate) fn journal_guard(&self) -> &JournalGuard {
         &self.journal_guard
     }
 
     /// To be called before any change but an append, which a replay of the directory's journal
     /// could undo. Syncs the log's batches that are only in the journal, drops their entries, and
     /// keeps new ones out while the result is held.
-    pub fn leave_journal(&self) -> Result<MutexGuard<'_, u64>, StorageError> {
+    pub(crate) fn leave_journal(&self) -> Result<MutexGuard<'_, u64>, StorageError> {
         self.journal_guard.leave(&self.dir)
     }
 
     /// Files were created, renamed or removed.
-    pub fn note_changed_names(&self) {
+    pub(crate) fn note_changed_names(&self) {
         self.unsynced.files.store(true, Ordering::Release);
     }
 
-    pub fn has_unsynced_names(&self) -> bool {
+    pub(crate) fn has_unsynced_names(&self) -> bool {
         self.unsynced.all().iter().any(|is_unsynced| is_unsynced.load(Ordering::Acquire))
     }
 
     /// The whole volume is about to be synced. If that fails, call [`LogFolder::distrust_names`].
-    pub fn begin_volume_sync(&self) {
+    pub(crate) fn begin_volume_sync(&self) {
         self.unsynced.all().iter().for_each(|names| names.store(false, Ordering::Release));
     }
 
     /// Nothing is known to be on disk.
-    pub fn distrust_names(&self) {
+    pub(crate) fn distrust_names(&self) {
         self.unsynced.files.store(true, Ordering::Release);
         self.unsynced.folder.store(true, Ordering::Release);
         self.unsynced.topic_id.store(self.topic_id().is_some(), Ordering::Release);
     }
 
     /// To be called before the segments are synced: recovery refuses records without a topic ID.
-    pub fn sync_topic_id(&self) -> Result<(), StorageError> {
+    pub(crate) fn sync_topic_id(&self) -> Result<(), StorageError> {
         let path = self.path.join(PARTITION_METADATA_FILE);
         let sync = || self.file_system().open(&path)?.sync_data();
         sync_if(&self.unsynced.topic_id, sync).map_err(StorageError::io("flush", &path))
@@ -174,7 +174,7 @@ impl LogFolder {
 
     /// To be called after the segments are synced: records are safe once the names of their files
     /// are.
-    pub fn sync_names(&self) -> Result<(), StorageError> {
+    pub(crate) fn sync_names(&self) -> Result<(), StorageError> {
         let sync = |path: &Path| self.file_system().sync_folder(path);
         sync_if(&self.unsynced.files, || sync(&self.path))
             .map_err(StorageError::io("flush", &self.path))?;

@@ -19,7 +19,7 @@ pub(crate) struct JournalGuard {
 
 impl JournalGuard {
     /// For writing an entry: the caller stores the lap that got it. `None` during a change.
-    pub fn try_enter(&self) -> Option<MutexGuard<'_, u64>> {
+    pub(crate) fn try_enter(&self) -> Option<MutexGuard<'_, u64>> {
         self.last_lap.try_lock()
     }
 
@@ -27,7 +27,10 @@ impl JournalGuard {
     ///
     /// # Errors
     /// If the disk fails; the directory is offline then.
-    pub fn leave(&self, dir: &std::sync::Arc<LogDir>) -> Result<MutexGuard<'_, u64>, StorageError> {
+    pub(crate) fn leave(
+        &self,
+        dir: &std::sync::Arc<LogDir>,
+    ) -> Result<MutexGuard<'_, u64>, StorageError> {
         let last_lap = self.last_lap.lock();
         dir.retire_journal_through(*last_lap)?;
         Ok(last_lap)

@@ -19,45 +19,49 @@ pub(crate) struct LeaderEpochCache {
 }
 
 impl LeaderEpochCache {
-    pub fn new(epochs: LeaderEpochs, is_dirty: bool) -> Self {
+    pub(crate) fn new(epochs: LeaderEpochs, is_dirty: bool) -> Self {
         Self { epochs: RwLock::new(epochs), is_dirty: AtomicBool::new(is_dirty) }
     }
 
     /// All epochs at this moment.
-    pub fn epochs(&self) -> LeaderEpochs {
+    pub(crate) fn epochs(&self) -> LeaderEpochs {
         self.epochs.read().clone()
     }
 
-    pub fn latest(&self) -> Option<i32> {
+    pub(crate) fn latest(&self) -> Option<i32> {
         self.epochs.read().latest().map(|entry| entry.leader_epoch)
     }
 
-    pub fn epoch_for_offset(&self, offset: i64) -> Option<i32> {
+    pub(crate) fn epoch_for_offset(&self, offset: i64) -> Option<i32> {
         self.epochs.read().epoch_for_offset(offset)
     }
 
     /// See [`LeaderEpochs::end_offset_for`].
-    pub fn end_offset_for(&self, leader_epoch: i32, log_end_offset: i64) -> Option<(i32, i64)> {
+    pub(crate) fn end_offset_for(
+        &self,
+        leader_epoch: i32,
+        log_end_offset: i64,
+    ) -> Option<(i32, i64)> {
         self.epochs.read().end_offset_for(leader_epoch, log_end_offset)
     }
 
     /// Records that an epoch starts at an offset, unless it is the latest one already.
-    pub fn assign(&self, leader_epoch: i32, start_offset: i64) {
+    pub(crate) fn assign(&self, leader_epoch: i32, start_offset: i64) {
         // Most batches are of the latest epoch, so most calls need no write lock.
         if self.latest() != Some(leader_epoch) {
             self.change(|epochs| epochs.assign(leader_epoch, start_offset));
         }
     }
 
-    pub fn truncate_from_end(&self, end_offset: i64) {
+    pub(crate) fn truncate_from_end(&self, end_offset: i64) {
         self.change(|epochs| epochs.truncate_from_end(end_offset));
     }
 
-    pub fn truncate_from_start(&self, start_offset: i64) {
+    pub(crate) fn truncate_from_start(&self, start_offset: i64) {
         self.change(|epochs| epochs.truncate_from_start(start_offset));
     }
 
-    pub fn replace(&self, epochs: LeaderEpochs) {
+    pub(crate) fn replace(&self, epochs: LeaderEpochs) {
         self.change(|current| {
             *current = epochs;
             true
@@ -71,16 +75,16 @@ impl LeaderEpochCache {
         }
     }
 
-    pub fn is_dirty(&self) -> bool {
+    pub(crate) fn is_dirty(&self) -> bool {
         self.is_dirty.load(Ordering::Acquire)
     }
 
     /// The file may not be on disk.
-    pub fn mark_dirty(&self) {
+    pub(crate) fn mark_dirty(&self) {
         self.is_dirty.store(true, Ordering::Release);
     }
 
-    pub fn write_if_dirty(
+    pub(crate) fn write_if_dirty(
         &self,
         file_system: &FileSystem,
         folder: &Path,

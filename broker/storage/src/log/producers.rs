@@ -6,9 +6,9 @@
 //! ([`verification`]). On disk the state is in `.snapshot` files ([`snapshot`]) and, for aborted
 //! transactions, in each segment's `.txnindex`.
 
-pub mod entry;
+pub(crate) mod entry;
 pub mod marker;
-pub mod snapshot;
+pub(crate) mod snapshot;
 mod snapshot_files;
 mod state;
 #[cfg(test)]
@@ -60,29 +60,29 @@ impl ProducerDescription {
 
 /// The producers as of the log's end, and the snapshots of earlier offsets.
 #[derive(Debug)]
-pub struct ProducerStateManager {
+pub(crate) struct ProducerStateManager {
     state: ProducerState,
     snapshots: SnapshotFiles,
 }
 
 impl ProducerStateManager {
     /// `state` is that of the log's end. Of its transactions, only the open ones count.
-    pub fn new(state: ProducerState, snapshots: SnapshotFiles) -> Self {
+    pub(crate) fn new(state: ProducerState, snapshots: SnapshotFiles) -> Self {
         Self { state: ProducerState::new(state.into_producers()), snapshots }
     }
 
-    pub fn transactions(&self) -> Arc<UnstableTransactions> {
+    pub(crate) fn transactions(&self) -> Arc<UnstableTransactions> {
         self.state.transactions().clone()
     }
 
     /// How many producers there are, kept up to date.
-    pub fn count(&self) -> Arc<AtomicUsize> {
+    pub(crate) fn count(&self) -> Arc<AtomicUsize> {
         self.state.count().clone()
     }
 
     /// After a start: finds the transactions whose marker is not below the high watermark. They
     /// hold back the last stable offset as they did before.
-    pub fn find_unreplicated(
+    pub(crate) fn find_unreplicated(
         &mut self,
         segments: &[Arc<Segment>],
         high_watermark: i64,
@@ -100,17 +100,20 @@ impl ProducerStateManager {
     }
 
     /// See [`ProducerState::first_write`].
-    pub fn first_write(&mut self, write: &PlannedWrite) -> Result<FirstWrite, ProducerError> {
+    pub(crate) fn first_write(
+        &mut self,
+        write: &PlannedWrite,
+    ) -> Result<FirstWrite, ProducerError> {
         self.state.first_write(write)
     }
 
     /// On becoming leader: another leader may have ended transactions that were verified here.
-    pub fn forget_verifications(&mut self) {
+    pub(crate) fn forget_verifications(&mut self) {
         self.state.forget_verifications();
     }
 
     /// See [`ProducerState::check`].
-    pub fn check<'a>(
+    pub(crate) fn check<'a>(
         &self,
         batches: impl ExactSizeIterator<Item = ProducerBatch<'a>>,
         checks: AppendChecks,
@@ -120,25 +123,25 @@ impl ProducerStateManager {
 
     /// Records an appended batch, before readers can see it. Returns the transaction that it
     /// aborts, for `.txnindex`.
-    pub fn append(&mut self, batch: ProducerBatch<'_>) -> Option<AbortedEntry> {
+    pub(crate) fn append(&mut self, batch: ProducerBatch<'_>) -> Option<AbortedEntry> {
         self.state.append(batch)
     }
 
-    pub fn expire(&mut self, now_ms: i64, producer_id_expiration_ms: i64) {
+    pub(crate) fn expire(&mut self, now_ms: i64, producer_id_expiration_ms: i64) {
         self.state.expire(now_ms, producer_id_expiration_ms);
     }
 
-    pub fn describe(&self) -> Vec<ProducerDescription> {
+    pub(crate) fn describe(&self) -> Vec<ProducerDescription> {
         let entries = self.entries();
         entries.map(|(producer_id, entry)| ProducerDescription::of(producer_id, entry)).collect()
     }
 
-    pub fn entries(&self) -> impl Iterator<Item = (i64, &ProducerEntry)> {
+    pub(crate) fn entries(&self) -> impl Iterator<Item = (i64, &ProducerEntry)> {
         self.state.producers().entries().iter().map(|(&producer_id, entry)| (producer_id, entry))
     }
 
     /// Writes a snapshot of the log's end, `offset`. Returns whether there is a new file.
-    pub fn take_snapshot(&mut self, offset: i64) -> Result<bool, StorageError> {
+    pub(crate) fn take_snapshot(&mut self, offset: i64) -> Result<bool, StorageError> {
         // Recovery starts without producers at offset 0 anyway.
         if offset == 0 || self.snapshots.contains(offset) {
             return Ok(false);
@@ -147,13 +150,13 @@ impl ProducerStateManager {
         Ok(true)
     }
 
-    pub fn snapshots(&mut self) -> &mut SnapshotFiles {
+    pub(crate) fn snapshots(&mut self) -> &mut SnapshotFiles {
         &mut self.snapshots
     }
 
     /// After the log was cut at `offset`: goes back to the newest snapshot before it, and replays
     /// the batches that follow.
-    pub fn truncate_and_reload(
+    pub(crate) fn truncate_and_reload(
         &mut self,
         offset: i64,
         segments: &[Arc<Segment>],
@@ -165,12 +168,12 @@ impl ProducerStateManager {
     }
 
     /// Removes all snapshots.
-    pub fn remove_snapshots(&mut self) -> Result<(), StorageError> {
+    pub(crate) fn remove_snapshots(&mut self) -> Result<(), StorageError> {
         self.snapshots.remove_if(|_| true)
     }
 
     /// Forgets all producers.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.state.replace(state::Producers::default(), 0);
     }
 }

@@ -30,31 +30,31 @@ pub(crate) struct SegmentList {
 }
 
 impl SegmentList {
-    pub fn new(segments: Vec<Arc<Segment>>) -> Self {
+    pub(crate) fn new(segments: Vec<Arc<Segment>>) -> Self {
         Self { segments: ArcSwap::from_pointee(segments), deleted: DeletedFiles::default() }
     }
 
     /// For short use: many of these at once make each slower.
-    pub fn load(&self) -> arc_swap::Guard<Arc<Vec<Arc<Segment>>>> {
+    pub(crate) fn load(&self) -> arc_swap::Guard<Arc<Vec<Arc<Segment>>>> {
         self.segments.load()
     }
 
     /// For use over calls to the disk.
-    pub fn load_full(&self) -> Arc<Vec<Arc<Segment>>> {
+    pub(crate) fn load_full(&self) -> Arc<Vec<Arc<Segment>>> {
         self.segments.load_full()
     }
 
-    pub fn active(&self) -> Arc<Segment> {
+    pub(crate) fn active(&self) -> Arc<Segment> {
         let segments = self.load();
         let Some(active) = segments.last() else { panic!("a log has no active segment") };
         active.clone()
     }
 
-    pub fn size_bytes(&self) -> u64 {
+    pub(crate) fn size_bytes(&self) -> u64 {
         self.load().iter().map(|segment| segment.size()).sum()
     }
 
-    pub fn deleted(&self) -> &DeletedFiles {
+    pub(crate) fn deleted(&self) -> &DeletedFiles {
         &self.deleted
     }
 }
@@ -67,11 +67,11 @@ pub(crate) struct SegmentWriter {
 }
 
 impl SegmentWriter {
-    pub fn new(folder: Arc<LogFolder>, list: Arc<SegmentList>) -> Self {
+    pub(crate) fn new(folder: Arc<LogFolder>, list: Arc<SegmentList>) -> Self {
         Self { folder, list }
     }
 
-    pub fn list(&self) -> &SegmentList {
+    pub(crate) fn list(&self) -> &SegmentList {
         &self.list
     }
 
@@ -80,7 +80,7 @@ impl SegmentWriter {
     }
 
     /// Creates a segment after the active one and makes it active.
-    pub fn add(
+    pub(crate) fn add(
         &mut self,
         config: &LogConfig,
         base_offset: i64,
@@ -126,7 +126,7 @@ impl SegmentWriter {
 
     /// Cuts all batches from `offset` on, and the batch that `offset` is inside of. Returns the
     /// first batch that was cut.
-    pub fn truncate_to(
+    pub(crate) fn truncate_to(
         &mut self,
         offset: i64,
         index_interval_bytes: u32,
@@ -144,13 +144,13 @@ impl SegmentWriter {
     }
 
     /// Deletes the files of all segments. [`SegmentWriter::restart_at`] has to follow.
-    pub fn delete_all(&mut self, discard: &mut Discard<'_>) -> Result<(), StorageError> {
+    pub(crate) fn delete_all(&mut self, discard: &mut Discard<'_>) -> Result<(), StorageError> {
         let segments = self.list.load_full();
         segments.iter().rev().try_for_each(|segment| self.delete(segment, 0, discard))
     }
 
     /// Replaces all segments by an empty one.
-    pub fn restart_at(&mut self, base_offset: i64) -> Result<(), StorageError> {
+    pub(crate) fn restart_at(&mut self, base_offset: i64) -> Result<(), StorageError> {
         let (file_system, path) = (self.folder.file_system(), self.folder.path());
         // The folder has just been changed, so this is about now.
         let now_ms = file_system.modified_ms(path).unwrap_or(0);
@@ -163,7 +163,7 @@ impl SegmentWriter {
 
     /// Takes the oldest segments out of the list, but never the active one. The caller deletes
     /// their files.
-    pub fn take_oldest(&mut self, count: usize) -> Vec<Arc<Segment>> {
+    pub(crate) fn take_oldest(&mut self, count: usize) -> Vec<Arc<Segment>> {
         let mut oldest = self.list.load().to_vec();
         let kept = oldest.split_off(count.min(oldest.len().saturating_sub(1)));
         self.store(kept);
@@ -171,7 +171,7 @@ impl SegmentWriter {
     }
 
     /// Puts `segment` in the place of `sources`, which must be in the list next to one another.
-    pub fn replace(&mut self, sources: &[Arc<Segment>], segment: Arc<Segment>) {
+    pub(crate) fn replace(&mut self, sources: &[Arc<Segment>], segment: Arc<Segment>) {
         let mut segments = self.list.load().to_vec();
         if let Some(place) = self.position_of(sources) {
             segments.splice(place..place + sources.len(), [segment]);
@@ -180,7 +180,7 @@ impl SegmentWriter {
     }
 
     /// Where these segments are in the list; `None` if one of them is gone or is active.
-    pub fn position_of(&self, sources: &[Arc<Segment>]) -> Option<usize> {
+    pub(crate) fn position_of(&self, sources: &[Arc<Segment>]) -> Option<usize> {
         let segments = self.list.load();
         let (_active, closed) = segments.split_last()?;
         let first = sources.first()?;
@@ -192,7 +192,7 @@ impl SegmentWriter {
 
     /// Renames the files of a segment, and has them removed at `due_ms`. Readers that have
     /// them open can continue.
-    pub fn delete(
+    pub(crate) fn delete(
         &self,
         segment: &Segment,
         due_ms: i64,

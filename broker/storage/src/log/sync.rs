@@ -112,7 +112,7 @@ pub(crate) struct BegunCheckpoint<'a> {
 }
 
 impl LogSync {
-    pub fn new(
+    pub(crate) fn new(
         folder: Arc<LogFolder>,
         segments: Arc<SegmentList>,
         offsets: Arc<OffsetTracker>,
@@ -131,34 +131,34 @@ impl LogSync {
         }
     }
 
-    pub fn request(&self) -> &FlushRequest {
+    pub(crate) fn request(&self) -> &FlushRequest {
         &self.request
     }
 
-    pub fn add_listener(&self, listener: FlushListener) {
+    pub(crate) fn add_listener(&self, listener: FlushListener) {
         self.listeners
             .rcu(|listeners| [listeners.as_slice(), std::slice::from_ref(&listener)].concat());
     }
 
     /// Breaks reference cycles: a listener may own the owner of this log.
-    pub fn remove_listeners(&self) {
+    pub(crate) fn remove_listeners(&self) {
         self.listeners.store(Arc::default());
     }
 
     /// Waits until no flush or checkpoint is running.
-    pub fn wait_until_idle(&self) {
+    pub(crate) fn wait_until_idle(&self) {
         drop(self.flushing.lock());
         drop(self.checkpointing.lock());
     }
 
     /// Syncs everything appended so far. See [`Log::flush`](super::Log::flush).
-    pub fn flush(&self) -> Result<(), StorageError> {
+    pub(crate) fn flush(&self) -> Result<(), StorageError> {
         self.folder.check_usable()?;
         self.flush_if(LogFolder::check_usable)
     }
 
     /// Syncs a log that accepts no more appends.
-    pub fn flush_closed(&self) -> Result<(), StorageError> {
+    pub(crate) fn flush_closed(&self) -> Result<(), StorageError> {
         self.flush_if(|folder| folder.dir().check_online())
     }
 
@@ -189,14 +189,14 @@ impl LogSync {
 
     /// Everything that the log had `before` is on disk in the segment files. Returns the flushed
     /// offset if it moved.
-    pub fn note_synced(&self, before: &LogOffsets) -> Option<i64> {
+    pub(crate) fn note_synced(&self, before: &LogOffsets) -> Option<i64> {
         let after = self.offsets.note_synced(before);
         (after.flushed > before.flushed).then_some(after.flushed)
     }
 
     /// Calls the listeners. Must not be called with a lock of any log: a listener may wait for
     /// somebody who wants to close it.
-    pub fn notify(&self, flushed: Option<i64>) {
+    pub(crate) fn notify(&self, flushed: Option<i64>) {
         let Some(flushed) = flushed else { return };
         for listener in self.listeners.load().iter() {
             listener(flushed);
@@ -205,7 +205,7 @@ impl LogSync {
 
     /// Begins a flush that is part of a sync of the whole volume. `None` if this log cannot take
     /// part now: it is being flushed, or closed.
-    pub fn begin_flush(&self) -> Option<BegunFlush<'_>> {
+    pub(crate) fn begin_flush(&self) -> Option<BegunFlush<'_>> {
         let flushing = self.flushing.try_lock()?;
         self.folder.check_usable().ok()?;
         let before = self.offsets.get();
@@ -221,7 +221,7 @@ impl LogSync {
 
     /// Copies the batches that are not on disk into a commit of the journal. They must directly
     /// follow what is on disk, in a file whose name is on disk.
-    pub fn offer_to_journal(&self, commit: &mut CommitBuffer) -> JournalOffer<'_> {
+    pub(crate) fn offer_to_journal(&self, commit: &mut CommitBuffer) -> JournalOffer<'_> {
         self.try_offer(commit).unwrap_or(JournalOffer::Declined)
     }
 
@@ -263,17 +263,17 @@ impl LogSync {
     }
 
     /// Whether a flush has anything to sync.
-    pub fn has_unflushed(&self) -> bool {
+    pub(crate) fn has_unflushed(&self) -> bool {
         self.unflushed_records() > 0 || self.folder.has_unsynced_names()
     }
 
-    pub fn unflushed_records(&self) -> i64 {
+    pub(crate) fn unflushed_records(&self) -> i64 {
         let offsets = self.offsets.get();
         offsets.end - offsets.flushed
     }
 
     /// Syncs all files of a log that has just been recovered.
-    pub fn sync_recovered(&self) -> Result<(), StorageError> {
+    pub(crate) fn sync_recovered(&self) -> Result<(), StorageError> {
         self.folder.distrust_names();
         let synced = self.sync_files(&self.segments.load_full(), -1);
         synced.inspect_err(|error| self.folder.dir().fail(error))
@@ -289,7 +289,7 @@ impl LogSync {
     }
 
     /// Whether `flush.ms` asks for a flush now. Starts the next interval.
-    pub fn is_due(&self, now_ms: i64, flush_ms: i64) -> bool {
+    pub(crate) fn is_due(&self, now_ms: i64, flush_ms: i64) -> bool {
         let since_ms = now_ms.saturating_sub(self.last_flush_ms.load(Ordering::Relaxed));
         // If the clock went back, the flush is due at once.
         if (0..flush_ms).contains(&since_ms) {
@@ -301,7 +301,7 @@ impl LogSync {
 
     /// Writes what recovery needs for everything before the synced offset: indexes of closed
     /// segments, producer snapshots, leader epochs. `syncing` says whether this syncs them too.
-    pub fn begin_checkpoint(
+    pub(crate) fn begin_checkpoint(
         &self,
         writer: &Mutex<LogWriter>,
         syncing: Syncing,
@@ -313,7 +313,7 @@ impl LogSync {
     }
 
     /// The last checkpoint, of a log that accepts no more appends. Returns the recovery point.
-    pub fn checkpoint_closed(
+    pub(crate) fn checkpoint_closed(
         &self,
         writer: &Mutex<LogWriter>,
         syncing: Syncing,
@@ -366,7 +366,7 @@ impl LogSync {
 impl BegunFlush<'_> {
     /// The volume was synced. Returns the flushed offset if it moved, for [`LogSync::notify`],
     /// which has to wait until all flushes that began together have ended.
-    pub fn end(mut self) -> Option<i64> {
+    pub(crate) fn end(mut self) -> Option<i64> {
         for (segment, begun) in &self.files {
             segment.file().end_sync(begun);
         }
@@ -375,20 +375,20 @@ impl BegunFlush<'_> {
     }
 
     /// The volume could not be synced.
-    pub fn abort(&self) {
+    pub(crate) fn abort(&self) {
         self.log.folder.distrust_names();
     }
 }
 
 impl JournaledFlush<'_> {
     /// The commit may have reached this lap, whether it succeeded or not.
-    pub fn note_lap(&mut self, lap: u64) {
+    pub(crate) fn note_lap(&mut self, lap: u64) {
         *self.last_lap = lap.max(*self.last_lap);
     }
 
     /// The commit is on disk. Returns the flushed offset, for [`LogSync::notify`], which has to
     /// wait until all flushes of the commit have ended.
-    pub fn end(mut self) -> i64 {
+    pub(crate) fn end(mut self) -> i64 {
         *self.flushing = Some(self.end);
         self.log.offsets.note_journaled(&self.journaled.before).flushed
     }
@@ -396,12 +396,12 @@ impl JournaledFlush<'_> {
 
 impl BegunCheckpoint<'_> {
     /// Everything written is on disk. Returns the recovery point.
-    pub fn end(self) -> i64 {
+    pub(crate) fn end(self) -> i64 {
         self.log.offsets.note_checkpoint(&self.before)
     }
 
     /// The volume could not be synced.
-    pub fn abort(self) {
+    pub(crate) fn abort(self) {
         self.log.epochs.mark_dirty();
     }
 }

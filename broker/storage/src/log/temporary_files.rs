@@ -33,7 +33,7 @@ const TEMPORARY_SUFFIXES: [&str; 4] = [DELETED_SUFFIX, CLEANED_SUFFIX, SWAP_SUFF
 const INDEX_SUFFIXES: [&str; 3] = [".index", ".timeindex", ".txnindex"];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct FolderContents {
+pub(crate) struct FolderContents {
     /// One for each segment.
     pub base_offsets: BTreeSet<i64>,
     /// The offsets of the producer snapshots.

@@ -22,7 +22,8 @@ use crate::error::StorageError;
 use crate::log_config::LogConfig;
 use crate::offsets::OffsetTracker;
 use crate::segment::Segment;
-pub use append::{AppendInfo, LeaderAppend, follower_batches};
+pub(crate) use append::follower_batches;
+pub use append::{AppendInfo, LeaderAppend};
 pub(crate) use compaction::ReplacedSegments;
 pub(crate) use retention::RetentionLimits;
 
@@ -36,7 +37,7 @@ pub(crate) struct LogWriter {
 }
 
 impl LogWriter {
-    pub fn new(
+    pub(crate) fn new(
         folder: Arc<LogFolder>,
         segments: Arc<SegmentList>,
         offsets: Arc<OffsetTracker>,
@@ -47,12 +48,12 @@ impl LogWriter {
         Self { folder, segments, offsets, epochs, producers }
     }
 
-    pub fn producers(&mut self) -> &mut ProducerStateManager {
+    pub(crate) fn producers(&mut self) -> &mut ProducerStateManager {
         &mut self.producers
     }
 
     /// On becoming leader: the epoch starts at the log's end.
-    pub fn assign_leader_epoch(&mut self, leader_epoch: i32) {
+    pub(crate) fn assign_leader_epoch(&mut self, leader_epoch: i32) {
         self.epochs.assign(leader_epoch, self.offsets.get().end);
         self.producers.forget_verifications();
     }
@@ -64,7 +65,7 @@ impl LogWriter {
 
     /// Moves the log's start forward (DeleteRecords), to an offset that is committed and synced.
     /// The next write of the directory's log start offsets includes it.
-    pub fn delete_records(
+    pub(crate) fn delete_records(
         &mut self,
         offset: i64,
         written: &WrittenStart,
@@ -88,7 +89,7 @@ impl LogWriter {
     }
 
     /// Closes the active segment and creates a new one.
-    pub fn roll(
+    pub(crate) fn roll(
         &mut self,
         config: &LogConfig,
         base_offset: i64,
@@ -118,7 +119,7 @@ impl LogWriter {
 
     /// Completes the indexes and the producer snapshot of a log that is being closed. `sync` brings
     /// the indexes to disk.
-    pub fn finish(&mut self, sync: bool) -> Result<(), StorageError> {
+    pub(crate) fn finish(&mut self, sync: bool) -> Result<(), StorageError> {
         self.take_snapshot(self.offsets.get().end)?;
         let active = self.segments.list().active();
         let sealed = active.seal().and_then(|()| if sync { active.sync_indexes() } else { Ok(()) });

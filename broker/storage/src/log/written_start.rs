@@ -18,14 +18,19 @@ struct LastMove {
 
 impl WrittenStart {
     /// The start on disk. `start` must have been read before this call.
-    pub fn get(&self, start: i64, checkpoints: &CheckpointFiles) -> i64 {
+    pub(crate) fn get(&self, start: i64, checkpoints: &CheckpointFiles) -> i64 {
         let LastMove { before, ticket } = *self.0.lock();
         if checkpoints.has_written(ticket) { start } else { before.min(start) }
     }
 
     /// Runs `change`, which moves the start away from `start` and returns its ticket. The caller
     /// holds the writer's lock.
-    pub fn moving(&self, start: i64, checkpoints: &CheckpointFiles, change: impl FnOnce() -> u64) {
+    pub(crate) fn moving(
+        &self,
+        start: i64,
+        checkpoints: &CheckpointFiles,
+        change: impl FnOnce() -> u64,
+    ) {
         let before = self.get(start, checkpoints);
         *self.0.lock() = LastMove { before, ticket: u64::MAX };
         let ticket = change();

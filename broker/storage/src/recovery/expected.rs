@@ -19,7 +19,7 @@ pub(super) struct Expected {
 
 impl Expected {
     /// `topic_id` is the one in the log's folder.
-    pub fn new(
+    pub(crate) fn new(
         log: KnownLog,
         is_exact: bool,
         topic_id: Option<TopicId>,
@@ -36,12 +36,12 @@ impl Expected {
         Self { log, is_exact: is_exact && is_same_log, unchanged_until }
     }
 
-    pub fn topic_id(&self) -> Option<TopicId> {
+    pub(crate) fn topic_id(&self) -> Option<TopicId> {
         Some(self.log.topic_id).filter(|id| !id.is_zero())
     }
 
     /// Makes up for checkpoint files that are missing, damaged or older than the inventory.
-    pub fn complete(&self, options: OpenOptions) -> OpenOptions {
+    pub(crate) fn complete(&self, options: OpenOptions) -> OpenOptions {
         let KnownLog { log_start_offset, recovery_point, .. } = self.log;
         if self.is_exact {
             return OpenOptions { log_start_offset, recovery_point, ..options };
@@ -56,12 +56,12 @@ impl Expected {
     }
 
     /// Where the first segment must begin, if retention cannot have deleted it.
-    pub fn first_base_offset(&self) -> Option<i64> {
+    pub(crate) fn first_base_offset(&self) -> Option<i64> {
         self.log.segments.first().filter(|_| self.is_exact).map(|first| first.base_offset)
     }
 
     /// The offset up to which these epochs are known to be right; `None` if all are.
-    pub fn vouches_until(&self, epochs: &LeaderEpochs) -> Option<i64> {
+    pub(crate) fn vouches_until(&self, epochs: &LeaderEpochs) -> Option<i64> {
         match self.log.checksum_of(epochs.clone()) == self.log.epochs_checksum {
             true => (!self.is_exact).then_some(self.unchanged_until),
             false => Some(0),
@@ -69,14 +69,19 @@ impl Expected {
     }
 
     /// The offset at which the segment ends, if its files are unchanged.
-    pub fn end_if_unchanged(&self, segment: &Segment) -> Option<i64> {
+    pub(crate) fn end_if_unchanged(&self, segment: &Segment) -> Option<i64> {
         let known = self.segment_at(segment.base_offset())?;
         (known.fingerprint? == segment.fingerprint()?).then_some(known.end_offset)
     }
 
     /// Whether the log had records between the end of a segment that was read, whose batches end at
     /// `end_offset`, and the next one.
-    pub fn had_records_behind(&self, segment: &Segment, end_offset: i64, next_base: i64) -> bool {
+    pub(crate) fn had_records_behind(
+        &self,
+        segment: &Segment,
+        end_offset: i64,
+        next_base: i64,
+    ) -> bool {
         let was_longer = |it: &KnownSegment| it.size > segment.size() && it.end_offset > end_offset;
         let is_between =
             |it: &KnownSegment| it.size > 0 && (end_offset..next_base).contains(&it.base_offset);

@@ -14,7 +14,7 @@ use ottla_protocol::crc32c;
 use crate::disk::files::FileSystem;
 use crate::error::is_shortage;
 
-pub const ENTRY_BYTES: usize = 34;
+pub(crate) const ENTRY_BYTES: usize = 34;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AbortedEntry {

@@ -10,15 +10,15 @@ use crate::disk::files::DataFile;
 use crate::error::StorageError;
 
 /// Read size for finding one batch near an index entry.
-pub const LOOKUP_PIECE_BYTES: usize = 4 * 1024;
+pub(crate) const LOOKUP_PIECE_BYTES: usize = 4 * 1024;
 /// Read size for a whole file.
-pub const SEQUENTIAL_PIECE_BYTES: usize = 256 * 1024;
+pub(crate) const SEQUENTIAL_PIECE_BYTES: usize = 256 * 1024;
 
 /// A batch's CRC covers everything from this byte on.
 const CRC_COVERS_FROM: u64 = 21;
 
 #[derive(Debug)]
-pub enum ScanError {
+pub(crate) enum ScanError {
     Io(io::Error),
     /// The bytes at `position` are not a whole batch.
     Invalid {
@@ -29,7 +29,7 @@ pub enum ScanError {
 
 impl ScanError {
     /// For files whose batches must all be valid.
-    pub fn into_storage_error(self, file: &DataFile) -> StorageError {
+    pub(crate) fn into_storage_error(self, file: &DataFile) -> StorageError {
         let path = file.path().to_owned();
         match self {
             Self::Io(source) => StorageError::Io { action: "read", path, source },
@@ -48,20 +48,20 @@ impl From<io::Error> for ScanError {
 
 /// A batch in a file, of which only the header was read.
 #[derive(Clone, Copy, Debug)]
-pub struct ScannedBatch {
+pub(crate) struct ScannedBatch {
     pub position: u64,
     pub header: BatchHeader,
 }
 
 impl ScannedBatch {
     /// The position after the batch.
-    pub fn end(&self) -> u64 {
+    pub(crate) fn end(&self) -> u64 {
         self.position.saturating_add(self.header.size_bytes() as u64)
     }
 }
 
 #[derive(Debug)]
-pub struct BatchScan<'a> {
+pub(crate) struct BatchScan<'a> {
     file: &'a DataFile,
     next: u64,
     end: u64,
@@ -73,7 +73,7 @@ pub struct BatchScan<'a> {
 
 impl<'a> BatchScan<'a> {
     /// `from` must be the start of a batch. `piece_bytes` is the size of each read.
-    pub fn new(file: &'a DataFile, from: u64, end: u64, piece_bytes: usize) -> Self {
+    pub(crate) fn new(file: &'a DataFile, from: u64, end: u64, piece_bytes: usize) -> Self {
         let piece_bytes = piece_bytes.max(BATCH_HEADER_SIZE);
         Self { file, next: from, end, piece_bytes, piece: Vec::new(), piece_position: from }
     }
@@ -101,7 +101,7 @@ impl<'a> BatchScan<'a> {
     }
 
     /// `None` at the end.
-    pub fn next_batch(&mut self) -> Result<Option<ScannedBatch>, ScanError> {
+    pub(crate) fn next_batch(&mut self) -> Result<Option<ScannedBatch>, ScanError> {
         let position = self.next;
         if position >= self.end {
             return Ok(None);
@@ -123,7 +123,7 @@ impl<'a> BatchScan<'a> {
     }
 
     /// Reads the whole batch to check its CRC.
-    pub fn has_right_crc(&mut self, batch: &ScannedBatch) -> io::Result<bool> {
+    pub(crate) fn has_right_crc(&mut self, batch: &ScannedBatch) -> io::Result<bool> {
         let mut position = batch.position + CRC_COVERS_FROM;
         let mut crc = 0;
         while position < batch.end() {
@@ -139,7 +139,7 @@ impl<'a> BatchScan<'a> {
     }
 }
 
-pub fn read_batch(file: &DataFile, batch: &ScannedBatch) -> io::Result<RecordBatch> {
+pub(crate) fn read_batch(file: &DataFile, batch: &ScannedBatch) -> io::Result<RecordBatch> {
     let mut bytes = vec![0; batch.header.size_bytes()];
     file.read_exact_at(&mut bytes, batch.position)?;
     Ok(RecordBatch { header: batch.header, bytes: Bytes::from(bytes) })

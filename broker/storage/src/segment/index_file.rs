@@ -36,7 +36,7 @@ impl<const N: usize> IndexFile<N> {
     }
 
     /// Whether the file has a whole number of entries, as the index of every closed segment has.
-    pub fn has_whole_entries(&self) -> io::Result<bool> {
+    pub(crate) fn has_whole_entries(&self) -> io::Result<bool> {
         Ok(self.file.length()? == (self.written * N) as u64)
     }
 
@@ -71,7 +71,7 @@ impl<const N: usize> IndexFile<N> {
     }
 
     /// Whether entries may be added.
-    pub fn is_loaded(&self) -> bool {
+    pub(crate) fn is_loaded(&self) -> bool {
         self.memory.is_some()
     }
 
@@ -109,7 +109,7 @@ impl<const N: usize> IndexFile<N> {
     }
 
     /// Completes the file, and frees the memory.
-    pub fn seal(&mut self) -> io::Result<()> {
+    pub(crate) fn seal(&mut self) -> io::Result<()> {
         self.write()?;
         self.file.set_length((self.count * N) as u64)?;
         self.memory = None;

@@ -8,7 +8,7 @@ use super::batch_scan::ScannedBatch;
 const READERS: usize = 3;
 
 #[derive(Debug, Default)]
-pub struct KnownBatches {
+pub(crate) struct KnownBatches {
     newest_append: Option<ScannedBatch>,
     /// Oldest first.
     read_ends: Vec<ScannedBatch>,
@@ -18,25 +18,25 @@ pub struct KnownBatches {
 
 impl KnownBatches {
     /// The batch that holds `offset`, if it is known.
-    pub fn find(&self, offset: i64) -> Option<ScannedBatch> {
+    pub(crate) fn find(&self, offset: i64) -> Option<ScannedBatch> {
         let mut known = self.newest_append.iter().chain(&self.read_ends);
         known
             .find(|it| (it.header.base_offset..=it.header.last_offset()).contains(&offset))
             .copied()
     }
 
-    pub fn note_append(&mut self, first: ScannedBatch) {
+    pub(crate) fn note_append(&mut self, first: ScannedBatch) {
         self.newest_append = Some(first);
     }
 
     /// To be read before the file is, for [`KnownBatches::note_read_end`].
-    pub fn version(&self) -> u64 {
+    pub(crate) fn version(&self) -> u64 {
         self.version
     }
 
     /// A fetch that began at position `start` ended before `next`, which replaces that reader's
     /// earlier entry. Ignored if the segment was truncated since `version` was read.
-    pub fn note_read_end(&mut self, start: u64, next: ScannedBatch, version: u64) {
+    pub(crate) fn note_read_end(&mut self, start: u64, next: ScannedBatch, version: u64) {
         if version != self.version {
             return;
         }
@@ -48,7 +48,7 @@ impl KnownBatches {
     }
 
     /// The segment was truncated: other batches may take these positions.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         *self = Self { version: self.version + 1, ..Self::default() };
     }
 }

@@ -11,7 +11,7 @@ use std::io;
 use super::index_file::IndexFile;
 use crate::disk::files::DataFile;
 
-pub const ENTRY_BYTES: usize = 8;
+pub(crate) const ENTRY_BYTES: usize = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OffsetEntry {
@@ -43,7 +43,7 @@ impl OffsetIndex {
     }
 
     /// Whether `offset` can be stored relative to the base offset. Kafka reads it as an `i32`.
-    pub fn can_hold(&self, offset: i64) -> bool {
+    pub(crate) fn can_hold(&self, offset: i64) -> bool {
         (0..=i64::from(i32::MAX)).contains(&(offset - self.base_offset))
     }
 
@@ -52,13 +52,13 @@ impl OffsetIndex {
     }
 
     /// The last entry with an offset of at most `offset`, or the start of the segment.
-    pub fn lookup(&self, offset: i64) -> io::Result<OffsetEntry> {
+    pub(crate) fn lookup(&self, offset: i64) -> io::Result<OffsetEntry> {
         let count = self.entries.partition_point(|&entry| self.decode(entry).offset <= offset)?;
         self.before(count)
     }
 
     /// The last entry with a position of at most `position`, or the start of the segment.
-    pub fn lookup_position(&self, position: u64) -> io::Result<OffsetEntry> {
+    pub(crate) fn lookup_position(&self, position: u64) -> io::Result<OffsetEntry> {
         let before =
             |&entry: &[u8; ENTRY_BYTES]| u64::from(self.decode(entry).position) <= position;
         let count = self.entries.partition_point(before)?;
@@ -83,7 +83,7 @@ impl OffsetIndex {
 
     /// Whether this is plausible as the index of a closed segment of `segment_bytes`: only whole
     /// entries, the last neither zeros nor beyond the segment.
-    pub fn is_sane(&self, segment_bytes: u64) -> io::Result<bool> {
+    pub(crate) fn is_sane(&self, segment_bytes: u64) -> io::Result<bool> {
         let last_fits = match self.last()? {
             Some(last) => {
                 // The first batch never has an entry.

@@ -65,7 +65,7 @@ impl SegmentState {
     }
 
     /// Updates state and indexes for a batch at `position`, which must be the end so far.
-    pub fn add_batch(
+    pub(crate) fn add_batch(
         &mut self,
         header: &BatchHeader,
         position: u64,
@@ -106,12 +106,12 @@ impl SegmentState {
     }
 
     /// The size of the larger index.
-    pub fn index_bytes(&self) -> u64 {
+    pub(crate) fn index_bytes(&self) -> u64 {
         let offsets = self.offset_index.count() * super::offset_index::ENTRY_BYTES;
         offsets.max(self.time_index.count() * super::time_index::ENTRY_BYTES) as u64
     }
 
-    pub fn is_loaded(&self) -> bool {
+    pub(crate) fn is_loaded(&self) -> bool {
         self.offset_index.entries().is_loaded() && self.time_index.entries().is_loaded()
     }
 
@@ -121,7 +121,7 @@ impl SegmentState {
     }
 
     /// Works out the state that the indexes do not hold from the batches after the last entry.
-    pub fn rescan_tail(
+    pub(crate) fn rescan_tail(
         &mut self,
         file: &DataFile,
         base_offset: i64,

@@ -10,7 +10,7 @@ use std::io;
 use super::index_file::IndexFile;
 use crate::disk::files::DataFile;
 
-pub const ENTRY_BYTES: usize = 12;
+pub(crate) const ENTRY_BYTES: usize = 12;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimeEntry {
@@ -49,7 +49,7 @@ impl TimeIndex {
 
     /// The last entry with a timestamp below `timestamp`. Newer records can only be behind its
     /// offset.
-    pub fn lookup_before(&self, timestamp: i64) -> io::Result<Option<TimeEntry>> {
+    pub(crate) fn lookup_before(&self, timestamp: i64) -> io::Result<Option<TimeEntry>> {
         let before = |&entry: &[u8; ENTRY_BYTES]| self.decode(entry).timestamp < timestamp;
         let count = self.entries.partition_point(before)?;
         let number = count.checked_sub(1);
@@ -66,7 +66,7 @@ impl TimeIndex {
 
     /// Whether this is plausible as the index of a closed segment whose last offset is at most
     /// `last_offset`.
-    pub fn is_sane(&self, last_offset: i64) -> io::Result<bool> {
+    pub(crate) fn is_sane(&self, last_offset: i64) -> io::Result<bool> {
         let last_fits = match self.last()? {
             // Kafka pads with zeros. Rebuilding the index of records of 1970 does no harm.
             Some(last) => last.timestamp > 0 && last.offset <= last_offset,

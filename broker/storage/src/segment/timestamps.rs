@@ -27,7 +27,7 @@ pub(crate) struct TimestampSearch<'a> {
 
 impl TimestampSearch<'_> {
     /// The first record with a timestamp of at least `timestamp`.
-    pub fn first_at_least(
+    pub(crate) fn first_at_least(
         &self,
         timestamp: i64,
     ) -> Result<Option<TimestampedOffset>, StorageError> {
@@ -43,7 +43,7 @@ impl TimestampSearch<'_> {
     }
 
     /// The first record with the largest timestamp.
-    pub fn first_of_largest(&self) -> Result<Option<TimestampedOffset>, StorageError> {
+    pub(crate) fn first_of_largest(&self) -> Result<Option<TimestampedOffset>, StorageError> {
         let readable = self.segments.iter().filter(|s| s.end_offset() > self.start_offset);
         match readable.map(|segment| segment.max_timestamp()).max() {
             Some(timestamp) if timestamp >= 0 => self.first_at_least(timestamp),

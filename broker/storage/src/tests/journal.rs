@@ -27,7 +27,7 @@ pub(super) struct Journaled {
 }
 
 impl Journaled {
-    pub fn open(dir: &Path, file_system: FileSystem) -> Self {
+    pub(crate) fn open(dir: &Path, file_system: FileSystem) -> Self {
         let manager = LogManager::open(config(dir, file_system), NOW_MS).unwrap();
         let fallback = Box::new(|log: Arc<Log>| {
             let _ = log.flush();
@@ -37,24 +37,24 @@ impl Journaled {
         Self { manager, committer: JournalCommitter::new(dir, JOURNAL_BYTES_MAX, fallback) }
     }
 
-    pub fn create(&self, partition: i32) {
+    pub(crate) fn create(&self, partition: i32) {
         let config = Arc::new(LogConfig { segment_bytes: 12_000, ..LogConfig::default() });
         let (name, id) = (TopicPartition::new("t", partition), TopicId::random().unwrap());
         self.manager.get_or_create(&name, id, config, NOW_MS).unwrap().flush().unwrap();
     }
 
-    pub fn log(&self, partition: i32) -> Arc<Log> {
+    pub(crate) fn log(&self, partition: i32) -> Arc<Log> {
         self.manager.any_log(&TopicPartition::new("t", partition)).unwrap()
     }
 
-    pub fn commit(&self, partitions: &[i32]) {
+    pub(crate) fn commit(&self, partitions: &[i32]) {
         let logs: Vec<_> = partitions.iter().map(|partition| self.log(*partition)).collect();
         logs.iter().for_each(|log| self.committer.push(log.clone()));
         self.committer.commit_now();
         logs.iter().for_each(|log| assert_eq!(log.unflushed_records(), 0));
     }
 
-    pub fn maintain(&self) {
+    pub(crate) fn maintain(&self) {
         self.manager.dirs()[0].journal().maintain(JOURNAL_BYTES_MAX).unwrap();
     }
 

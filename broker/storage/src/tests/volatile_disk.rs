@@ -43,14 +43,14 @@ impl Node {
 }
 
 #[derive(Debug, Default)]
-pub struct VolatileDisk {
+pub(crate) struct VolatileDisk {
     contents: HashMap<u64, (Node, Vec<u8>)>,
     names: HashMap<u64, (Node, BTreeMap<String, Node>)>,
 }
 
 impl VolatileDisk {
     /// Follows a call that is about to be made.
-    pub fn note(&mut self, operation: FileOperation, path: &Path) {
+    pub(crate) fn note(&mut self, operation: FileOperation, path: &Path) {
         match (operation, Node::open(path)) {
             (FileOperation::SyncData | FileOperation::SyncFolder, Some(node)) => self.sync(&node),
             (FileOperation::SyncVolume, Some(node)) => self.sync_all(&node),
@@ -74,7 +74,7 @@ impl VolatileDisk {
     }
 
     /// Copies the directory `from` into `to` as it might be after a power cut.
-    pub fn cut_power(&self, from: &Path, to: &Path, random: &mut fastrand::Rng) {
+    pub(crate) fn cut_power(&self, from: &Path, to: &Path, random: &mut fastrand::Rng) {
         self.copy_folder(&Node::open(from).unwrap(), to, random);
     }
 

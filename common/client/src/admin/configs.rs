@@ -40,7 +40,7 @@ impl ConfigResourceType {
         }
     }
 
-    pub fn from_wire(number: i8) -> Self {
+    pub(crate) fn from_wire(number: i8) -> Self {
         match number {
             2 => Self::Topic,
             4 => Self::Broker,
@@ -118,7 +118,7 @@ pub enum ConfigSource {
 }
 
 impl ConfigSource {
-    pub fn from_wire(number: i8) -> Self {
+    pub(crate) fn from_wire(number: i8) -> Self {
         match number {
             1 => Self::DynamicTopic,
             2 => Self::DynamicBroker,

@@ -103,7 +103,7 @@ pub(super) struct Fetcher {
 }
 
 impl Fetcher {
-    pub fn new(
+    pub(crate) fn new(
         cluster: Cluster,
         options: ConsumerOptions,
         buffered: Arc<Buffered>,
@@ -125,7 +125,7 @@ impl Fetcher {
         }
     }
 
-    pub async fn run(
+    pub(crate) async fn run(
         mut self,
         mut commands: mpsc::UnboundedReceiver<Command>,
         stop: CancellationToken,

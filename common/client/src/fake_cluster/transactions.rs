@@ -35,7 +35,7 @@ use ottla_protocol::wire::{Decode, Reader};
 use super::{FakeCluster, Lost, PartitionLog, State, encode};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CoordinatorFault {
+pub(crate) enum CoordinatorFault {
     Refuse(ErrorCode),
     /// The connection closes after the request was executed.
     LoseAnswer,
@@ -87,14 +87,14 @@ struct Aborted {
 }
 
 impl TransactionLog {
-    pub fn appended(&mut self, header: &BatchHeader, base_offset: i64) {
+    pub(crate) fn appended(&mut self, header: &BatchHeader, base_offset: i64) {
         if header.is_transactional() {
             self.start.get_or_insert(base_offset);
         }
     }
 
     /// The aborted transactions that end at or after an offset, in the order of their markers.
-    pub fn aborted_from(&self, offset: i64) -> Vec<AbortedTransaction> {
+    pub(crate) fn aborted_from(&self, offset: i64) -> Vec<AbortedTransaction> {
         let aborted = self.aborted.iter().filter(|aborted| aborted.last_offset >= offset);
         let aborted = aborted.map(|aborted| AbortedTransaction {
             producer_id: aborted.producer_id,
@@ -129,35 +129,35 @@ impl PartitionLog {
 impl FakeCluster {
     /// Finalizes a level of `transaction.version`. Clients learn of it when they look up the
     /// coordinator.
-    pub fn set_transaction_version(&self, level: i16) {
+    pub(crate) fn set_transaction_version(&self, level: i16) {
         self.state.lock().coordinator.version = level;
     }
 
     /// Injects a fault into the next request of this API.
-    pub fn fail_coordinator(&self, api: ApiKey, fault: CoordinatorFault) {
+    pub(crate) fn fail_coordinator(&self, api: ApiKey, fault: CoordinatorFault) {
         self.state.lock().coordinator.faults.push_back((api, fault));
     }
 
-    pub fn clear_coordinator_faults(&self) {
+    pub(crate) fn clear_coordinator_faults(&self) {
         self.state.lock().coordinator.faults.clear();
     }
 
     /// Refuses requests with NOT_COORDINATOR until a client looks the coordinator up again.
-    pub fn move_coordinator(&self) {
+    pub(crate) fn move_coordinator(&self) {
         self.state.lock().coordinator.has_moved = true;
     }
 
     /// The APIs of the requests for the coordinator, FindCoordinator included, in order.
-    pub fn coordinator_requests(&self) -> Vec<ApiKey> {
+    pub(crate) fn coordinator_requests(&self) -> Vec<ApiKey> {
         self.state.lock().coordinator.requests.clone()
     }
 
     /// The offset that a transaction has committed for a partition.
-    pub fn committed_offset(&self, partition: i32) -> Option<i64> {
+    pub(crate) fn committed_offset(&self, partition: i32) -> Option<i64> {
         self.state.lock().coordinator.committed_offsets.get(&partition).copied()
     }
 
-    pub fn end_offset(&self, partition: usize) -> i64 {
+    pub(crate) fn end_offset(&self, partition: usize) -> i64 {
         self.state.lock().partitions[partition].next_offset
     }
 }

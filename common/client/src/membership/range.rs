@@ -5,11 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Partitions by topic for each member.
-pub type Assignments = BTreeMap<String, BTreeMap<String, Vec<i32>>>;
+pub(crate) type Assignments = BTreeMap<String, BTreeMap<String, Vec<i32>>>;
 
 /// `subscriptions` has the topics of each member, `counts` the number of partitions per topic.
 /// Topics missing in `counts` do not exist.
-pub fn assign(
+pub(crate) fn assign(
     subscriptions: &BTreeMap<String, Vec<String>>,
     counts: &BTreeMap<String, i32>,
 ) -> Assignments {

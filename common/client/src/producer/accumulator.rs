@@ -96,7 +96,7 @@ pub(super) struct Batch {
 }
 
 impl Accumulator {
-    pub fn new(
+    pub(crate) fn new(
         options: ProducerOptions,
         transactions: Option<Arc<Transactions>>,
     ) -> (Self, mpsc::UnboundedReceiver<Arc<PartitionQueue>>) {
@@ -117,7 +117,7 @@ impl Accumulator {
     }
 
     /// Appends a record to the batch of its partition.
-    pub fn append(
+    pub(crate) fn append(
         &self,
         record: &ProducerRecord<'_>,
         timestamp_ms: i64,
@@ -239,7 +239,7 @@ impl Accumulator {
 
     /// Adds the queues of a topic, including those of new partitions, and updates which partitions
     /// have a leader.
-    pub fn put_topic(&self, topic: Arc<TopicMetadata>) {
+    pub(crate) fn put_topic(&self, topic: Arc<TopicMetadata>) {
         let mut topics = self.topics.write();
         let known = topics.get(&topic.name);
         let mut queues = known.map_or_else(Vec::new, |known| known.routes.load().queues.clone());
@@ -269,12 +269,12 @@ impl Accumulator {
     }
 
     /// The topics that records were sent to.
-    pub fn topics(&self) -> Vec<Arc<str>> {
+    pub(crate) fn topics(&self) -> Vec<Arc<str>> {
         self.topics.read().keys().map(Arc::clone).collect()
     }
 
     /// Waits until `bytes` are available. Another caller may take them before this one does.
-    pub async fn wait_for_memory(&self, bytes: u32) {
+    pub(crate) async fn wait_for_memory(&self, bytes: u32) {
         let _waiting = CountGuard::new(&self.waiting_for_memory);
         // Lingering batches hold memory; the sender must send them now.
         self.wake.notify_one();
@@ -283,13 +283,13 @@ impl Accumulator {
     }
 
     /// Returns the memory of a settled batch (`Batch::reserved`).
-    pub fn release(&self, bytes: usize) {
+    pub(crate) fn release(&self, bytes: usize) {
         self.memory.add_permits(bytes);
     }
 
     /// Fails a batch and releases its memory. Its transaction learns of it first: otherwise it
     /// could be committed without these records.
-    pub fn discard(&self, cell: &SettledOnDrop, reserved: usize, error: ClientError) {
+    pub(crate) fn discard(&self, cell: &SettledOnDrop, reserved: usize, error: ClientError) {
         if let Some(transactions) = &self.transactions {
             transactions.state().lost(&error);
         }
@@ -298,13 +298,13 @@ impl Accumulator {
     }
 
     /// Whether batches must be sent without lingering.
-    pub fn skips_linger(&self) -> bool {
+    pub(crate) fn skips_linger(&self) -> bool {
         self.flushing.load(Ordering::Acquire) > 0
             || self.waiting_for_memory.load(Ordering::Acquire) > 0
     }
 
     /// Waits until all existing batches are acknowledged or have failed.
-    pub async fn flush(&self) {
+    pub(crate) async fn flush(&self) {
         let _flushing = CountGuard::new(&self.flushing);
         let topics: Vec<_> = self.topics.read().values().map(Arc::clone).collect();
         let mut cells = Vec::new();
@@ -321,7 +321,7 @@ impl Accumulator {
     }
 
     /// Fails all batches that the sender has not taken, and all later calls of `append`.
-    pub fn fail(&self, error: &ClientError) {
+    pub(crate) fn fail(&self, error: &ClientError) {
         let _ = self.failure.set(error.clone());
         for topic in self.topics.read().values() {
             for queue in &topic.routes.load().queues {
@@ -337,7 +337,7 @@ impl Accumulator {
 
 impl PartitionQueue {
     /// Takes the next batch to send: a full one, or the open one if `open_too` allows it.
-    pub fn take(&self, open_too: impl FnOnce(&Batch) -> bool) -> Option<Batch> {
+    pub(crate) fn take(&self, open_too: impl FnOnce(&Batch) -> bool) -> Option<Batch> {
         let mut state = self.state.lock();
         if let Some(batch) = state.full.pop_front() {
             return Some(batch);
@@ -346,14 +346,14 @@ impl PartitionQueue {
     }
 
     /// The creation time of the oldest batch, and whether it is full. `None` if there is none.
-    pub fn oldest(&self) -> Option<(Instant, bool)> {
+    pub(crate) fn oldest(&self) -> Option<(Instant, bool)> {
         self.state.lock().oldest()
     }
 
     /// Like [`PartitionQueue::oldest`], but removes an empty queue from the sender's list; the next
     /// record adds it again. Both happen under one lock: otherwise a record appended in between
     /// would stay unnoticed.
-    pub fn oldest_or_unlist(&self) -> Option<(Instant, bool)> {
+    pub(crate) fn oldest_or_unlist(&self) -> Option<(Instant, bool)> {
         let mut state = self.state.lock();
         let oldest = state.oldest();
         state.is_listed = oldest.is_some();
@@ -361,7 +361,7 @@ impl PartitionQueue {
     }
 
     /// Drops the cells of completed batches from the front.
-    pub fn forget_settled(&self) {
+    pub(crate) fn forget_settled(&self) {
         let mut state = self.state.lock();
         while state.unsettled.front().is_some_and(|cell| cell.is_settled()) {
             state.unsettled.pop_front();

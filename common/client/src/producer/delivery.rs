@@ -32,7 +32,7 @@ struct CellState {
 
 impl BatchCell {
     /// Stores the result and wakes all waiting futures. Later calls have no effect.
-    pub fn settle(&self, result: Result<Settled, ClientError>) {
+    pub(crate) fn settle(&self, result: Result<Settled, ClientError>) {
         let mut state = self.state.lock();
         if state.result.is_none() {
             state.result = Some(result);
@@ -44,7 +44,7 @@ impl BatchCell {
         }
     }
 
-    pub fn is_settled(&self) -> bool {
+    pub(crate) fn is_settled(&self) -> bool {
         self.state.lock().result.is_some()
     }
 
@@ -75,7 +75,7 @@ impl BatchCell {
 pub(super) struct SettledOnDrop(pub Arc<BatchCell>);
 
 impl SettledOnDrop {
-    pub fn settle(&self, result: Result<Settled, ClientError>) {
+    pub(crate) fn settle(&self, result: Result<Settled, ClientError>) {
         self.0.settle(result);
     }
 }
@@ -93,7 +93,7 @@ pub(super) struct WhenSettled {
 }
 
 impl WhenSettled {
-    pub fn new(cell: Arc<BatchCell>) -> Self {
+    pub(crate) fn new(cell: Arc<BatchCell>) -> Self {
         Self { cell, slot: None }
     }
 }

@@ -44,7 +44,7 @@ pub(super) struct ReadyBatch {
 
 /// A producer id assigned by a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ProducerIdentity {
+pub(crate) struct ProducerIdentity {
     pub producer_id: i64,
     pub producer_epoch: i16,
 }
@@ -59,7 +59,7 @@ pub(super) struct Stamp {
 
 impl ReadyBatch {
     /// Changes the batch's producer id, epoch and sequence.
-    pub fn restamp(&mut self, stamp: Stamp) -> Result<(), BatchError> {
+    pub(crate) fn restamp(&mut self, stamp: Stamp) -> Result<(), BatchError> {
         if stamp != self.stamp {
             let mut bytes = self.bytes.to_vec();
             let Stamp { producer_id, producer_epoch, base_sequence } = stamp;
@@ -118,7 +118,7 @@ pub(super) struct Answers {
 }
 
 impl Answers {
-    pub fn new(response: ProduceResponse, metadata: &ClusterMetadata) -> Self {
+    pub(crate) fn new(response: ProduceResponse, metadata: &ClusterMetadata) -> Self {
         let mut partitions = HashMap::new();
         for topic in response.responses {
             // Depending on its version, a response has either the topic's id or its name.
@@ -134,7 +134,7 @@ impl Answers {
     }
 
     /// The result of a batch.
-    pub fn take(&mut self, topic: &str, partition: i32) -> Result<Settled, ClientError> {
+    pub(crate) fn take(&mut self, topic: &str, partition: i32) -> Result<Settled, ClientError> {
         let subject = || format!("producing to {topic}-{partition}");
         let answer = self.partitions.remove(&(topic.to_owned(), partition));
         let Some(answer) = answer else {

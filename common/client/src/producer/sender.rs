@@ -84,7 +84,7 @@ pub(super) struct Sender {
 }
 
 impl Sender {
-    pub fn new(
+    pub(crate) fn new(
         cluster: Cluster,
         accumulator: Arc<Accumulator>,
         listed: mpsc::UnboundedReceiver<Arc<PartitionQueue>>,
@@ -107,7 +107,7 @@ impl Sender {
         }
     }
 
-    pub async fn run(mut self, stop: CancellationToken) {
+    pub(crate) async fn run(mut self, stop: CancellationToken) {
         let accumulator = Arc::clone(&self.accumulator);
         loop {
             let now = Instant::now();

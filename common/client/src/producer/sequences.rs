@@ -40,21 +40,21 @@ pub(super) struct Sequences {
 }
 
 impl Sequences {
-    pub fn may_send(&self) -> bool {
+    pub(crate) fn may_send(&self) -> bool {
         self.in_flight == 0 || (self.is_known && !self.recovering)
     }
 
-    pub fn in_flight(&self) -> usize {
+    pub(crate) fn in_flight(&self) -> usize {
         self.in_flight
     }
 
     /// Whether a batch has failed since the last recovery.
-    pub fn is_recovering(&self) -> bool {
+    pub(crate) fn is_recovering(&self) -> bool {
         self.recovering
     }
 
     /// Records that a batch is sent for the first time. Returns its base sequence.
-    pub fn sent(&mut self, records_count: i32) -> i32 {
+    pub(crate) fn sent(&mut self, records_count: i32) -> i32 {
         let base_sequence = if self.recovering { self.acknowledged } else { self.next };
         self.send(base_sequence, records_count)
     }
@@ -62,7 +62,7 @@ impl Sequences {
     /// Records that a failed batch is sent again, after all earlier ones have completed.
     /// `base_sequence` is its previous sequence, if that was under the same producer id. Returns
     /// the new one.
-    pub fn sent_again(&mut self, base_sequence: Option<i32>, records_count: i32) -> i32 {
+    pub(crate) fn sent_again(&mut self, base_sequence: Option<i32>, records_count: i32) -> i32 {
         // The batch keeps its sequence if it may be in the log: a later batch was acknowledged, or
         // an earlier one is unresolved. Otherwise it follows the last acknowledged batch, which
         // closes the gap that a refused batch left.
@@ -78,7 +78,12 @@ impl Sequences {
     }
 
     /// Records an acknowledgement. `more_failed`: whether other batches wait for a retry.
-    pub fn acknowledged(&mut self, base_sequence: i32, records_count: i32, more_failed: bool) {
+    pub(crate) fn acknowledged(
+        &mut self,
+        base_sequence: i32,
+        records_count: i32,
+        more_failed: bool,
+    ) {
         self.in_flight = self.in_flight.saturating_sub(1);
         self.is_known = true;
         let end = increment_sequence(base_sequence, records_count);
@@ -92,13 +97,13 @@ impl Sequences {
     }
 
     /// Records a failure, transient or permanent.
-    pub fn failed(&mut self) {
+    pub(crate) fn failed(&mut self) {
         self.in_flight = self.in_flight.saturating_sub(1);
         self.recovering = true;
     }
 
     /// Ends the recovery if no batch is in flight, after the last failed batch was given up.
-    pub fn recovered_if_idle(&mut self) {
+    pub(crate) fn recovered_if_idle(&mut self) {
         if self.in_flight == 0 {
             self.next = self.acknowledged;
             self.recovering = false;
@@ -107,23 +112,23 @@ impl Sequences {
 
     /// Records that a batch was given up that may be in the log: no new batch can follow it under
     /// this producer id.
-    pub fn mark_unresolved(&mut self) {
+    pub(crate) fn mark_unresolved(&mut self) {
         self.unresolved = true;
     }
 
-    pub fn is_unresolved(&self) -> bool {
+    pub(crate) fn is_unresolved(&self) -> bool {
         self.unresolved
     }
 
     /// Handles an out-of-order error for a batch. `earlier_failed`: whether an earlier batch waits
     /// for a retry.
-    pub fn out_of_order(&self, base_sequence: i32, earlier_failed: bool) -> SequenceError {
+    pub(crate) fn out_of_order(&self, base_sequence: i32, earlier_failed: bool) -> SequenceError {
         let moves_up = !self.unresolved && precedes(self.acknowledged, base_sequence);
         if earlier_failed || moves_up { SequenceError::Retry } else { SequenceError::Disagreement }
     }
 
     /// Restarts at 0 for another producer id.
-    pub fn reset(&mut self) {
+    pub(crate) fn reset(&mut self) {
         *self = Self { in_flight: self.in_flight, recovering: self.recovering, ..Self::default() };
     }
 }

@@ -25,15 +25,15 @@ use super::{Producer, ProducerOptions};
 use crate::cluster::Cluster;
 use crate::membership::ConsumerGroupMetadata;
 
-pub use coordinators::CONCURRENT_PAUSE;
+pub(crate) use coordinators::CONCURRENT_PAUSE;
 use coordinators::Coordinators;
 use errors::RefusedBy;
 pub use errors::TransactionError;
-pub use state::{Admission, CurrentTransaction};
+pub(crate) use state::{Admission, CurrentTransaction};
 use state::{TransactionProtocol, TransactionResult, TransactionState};
 
 /// What the callers of a transactional producer and its sender task share.
-pub struct Transactions {
+pub(crate) struct Transactions {
     coordinators: Coordinators,
     /// Locked after a partition's queue, never before it.
     state: Mutex<TransactionState>,
@@ -46,7 +46,7 @@ pub struct Transactions {
 
 impl Transactions {
     /// `None` unless the producer has a transactional id.
-    pub fn new(cluster: &Cluster, options: &ProducerOptions) -> Option<Arc<Self>> {
+    pub(crate) fn new(cluster: &Cluster, options: &ProducerOptions) -> Option<Arc<Self>> {
         let transactional_id = options.transactional_id.as_deref()?;
         let timeout_ms = options.transaction_timeout_ms;
         Some(Arc::new(Self {
@@ -57,12 +57,12 @@ impl Transactions {
         }))
     }
 
-    pub fn state(&self) -> MutexGuard<'_, TransactionState> {
+    pub(crate) fn state(&self) -> MutexGuard<'_, TransactionState> {
         self.state.lock()
     }
 
     /// Adds partitions to a V1 transaction, unless it ends meanwhile. Does not retry.
-    pub async fn add_partitions(
+    pub(crate) async fn add_partitions(
         &self,
         transaction: &CurrentTransaction,
         partitions: &[TopicPartition],

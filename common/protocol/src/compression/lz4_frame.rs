@@ -5,7 +5,7 @@ use std::io::{self, Read, Write};
 use lz4::liblz4::BlockChecksum;
 use lz4::{BlockMode, BlockSize, ContentChecksum, Decoder, EncoderBuilder};
 
-pub fn compress(input: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
+pub(crate) fn compress(input: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
     // Java's decoder supports neither linked blocks nor dictionaries, and its encoder writes blocks
     // of 64 KiB. The batch has its own checksum.
     let mut encoder = EncoderBuilder::new()
@@ -21,13 +21,13 @@ pub fn compress(input: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
 
 /// Reads one frame and, like Java, ignores what follows it. Unlike the library's decoder alone, it
 /// fails if the frame has no end.
-pub struct Lz4Reader<'a> {
+pub(crate) struct Lz4Reader<'a> {
     /// `None` after the end.
     decoder: Option<Decoder<&'a [u8]>>,
 }
 
 impl<'a> Lz4Reader<'a> {
-    pub fn new(input: &'a [u8]) -> io::Result<Self> {
+    pub(crate) fn new(input: &'a [u8]) -> io::Result<Self> {
         Ok(Self { decoder: Some(Decoder::new(input)?) })
     }
 }

@@ -15,14 +15,14 @@ use super::super::protocol::{
 use crate::tls::{StreamReader, StreamWriter};
 
 /// A connection after the handshake.
-pub struct MemberConnection {
+pub(crate) struct MemberConnection {
     pub frames: FramedRead<StreamReader, MessageCodec<ServerFrame>>,
     pub requests: FramedWrite<StreamWriter, MessageCodec<ServerFrame>>,
     pub grant: SessionGrant,
 }
 
 #[derive(Debug, thiserror::Error)]
-pub enum ConnectError {
+pub(crate) enum ConnectError {
     /// The network failed, or a message was invalid.
     #[error(transparent)]
     Codec(#[from] CodecError),
@@ -34,7 +34,7 @@ pub enum ConnectError {
 }
 
 /// Connects and performs the handshake, which may take at most `timeout`.
-pub async fn connect(
+pub(crate) async fn connect(
     address: &str,
     login: &CoordinatorLogin,
     hello: &ClientHello,

@@ -49,7 +49,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The state that the driver shares with the client's handles.
 #[derive(Debug)]
-pub struct SharedStatus {
+pub(crate) struct SharedStatus {
     pub state: watch::Sender<SessionState>,
     /// The number of sessions that have expired.
     pub expired: watch::Sender<u64>,
@@ -87,7 +87,7 @@ enum PendingRequest {
 }
 
 #[derive(Debug)]
-pub struct Driver {
+pub(crate) struct Driver {
     config: ClientConfig,
     status: SharedStatus,
     session: Option<Session>,
@@ -112,7 +112,7 @@ pub struct Driver {
 }
 
 impl Driver {
-    pub fn new(config: ClientConfig, status: SharedStatus) -> Self {
+    pub(crate) fn new(config: ClientConfig, status: SharedStatus) -> Self {
         // Spreads the clients over the members.
         let next_address = fastrand::usize(..config.addresses.len().max(1));
         Self {
@@ -133,7 +133,11 @@ impl Driver {
     }
 
     /// Runs until the client is closed or all its handles are dropped.
-    pub async fn run(mut self, mut commands: mpsc::Receiver<Command>, closing: CancellationToken) {
+    pub(crate) async fn run(
+        mut self,
+        mut commands: mpsc::Receiver<Command>,
+        closing: CancellationToken,
+    ) {
         loop {
             let mut connection = tokio::select! {
                 connection = self.connect_to_any(&mut commands) => connection,

@@ -14,11 +14,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The number of ticks per heartbeat interval.
-pub const TICKS_PER_INTERVAL: u32 = 4;
+pub(crate) const TICKS_PER_INTERVAL: u32 = 4;
 
 /// What to do at a tick.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HeartbeatAction {
+pub(crate) enum HeartbeatAction {
     Wait,
     Send,
     /// No frame has arrived for a whole interval after a heartbeat. There is still time to switch
@@ -28,7 +28,7 @@ pub enum HeartbeatAction {
 
 /// The heartbeats of one connection.
 #[derive(Debug)]
-pub struct HeartbeatTimer {
+pub(crate) struct HeartbeatTimer {
     interval: Duration,
     sent_at: Instant,
     /// Ticks since the first unanswered heartbeat, if there is one.
@@ -37,17 +37,17 @@ pub struct HeartbeatTimer {
 
 impl HeartbeatTimer {
     /// A new connection counts as an answered heartbeat.
-    pub fn new(interval: Duration, now: Instant) -> Self {
+    pub(crate) fn new(interval: Duration, now: Instant) -> Self {
         Self { interval, sent_at: now, unanswered_ticks: None }
     }
 
     /// Records that a frame has arrived.
-    pub fn frame_received(&mut self) {
+    pub(crate) fn frame_received(&mut self) {
         self.unanswered_ticks = None;
     }
 
     /// Must be called [`TICKS_PER_INTERVAL`] times per interval; a call may come late.
-    pub fn tick(&mut self, now: Instant) -> HeartbeatAction {
+    pub(crate) fn tick(&mut self, now: Instant) -> HeartbeatAction {
         if let Some(ticks) = &mut self.unanswered_ticks {
             *ticks += 1;
             if *ticks >= TICKS_PER_INTERVAL {

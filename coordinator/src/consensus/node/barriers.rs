@@ -5,7 +5,7 @@
 
 /// The reads that wait to learn how far this member must apply.
 #[derive(Debug)]
-pub struct Barriers {
+pub(crate) struct Barriers {
     retry_ms: u64,
     request_timeout_ms: u64,
     /// The reads for the next request.
@@ -31,7 +31,7 @@ struct UnderWay {
 impl Barriers {
     /// Numbers the requests from `first_number`, which is random, so that a response to an earlier
     /// process of this member matches none.
-    pub fn new(first_number: u64, retry_ms: u64, request_timeout_ms: u64) -> Self {
+    pub(crate) fn new(first_number: u64, retry_ms: u64, request_timeout_ms: u64) -> Self {
         Self {
             retry_ms,
             request_timeout_ms,
@@ -42,13 +42,13 @@ impl Barriers {
         }
     }
 
-    pub fn add(&mut self, ids: Vec<u64>, now_ms: u64) {
+    pub(crate) fn add(&mut self, ids: Vec<u64>, now_ms: u64) {
         self.waiting.extend(ids.into_iter().map(|id| Waiting { id, since_ms: now_ms }));
     }
 
     /// Returns the number of the next request to send to the leader, if one is due. The leader must
     /// be known.
-    pub fn take_request(&mut self, now_ms: u64) -> Option<u64> {
+    pub(crate) fn take_request(&mut self, now_ms: u64) -> Option<u64> {
         if let Some(under_way) = &self.under_way {
             if now_ms < under_way.sent_ms + self.retry_ms {
                 return None;
@@ -66,26 +66,26 @@ impl Barriers {
 
     /// Abandons the request in flight, because it may be lost, or was sent to a former leader. Its
     /// reads go with the next one.
-    pub fn recall(&mut self) {
+    pub(crate) fn recall(&mut self) {
         if let Some(under_way) = self.under_way.take() {
             self.waiting.splice(0..0, under_way.waiting);
         }
     }
 
     /// Handles the leader's response.
-    pub fn answered(&mut self, number: u64, index: u64) {
+    pub(crate) fn answered(&mut self, number: u64, index: u64) {
         if let Some(under_way) = self.under_way.take_if(|under_way| under_way.number == number) {
             let waiting = under_way.waiting.iter();
             self.done.extend(waiting.map(|waiting| (waiting.id, Some(index))));
         }
     }
 
-    pub fn is_under_way(&self, number: u64) -> bool {
+    pub(crate) fn is_under_way(&self, number: u64) -> bool {
         self.under_way.as_ref().is_some_and(|under_way| under_way.number == number)
     }
 
     /// Fails the reads that have waited too long.
-    pub fn expire(&mut self, now_ms: u64) {
+    pub(crate) fn expire(&mut self, now_ms: u64) {
         let is_late = |waiting: &Waiting| now_ms >= waiting.since_ms + self.request_timeout_ms;
         let under_way = self.under_way.as_mut().map(|under_way| &mut under_way.waiting);
         for waiting in under_way.into_iter().chain([&mut self.waiting]) {
@@ -96,7 +96,7 @@ impl Barriers {
 
     /// Takes the finished reads, each with the index to apply up to; `None` if no leader responded
     /// in time.
-    pub fn take_done(&mut self) -> Vec<(u64, Option<u64>)> {
+    pub(crate) fn take_done(&mut self) -> Vec<(u64, Option<u64>)> {
         std::mem::take(&mut self.done)
     }
 }

@@ -45,7 +45,7 @@ pub enum Failure {
 
 /// The proposals of this member that have no outcome yet.
 #[derive(Debug)]
-pub struct OwnProposals {
+pub(crate) struct OwnProposals {
     member_id: MemberId,
     run: u64,
     request_timeout_ms: u64,
@@ -84,7 +84,12 @@ struct Link {
 
 impl OwnProposals {
     /// `run` identifies this process among those of the member.
-    pub fn new(member_id: MemberId, run: u64, request_timeout_ms: u64, retry_ms: u64) -> Self {
+    pub(crate) fn new(
+        member_id: MemberId,
+        run: u64,
+        request_timeout_ms: u64,
+        retry_ms: u64,
+    ) -> Self {
         Self {
             member_id,
             run,
@@ -97,14 +102,14 @@ impl OwnProposals {
         }
     }
 
-    pub fn add(&mut self, proposed: Vec<Proposed>, now_ms: u64) {
+    pub(crate) fn add(&mut self, proposed: Vec<Proposed>, now_ms: u64) {
         let waiting = proposed.into_iter().map(|proposed| Waiting { proposed, since_ms: now_ms });
         self.waiting.extend(waiting);
     }
 
     /// Takes a batch of proposals for this member to append as the leader of `term`. They count as
     /// sent.
-    pub fn take_for_log(&mut self, term: u64) -> Vec<Bytes> {
+    pub(crate) fn take_for_log(&mut self, term: u64) -> Vec<Bytes> {
         let (mut payloads, mut size) = (Vec::new(), 0);
         if self.is_undecided_before(term) {
             return payloads;
@@ -125,7 +130,7 @@ impl OwnProposals {
 
     /// Undoes [`OwnProposals::take_for_log`] for the last `count` proposals, which could not be
     /// appended: they wait again.
-    pub fn put_back(&mut self, count: usize) {
+    pub(crate) fn put_back(&mut self, count: usize) {
         let kept = self.sent.len().saturating_sub(count);
         for Sent { proposed, since_ms, .. } in self.sent.drain(kept..).rev() {
             self.waiting.push_front(Waiting { proposed, since_ms });
@@ -133,7 +138,7 @@ impl OwnProposals {
     }
 
     /// Takes the messages to forward to the leader of `term`.
-    pub fn take_to_forward(&mut self, term: u64, now_ms: u64) -> Vec<PeerMessage> {
+    pub(crate) fn take_to_forward(&mut self, term: u64, now_ms: u64) -> Vec<PeerMessage> {
         if self.link.term != term {
             self.link = Link { term, at_ms: now_ms, ..Link::default() };
         }
@@ -169,7 +174,7 @@ impl OwnProposals {
 
     /// Returns the forwarded proposals that the leader of `term` has not acknowledged, if it is
     /// time to send them again. `at_once` skips the retry delay, for use after a reconnect.
-    pub fn take_to_forward_again(
+    pub(crate) fn take_to_forward_again(
         &mut self,
         term: u64,
         now_ms: u64,
@@ -215,7 +220,7 @@ impl OwnProposals {
     }
 
     /// Handles the acknowledgement of a leader.
-    pub fn acked(&mut self, term: u64, run: u64, last: Option<u64>, now_ms: u64) {
+    pub(crate) fn acked(&mut self, term: u64, run: u64, last: Option<u64>, now_ms: u64) {
         if self.link.term == term && self.run == run && last > self.link.acked {
             self.link.acked = last.min(self.link.newest);
             self.link.at_ms = now_ms;
@@ -224,7 +229,7 @@ impl OwnProposals {
 
     /// Handles a committed entry. Must be called for each one, in order. Completes the proposal
     /// that the entry came from, and proposes those again that can no longer be committed.
-    pub fn committed(&mut self, term: u64, origin: Option<Origin>) {
+    pub(crate) fn committed(&mut self, term: u64, origin: Option<Origin>) {
         if self.is_undecided_before(term) {
             self.propose_again_before(term);
         }
@@ -255,12 +260,12 @@ impl OwnProposals {
 
     /// Fails all sent proposals, because a snapshot has replaced entries of the log: it is unknown
     /// which of them were among these.
-    pub fn passed_over(&mut self) {
+    pub(crate) fn passed_over(&mut self) {
         self.give_up(self.sent.len(), 0);
     }
 
     /// Fails the proposals that have waited too long.
-    pub fn expire(&mut self, now_ms: u64) {
+    pub(crate) fn expire(&mut self, now_ms: u64) {
         let request_timeout_ms = self.request_timeout_ms;
         let is_late = |since_ms: u64| now_ms >= since_ms + request_timeout_ms;
         let sent = self.sent.partition_point(|sent| is_late(sent.since_ms));
@@ -299,14 +304,14 @@ impl OwnProposals {
     }
 
     /// Takes the failures since the last call.
-    pub fn take_failed(&mut self) -> Vec<(u64, Failure)> {
+    pub(crate) fn take_failed(&mut self) -> Vec<(u64, Failure)> {
         std::mem::take(&mut self.failed)
     }
 }
 
 /// On the leader: forwarded proposals that are not appended yet.
 #[derive(Debug, Default)]
-pub struct ForwardedProposals {
+pub(crate) struct ForwardedProposals {
     payloads: VecDeque<Bytes>,
     /// The newest accepted proposal in this term, per member and process.
     newest: BTreeMap<(MemberId, u64), u64>,
@@ -317,7 +322,7 @@ pub struct ForwardedProposals {
 impl ForwardedProposals {
     /// Accepts the proposals that come next in sequence. Returns the newest accepted one of that
     /// process, to be acknowledged.
-    pub fn take(&mut self, from: MemberId, forward: Forward) -> Option<u64> {
+    pub(crate) fn take(&mut self, from: MemberId, forward: Forward) -> Option<u64> {
         let run = forward.run;
         let key = (from, run);
         let newest = self.newest.get(&key).copied();
@@ -355,7 +360,7 @@ impl ForwardedProposals {
     }
 
     /// Takes a batch of proposals to append. `size_left` limits its size in bytes.
-    pub fn take_for_log(&mut self, size_left: usize) -> Vec<Bytes> {
+    pub(crate) fn take_for_log(&mut self, size_left: usize) -> Vec<Bytes> {
         let (mut payloads, mut size) = (Vec::new(), 0);
         while size < size_left && payloads.len() < BATCH_COMMANDS_MAX {
             let Some(payload) = self.payloads.pop_front() else { break };
@@ -366,7 +371,7 @@ impl ForwardedProposals {
     }
 
     /// Returns proposals that could not be appended now.
-    pub fn put_back(&mut self, payloads: Vec<Bytes>) {
+    pub(crate) fn put_back(&mut self, payloads: Vec<Bytes>) {
         for payload in payloads.into_iter().rev() {
             self.payloads.push_front(payload);
         }
@@ -374,7 +379,7 @@ impl ForwardedProposals {
 
     /// Drops everything, because the term or the leader has changed. The senders propose again what
     /// was not appended.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.payloads.clear();
         self.newest.clear();
         self.runs.clear();

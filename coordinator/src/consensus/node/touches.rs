@@ -14,7 +14,7 @@ use crate::sessions::expiry::SessionConnection;
 
 /// Session activity that is not acknowledged by the leader yet.
 #[derive(Debug)]
-pub struct Touches {
+pub(crate) struct Touches {
     interval_ms: u64,
     retry_ms: u64,
     request_timeout_ms: u64,
@@ -52,7 +52,7 @@ struct UnderWay {
 impl Touches {
     /// Numbers the reports from `first_number`, which is random, so that a response to an earlier
     /// process of this member matches none.
-    pub fn new(
+    pub(crate) fn new(
         first_number: u64,
         interval_ms: u64,
         retry_ms: u64,
@@ -70,7 +70,7 @@ impl Touches {
         }
     }
 
-    pub fn add(
+    pub(crate) fn add(
         &mut self,
         sessions: impl IntoIterator<Item = SessionId>,
         disconnected: Vec<SessionConnection>,
@@ -83,7 +83,7 @@ impl Touches {
     }
 
     /// Registers clients that ask whether their session is alive.
-    pub fn confirm(&mut self, confirms: Vec<(u64, SessionId)>, now_ms: u64) {
+    pub(crate) fn confirm(&mut self, confirms: Vec<(u64, SessionId)>, now_ms: u64) {
         for (id, session_id) in confirms {
             self.activity.sessions.insert(session_id);
             self.activity.confirms.push(Confirm { id, session_id, since_ms: now_ms });
@@ -91,7 +91,7 @@ impl Touches {
     }
 
     /// Returns the next report to send to the leader, if one is due. The leader must be known.
-    pub fn take_touch(&mut self, now_ms: u64) -> Option<Touch> {
+    pub(crate) fn take_touch(&mut self, now_ms: u64) -> Option<Touch> {
         if let Some(under_way) = &self.under_way {
             if now_ms < under_way.sent_ms + self.retry_ms {
                 return None;
@@ -116,7 +116,7 @@ impl Touches {
 
     /// Abandons the report in flight, because it may be lost, or was sent to a former leader. Its
     /// content goes with the next one.
-    pub fn recall(&mut self) {
+    pub(crate) fn recall(&mut self) {
         let Some(UnderWay {
             activity: PendingActivity { sessions, disconnected, confirms }, ..
         }) = self.under_way.take()
@@ -129,7 +129,7 @@ impl Touches {
     }
 
     /// Handles the leader's response. `refused` are the sessions that had already expired.
-    pub fn acked(&mut self, number: u64, refused: &[SessionId]) {
+    pub(crate) fn acked(&mut self, number: u64, refused: &[SessionId]) {
         let Some(under_way) = self.under_way.take_if(|under_way| under_way.number == number) else {
             return;
         };
@@ -139,7 +139,7 @@ impl Touches {
     }
 
     /// Fails the confirmations that have waited too long.
-    pub fn expire(&mut self, now_ms: u64) {
+    pub(crate) fn expire(&mut self, now_ms: u64) {
         let is_late = |confirm: &Confirm| now_ms >= confirm.since_ms + self.request_timeout_ms;
         let under_way = self.under_way.as_mut().map(|under_way| &mut under_way.activity.confirms);
         for confirms in under_way.into_iter().chain([&mut self.activity.confirms]) {
@@ -149,7 +149,7 @@ impl Touches {
     }
 
     /// Takes the finished confirmations: whether each session is alive.
-    pub fn take_done(&mut self) -> Vec<(u64, bool)> {
+    pub(crate) fn take_done(&mut self) -> Vec<(u64, bool)> {
         std::mem::take(&mut self.done)
     }
 }

@@ -47,7 +47,7 @@ impl PendingHandshakes {
 }
 
 /// Accepts connections until the member stops.
-pub async fn accept<M, R>(shared: Arc<Shared<M, R>>, listener: TcpListener)
+pub(crate) async fn accept<M, R>(shared: Arc<Shared<M, R>>, listener: TcpListener)
 where
     M: WireMessage,
     R: Receiver<M>,

@@ -26,7 +26,7 @@ const UNLISTED_FAILURES_MAX: u32 = 7;
 
 /// Keeps a connection to the member `to` open until this member stops. If `to` is removed or its
 /// address changes, dropping its `Peer` aborts this task.
-pub async fn dial<M, R>(shared: Weak<Shared<M, R>>, to: MemberId, address: String)
+pub(crate) async fn dial<M, R>(shared: Weak<Shared<M, R>>, to: MemberId, address: String)
 where
     M: WireMessage,
     R: Receiver<M>,

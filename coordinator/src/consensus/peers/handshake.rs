@@ -87,7 +87,7 @@ struct Proof {
 
 /// Which side of a handshake has proved first that it knows the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ProofOrder {
+pub(crate) enum ProofOrder {
     DiallerFirst,
     /// The acceptor is of an earlier build.
     AcceptorFirst,
@@ -96,13 +96,13 @@ pub enum ProofOrder {
 /// Counts the open connections that this member has dialled to members of earlier builds. It proves
 /// first only while there is one: a stranger could then get a proof from that member anyway.
 #[derive(Default)]
-pub struct OlderMembers(watch::Sender<usize>);
+pub(crate) struct OlderMembers(watch::Sender<usize>);
 
 /// One of those connections. It counts until it is dropped.
-pub struct OlderConnection<'a>(&'a OlderMembers);
+pub(crate) struct OlderConnection<'a>(&'a OlderMembers);
 
 impl OlderMembers {
-    pub fn add(&self) -> OlderConnection<'_> {
+    pub(crate) fn add(&self) -> OlderConnection<'_> {
         self.0.send_modify(|count| *count += 1);
         OlderConnection(self)
     }
@@ -122,7 +122,7 @@ impl Drop for OlderConnection<'_> {
 
 /// What a side tells and checks in the handshake.
 #[derive(Clone, Debug)]
-pub struct Side<'a> {
+pub(crate) struct Side<'a> {
     pub member_id: MemberId,
     /// The secret shared by all members. Empty if none is set; anyone can then compute a proof.
     pub key: &'a [u8],
@@ -133,7 +133,7 @@ pub struct Side<'a> {
 
 /// The authenticated dialler of a connection.
 #[derive(Debug)]
-pub struct Dialler {
+pub(crate) struct Dialler {
     pub member_id: MemberId,
     /// Where it accepts connections itself.
     pub address: String,
@@ -143,7 +143,7 @@ pub struct Dialler {
 
 /// Why a handshake failed.
 #[derive(Debug, thiserror::Error)]
-pub enum HandshakeError {
+pub(crate) enum HandshakeError {
     #[error(transparent)]
     Codec(#[from] CodecError),
     #[error("no randomness: {0}")]
@@ -193,7 +193,7 @@ impl From<ottla_common::tls::HandshakeError> for HandshakeError {
 }
 
 /// Runs the dialler's side. On success, the acceptor is member `to` and knows the key.
-pub async fn dial(
+pub(crate) async fn dial(
     stream: &mut Stream,
     side: &Side<'_>,
     to: MemberId,
@@ -238,7 +238,7 @@ pub async fn dial(
 
 /// Runs the acceptor's side. Admits known members, and unknown ones of the same ensemble: they may
 /// have been added while this member was away. `address_of` returns the address of a known member.
-pub async fn accept(
+pub(crate) async fn accept(
     stream: &mut Stream,
     side: &Side<'_>,
     older_members: &OlderMembers,

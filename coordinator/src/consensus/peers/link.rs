@@ -28,7 +28,7 @@ const BATCH_SIZE: usize = 256 * 1024;
 const WRITTEN_AT_ONCE_MAX: usize = 64 * 1024;
 
 /// The sending side of a connection.
-pub struct Link<M> {
+pub(crate) struct Link<M> {
     sink: Sink,
     waiting: Mutex<Waiting<M>>,
     left_to_task: Notify,
@@ -52,7 +52,7 @@ struct Waiting<M> {
 }
 
 impl<M: WireMessage> Link<M> {
-    pub fn new(sink: StreamWriter) -> Self {
+    pub(crate) fn new(sink: StreamWriter) -> Self {
         let sink = match sink {
             StreamWriter::Plain(socket) => Sink::Plain(socket),
             encrypted @ StreamWriter::Tls(_) => Sink::Tls(encrypted.into()),
@@ -64,7 +64,7 @@ impl<M: WireMessage> Link<M> {
 
     /// Queues a message, to be written with the next [`Link::flush`]. Returns false, and drops the
     /// message, if too much is queued already.
-    pub fn put(&self, message: M) -> bool {
+    pub(crate) fn put(&self, message: M) -> bool {
         let mut waiting = self.waiting.lock();
         if waiting.size > PEER_BYTES_QUEUED_MAX
             || waiting.messages.len() >= PEER_MESSAGES_QUEUED_MAX
@@ -77,7 +77,7 @@ impl<M: WireMessage> Link<M> {
     }
 
     /// Writes the queued messages, or leaves that to the task. Never blocks.
-    pub fn flush(&self) {
+    pub(crate) fn flush(&self) {
         let mut waiting = self.waiting.lock();
         if waiting.is_tasks || waiting.messages.is_empty() {
             return;
@@ -94,7 +94,7 @@ impl<M: WireMessage> Link<M> {
     }
 
     /// The task: writes what [`Link::flush`] leaves to it, until the connection breaks.
-    pub async fn run(&self) -> Result<Infallible, CodecError> {
+    pub(crate) async fn run(&self) -> Result<Infallible, CodecError> {
         let deadline = Duration::from_millis(PEER_WRITE_DEADLINE_MS);
         loop {
             self.left_to_task.notified().await;

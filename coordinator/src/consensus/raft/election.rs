@@ -18,7 +18,7 @@ use crate::storage::wal_record::EntryKind;
 
 /// The timers of a follower.
 #[derive(Debug, Default)]
-pub struct ElectionTimer {
+pub(crate) struct ElectionTimer {
     /// When it starts an election.
     pub ends_ms: u64,
     /// Until then it votes for no candidate, because the leader's lease relies on it.
@@ -29,7 +29,7 @@ pub struct ElectionTimer {
 
 /// An election or pre-vote that this member has started.
 #[derive(Debug)]
-pub struct Campaign {
+pub(crate) struct Campaign {
     /// In a pre-vote: the term in which the member would campaign.
     pre: Option<u64>,
     votes: BTreeMap<MemberId, bool>,
@@ -39,7 +39,7 @@ pub struct Campaign {
 
 impl Campaign {
     /// Whether this is a real election and not a pre-vote.
-    pub fn is_real(&self) -> bool {
+    pub(crate) fn is_real(&self) -> bool {
         self.pre.is_none()
     }
 }

@@ -17,7 +17,7 @@ use super::{EntryId, Fork, MessageKind, Raft, SnapshotMeta, quorum};
 
 /// What a member checks before its first election.
 #[derive(Debug)]
-pub struct StartupCheck {
+pub(crate) struct StartupCheck {
     /// Before this time a pre-vote needs the responses of all voters.
     ends_ms: u64,
     /// Voters whose committed entries conflict with this member's.
@@ -25,12 +25,12 @@ pub struct StartupCheck {
 }
 
 impl StartupCheck {
-    pub fn new(ends_ms: u64) -> Self {
+    pub(crate) fn new(ends_ms: u64) -> Self {
         Self { ends_ms, others: BTreeSet::new() }
     }
 
     /// The member follows a leader, or leads: its log has been compared with a majority's.
-    pub fn end(&mut self) {
+    pub(crate) fn end(&mut self) {
         self.ends_ms = 0;
     }
 }

@@ -26,7 +26,7 @@ use crate::limits::MEMBERS_MAX;
 
 /// What a member has learnt from greetings.
 #[derive(Debug)]
-pub struct Formation {
+pub(crate) struct Formation {
     /// Members that reported, since this one started, that they have neither a term nor a log. If
     /// that is true of all voters, the ensemble is new. If these members begin an ensemble later,
     /// that does not mean that this member has lost data.
@@ -40,7 +40,7 @@ pub struct Formation {
 }
 
 impl Formation {
-    pub fn new(now_ms: u64) -> Self {
+    pub(crate) fn new(now_ms: u64) -> Self {
         Self {
             blank: BTreeSet::new(),
             greet_due_ms: now_ms,
@@ -49,7 +49,7 @@ impl Formation {
         }
     }
 
-    pub fn was_introduced(&self, id: MemberId) -> bool {
+    pub(crate) fn was_introduced(&self, id: MemberId) -> bool {
         self.introduced.contains(&id)
     }
 }
@@ -76,7 +76,7 @@ impl Raft {
 
     /// The voters that a new ensemble is still waiting for before it can begin. Empty if this
     /// member does not belong to a new ensemble.
-    pub fn awaited(&self) -> Vec<MemberId> {
+    pub(crate) fn awaited(&self) -> Vec<MemberId> {
         if self.hard.standing != Standing::Fresh {
             return Vec::new();
         }

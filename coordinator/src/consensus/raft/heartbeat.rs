@@ -18,14 +18,14 @@ use super::{Leading, MessageKind, Raft, Standing, quorum};
 
 /// Identifies a heartbeat. Its response repeats this.
 #[derive(Clone, Copy, Debug)]
-pub struct HeartbeatStamp {
+pub(crate) struct HeartbeatStamp {
     pub round: u64,
     /// The time of sending, on the leader's clock.
     pub sent_ms: u64,
 }
 
 /// The initial state of a new leader.
-pub fn new_leading(first_index: u64, now_ms: u64) -> Leading {
+pub(crate) fn new_leading(first_index: u64, now_ms: u64) -> Leading {
     Leading {
         progress: std::collections::BTreeMap::new(),
         first_index,

@@ -20,7 +20,7 @@ const FREED_MAX: u64 = 10_000;
 /// The index and term of an entry. They identify it as long as no member was restored from an older
 /// copy: see [`EntryId`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LogPosition {
+pub(crate) struct LogPosition {
     pub index: u64,
     pub term: u64,
 }
@@ -28,7 +28,7 @@ pub struct LogPosition {
 /// The entries after `base_index`. Invariant: `base_index` ≤ `applied` ≤ `handed_to_apply` ≤ the
 /// lower of `commit` and `durable`.
 #[derive(Debug)]
-pub struct Log {
+pub(crate) struct Log {
     base_index: u64,
     base_term: u64,
     entries: VecDeque<Entry>,
@@ -51,7 +51,11 @@ pub struct Log {
 impl Log {
     /// Restores the log from disk. Panics if the entries have gaps or do not begin right after the
     /// snapshot.
-    pub fn new(snapshot: Option<&SnapshotMeta>, restored: Vec<Entry>, committed: u64) -> Self {
+    pub(crate) fn new(
+        snapshot: Option<&SnapshotMeta>,
+        restored: Vec<Entry>,
+        committed: u64,
+    ) -> Self {
         let (base_index, base_term) = snapshot.map_or((0, 0), |meta| (meta.index, meta.term));
         let follows = (base_index + 1..).zip(&restored).all(|(index, entry)| entry.index == index);
         assert!(follows, "the log of the disk has gaps, or does not begin behind the snapshot");
@@ -73,40 +77,40 @@ impl Log {
         }
     }
 
-    pub fn base_index(&self) -> u64 {
+    pub(crate) fn base_index(&self) -> u64 {
         self.base_index
     }
 
-    pub fn last_index(&self) -> u64 {
+    pub(crate) fn last_index(&self) -> u64 {
         self.base_index + self.entries.len() as u64
     }
 
-    pub fn last_term(&self) -> u64 {
+    pub(crate) fn last_term(&self) -> u64 {
         self.entries.back().map_or(self.base_term, |entry| entry.term)
     }
 
-    pub fn last_position(&self) -> LogPosition {
+    pub(crate) fn last_position(&self) -> LogPosition {
         LogPosition { index: self.last_index(), term: self.last_term() }
     }
 
-    pub fn last_time_ms(&self) -> Option<i64> {
+    pub(crate) fn last_time_ms(&self) -> Option<i64> {
         self.entries.back().map(|entry| entry.time_ms)
     }
 
-    pub fn durable(&self) -> u64 {
+    pub(crate) fn durable(&self) -> u64 {
         self.durable
     }
 
-    pub fn commit(&self) -> u64 {
+    pub(crate) fn commit(&self) -> u64 {
         self.commit
     }
 
     /// The last index that is both committed and durable.
-    pub fn settled(&self) -> u64 {
+    pub(crate) fn settled(&self) -> u64 {
         self.commit.min(self.durable)
     }
 
-    pub fn applied(&self) -> u64 {
+    pub(crate) fn applied(&self) -> u64 {
         self.applied
     }
 
@@ -121,12 +125,12 @@ impl Log {
 
     /// Whether the log has exactly this entry. Entries that are no longer in memory are committed,
     /// and count as equal.
-    pub fn holds(&self, entry: &Entry) -> bool {
+    pub(crate) fn holds(&self, entry: &Entry) -> bool {
         entry.index <= self.base_index || self.entry(entry.index) == Some(entry)
     }
 
     /// The ID of an entry, even if it is no longer in memory. `leadership` is 0 if unknown.
-    pub fn entry_id(&self, index: u64) -> Option<EntryId> {
+    pub(crate) fn entry_id(&self, index: u64) -> Option<EntryId> {
         let known = self.leader_history.entry_id(index).filter(|_| index <= self.last_index());
         let term = self.term(index);
         let by_term = term.map(|term| EntryId { index, term, leadership: 0 });
@@ -134,17 +138,17 @@ impl Log {
     }
 
     /// Whether the log has a different entry at this index.
-    pub fn contradicts(&self, other: EntryId) -> bool {
+    pub(crate) fn contradicts(&self, other: EntryId) -> bool {
         self.entry_id(other.index).is_some_and(|own| own.differs(other))
     }
 
     /// The newest committed entry.
-    pub fn committed(&self) -> Option<EntryId> {
+    pub(crate) fn committed(&self) -> Option<EntryId> {
         self.entry_id(self.commit).filter(|entry| entry.index > 0)
     }
 
     /// The term of an entry that is in memory, or of the last one before those.
-    pub fn term(&self, index: u64) -> Option<u64> {
+    pub(crate) fn term(&self, index: u64) -> Option<u64> {
         if index == self.base_index {
             return Some(self.base_term);
         }
@@ -152,13 +156,13 @@ impl Log {
     }
 
     /// Whether a candidate's log that ends with this entry is at least as up-to-date as this one.
-    pub fn is_up_to_date(&self, last: LogPosition) -> bool {
+    pub(crate) fn is_up_to_date(&self, last: LogPosition) -> bool {
         (last.term, last.index) >= (self.last_term(), self.last_index())
     }
 
     /// Returns the newest entry at or before `index` whose term is at most `term`: the logs may
     /// match up to there. Returns the base if that entry is no longer in memory.
-    pub fn newest_not_above(&self, index: u64, term: u64) -> LogPosition {
+    pub(crate) fn newest_not_above(&self, index: u64, term: u64) -> LogPosition {
         let end = self.place(index.saturating_add(1)).unwrap_or(0).min(self.entries.len());
         // Terms never decrease along the log.
         let end = self.entries.partition_point(|entry| entry.term <= term).min(end);
@@ -169,14 +173,14 @@ impl Log {
     }
 
     /// Appends an entry, which must be the next one.
-    pub fn push(&mut self, entry: Entry) {
+    pub(crate) fn push(&mut self, entry: Entry) {
         assert_eq!(entry.index, self.last_index() + 1, "the log has no gaps");
         self.leader_history.follow(&entry);
         self.entries.push_back(entry);
     }
 
     /// Removes the entry at `from` and all later ones.
-    pub fn truncate(&mut self, from: u64) {
+    pub(crate) fn truncate(&mut self, from: u64) {
         let Some(place) = self.place(from) else { return };
         self.entries.truncate(place);
         self.leader_history.truncate(from);
@@ -187,7 +191,7 @@ impl Log {
     }
 
     /// Returns entries from `from` on, up to `size_max` bytes but at least one, if there is any.
-    pub fn slice(&self, from: u64, size_max: usize) -> Vec<Entry> {
+    pub(crate) fn slice(&self, from: u64, size_max: usize) -> Vec<Entry> {
         let Some(start) = self.place(from).filter(|start| *start < self.entries.len()) else {
             return Vec::new();
         };
@@ -202,20 +206,20 @@ impl Log {
     }
 
     /// Returns the entries that were not handed out to be persisted yet.
-    pub fn take_unpersisted(&mut self) -> Vec<Entry> {
+    pub(crate) fn take_unpersisted(&mut self) -> Vec<Entry> {
         let from = self.handed_to_persist + 1;
         self.handed_to_persist = self.last_index();
         self.slice(from, usize::MAX)
     }
 
     /// All entries up to `index` are durable.
-    pub fn persisted(&mut self, index: u64) {
+    pub(crate) fn persisted(&mut self, index: u64) {
         self.durable = self.durable.max(index.min(self.handed_to_persist));
     }
 
     /// All entries up to `index` are committed. Returns the previous commit index if it has
     /// changed.
-    pub fn commit_to(&mut self, index: u64) -> Option<u64> {
+    pub(crate) fn commit_to(&mut self, index: u64) -> Option<u64> {
         let before = self.commit;
         self.commit = before.max(index.min(self.last_index()));
         (self.commit > before).then_some(before)
@@ -223,7 +227,7 @@ impl Log {
 
     /// Returns the entries that are committed and durable, and were not handed out to be applied
     /// yet.
-    pub fn take_committed(&mut self) -> Vec<Entry> {
+    pub(crate) fn take_committed(&mut self) -> Vec<Entry> {
         let end = self.settled();
         let Some(start) = self.place(self.handed_to_apply + 1) else { return Vec::new() };
         let Some(stop) = self.place(end + 1).filter(|stop| *stop > start) else {
@@ -236,7 +240,7 @@ impl Log {
     /// All entries up to `index` are applied. Keeps up to `kept_size_max` bytes of them for slow
     /// followers, and up to [`LAGGING_FACTOR`] times as much of those after `wanted_from`. Frees
     /// the rest gradually, so that no call takes long.
-    pub fn applied_to(&mut self, index: u64, kept_size_max: usize, wanted_from: u64) {
+    pub(crate) fn applied_to(&mut self, index: u64, kept_size_max: usize, wanted_from: u64) {
         let index = index.min(self.handed_to_apply);
         let mut freed_max = FREED_MAX + index.saturating_sub(self.applied);
         if index > self.applied {
@@ -262,7 +266,7 @@ impl Log {
     }
 
     /// Replaces the log with a snapshot.
-    pub fn reset(&mut self, meta: &SnapshotMeta) {
+    pub(crate) fn reset(&mut self, meta: &SnapshotMeta) {
         let (index, term) = (meta.index, meta.term);
         *self = Self {
             base_index: index,

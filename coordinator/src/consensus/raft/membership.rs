@@ -20,14 +20,14 @@ const CAUGHT_UP_ENTRIES: u64 = 1_000;
 
 /// The memberships in the log, and the one before them.
 #[derive(Debug)]
-pub struct Memberships {
+pub(crate) struct Memberships {
     /// Each with its index, ascending. Never empty.
     along: VecDeque<(u64, Membership)>,
 }
 
 impl Memberships {
     /// `base` applies from `index` on, until a membership in `entries` replaces it.
-    pub fn new(index: u64, base: Membership, entries: &[Entry]) -> Self {
+    pub(crate) fn new(index: u64, base: Membership, entries: &[Entry]) -> Self {
         let mut memberships = Self { along: VecDeque::from([(index, base)]) };
         for entry in entries.iter().filter(|entry| entry.kind == EntryKind::Membership) {
             match decode_message(&entry.payload) {
@@ -41,7 +41,7 @@ impl Memberships {
     }
 
     /// The newest membership and its index.
-    pub fn newest(&self) -> (u64, &Membership) {
+    pub(crate) fn newest(&self) -> (u64, &Membership) {
         match self.along.back() {
             Some((index, membership)) => (*index, membership),
             None => unreachable!("there is always a membership"),
@@ -49,7 +49,7 @@ impl Memberships {
     }
 
     /// The membership at an index.
-    pub fn at(&self, index: u64) -> &Membership {
+    pub(crate) fn at(&self, index: u64) -> &Membership {
         let before = self.along.iter().rev().find(|(since, _)| *since <= index);
         match before.or_else(|| self.along.front()) {
             Some((_, membership)) => membership,
@@ -58,23 +58,23 @@ impl Memberships {
     }
 
     /// Whether any of the memberships contains this member.
-    pub fn hold(&self, id: MemberId) -> bool {
+    pub(crate) fn hold(&self, id: MemberId) -> bool {
         self.along.iter().any(|(_, membership)| membership.members.contains_key(&id))
     }
 
-    pub fn push(&mut self, index: u64, membership: Membership) {
+    pub(crate) fn push(&mut self, index: u64, membership: Membership) {
         self.along.push_back((index, membership));
     }
 
     /// The log was truncated at `from`.
-    pub fn truncate(&mut self, from: u64) {
+    pub(crate) fn truncate(&mut self, from: u64) {
         while self.along.len() > 1 && self.newest().0 >= from {
             self.along.pop_back();
         }
     }
 
     /// Drops memberships that are only needed for indexes before `index`.
-    pub fn forget_before(&mut self, index: u64) {
+    pub(crate) fn forget_before(&mut self, index: u64) {
         while self.along.get(1).is_some_and(|(since, _)| *since <= index) {
             self.along.pop_front();
         }
@@ -217,18 +217,18 @@ fn changed(membership: &Membership, change: MembershipChange) -> Result<Membersh
 }
 
 /// Decodes the membership in an entry; `None` if it is invalid.
-pub fn membership_of(entry: &Entry) -> Option<Membership> {
+pub(crate) fn membership_of(entry: &Entry) -> Option<Membership> {
     let membership = decode_message::<Membership>(&entry.payload).ok()?;
     is_sound(&membership).then_some(membership)
 }
 
 /// Whether a received membership is valid.
-pub fn is_sound(membership: &Membership) -> bool {
+pub(crate) fn is_sound(membership: &Membership) -> bool {
     let count = membership.members.len();
     count <= MEMBERS_MAX && membership.voters().next().is_some()
 }
 
 /// All members except one.
-pub fn others(membership: &Membership, but: MemberId) -> Vec<MemberId> {
+pub(crate) fn others(membership: &Membership, but: MemberId) -> Vec<MemberId> {
     membership.members.keys().copied().filter(|id| *id != but).collect()
 }

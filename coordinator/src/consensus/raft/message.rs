@@ -187,11 +187,16 @@ impl Visitor<'_> for BytesVisitor {
 mod plain_bytes {
     use super::*;
 
-    pub fn serialize<S: Serializer>(bytes: &Bytes, serializer: S) -> Result<S::Ok, S::Error> {
+    pub(crate) fn serialize<S: Serializer>(
+        bytes: &Bytes,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
         serializer.serialize_bytes(bytes)
     }
 
-    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, D::Error> {
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Bytes, D::Error> {
         deserializer.deserialize_bytes(BytesVisitor)
     }
 }
@@ -204,7 +209,10 @@ mod packed_entries {
 
     const ENTRY_HEADER_SIZE: usize = 21;
 
-    pub fn serialize<S: Serializer>(entries: &[Entry], serializer: S) -> Result<S::Ok, S::Error> {
+    pub(crate) fn serialize<S: Serializer>(
+        entries: &[Entry],
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
         let payloads: usize = entries.iter().map(|entry| entry.payload.len()).sum();
         let mut blob = Vec::with_capacity(8 + payloads + entries.len() * ENTRY_HEADER_SIZE);
         blob.put_u64_le(entries.first().map_or(0, |entry| entry.index));
@@ -219,7 +227,9 @@ mod packed_entries {
         serializer.serialize_bytes(&blob)
     }
 
-    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Entry>, D::Error> {
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Vec<Entry>, D::Error> {
         let blob = deserializer.deserialize_bytes(BytesVisitor)?;
         unpack(blob).ok_or_else(|| D::Error::custom("entries that cannot be read"))
     }

@@ -8,7 +8,7 @@ use crate::storage::hard_state::HardState;
 
 /// Numbers the outputs, and remembers those that are not durable yet.
 #[derive(Debug)]
-pub struct Persistence {
+pub(crate) struct Persistence {
     last_number: u64,
     /// The last hard state that was handed out to be persisted.
     handed: HardState,
@@ -26,12 +26,12 @@ struct Batch {
 }
 
 impl Persistence {
-    pub fn new(hard_state: HardState) -> Self {
+    pub(crate) fn new(hard_state: HardState) -> Self {
         Self { last_number: 0, handed: hard_state, durable: hard_state, in_flight: VecDeque::new() }
     }
 
     /// Returns the hard state if it has changed and must be persisted.
-    pub fn hand_out(&mut self, hard_state: HardState) -> Option<HardState> {
+    pub(crate) fn hand_out(&mut self, hard_state: HardState) -> Option<HardState> {
         let news = hard_state != self.handed;
         self.handed = hard_state;
         news.then_some(hard_state)
@@ -39,7 +39,7 @@ impl Persistence {
 
     /// Returns the next number. `last_index` is the end of the log if there is something to
     /// persist.
-    pub fn number(&mut self, last_index: Option<u64>) -> u64 {
+    pub(crate) fn number(&mut self, last_index: Option<u64>) -> u64 {
         self.last_number += 1;
         let (number, hard_state) = (self.last_number, self.handed);
         if let Some(last_index) = last_index {
@@ -49,13 +49,13 @@ impl Persistence {
     }
 
     /// Whether everything handed out is durable.
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.in_flight.is_empty()
     }
 
     /// The log was truncated at `from`. Older writes that finish now say nothing about the entries
     /// that replaced the truncated ones.
-    pub fn truncate(&mut self, from: u64) {
+    pub(crate) fn truncate(&mut self, from: u64) {
         for batch in &mut self.in_flight {
             batch.last_index = batch.last_index.min(from.saturating_sub(1));
         }

@@ -12,7 +12,7 @@ const REFUSALS_MIN: u32 = 5;
 
 /// The replication progress of a member.
 #[derive(Debug)]
-pub struct Progress {
+pub(crate) struct Progress {
     /// The member's log matches the leader's up to here, and is durable.
     pub matched: u64,
     /// The index of the next entry to send.
@@ -41,7 +41,7 @@ pub struct Progress {
 
 /// A message that probes where the logs diverge.
 #[derive(Clone, Copy, Debug)]
-pub struct Probed {
+pub(crate) struct Probed {
     pub sent_ms: u64,
     /// The index of its last entry, or of the entry before it if it is empty. An acknowledgement of
     /// less belongs to an earlier message, and does not show that this one has arrived.
@@ -50,7 +50,7 @@ pub struct Probed {
 
 /// How entries are sent to a member.
 #[derive(Debug)]
-pub enum ProgressState {
+pub(crate) enum ProgressState {
     /// It is unknown where the logs diverge: one message at a time.
     Probe {
         /// The message in flight. No other is sent until it is answered or considered lost.
@@ -80,7 +80,7 @@ pub enum ProgressState {
 
 impl Progress {
     /// The state of a member about which nothing is known yet.
-    pub fn new(next: u64, now_ms: u64) -> Self {
+    pub(crate) fn new(next: u64, now_ms: u64) -> Self {
         Self {
             matched: 0,
             next,
@@ -98,7 +98,7 @@ impl Progress {
     }
 
     /// Whether a message with entries, or a probe, may be sent now.
-    pub fn may_send(&self, last_index: u64, in_flight_max: usize) -> bool {
+    pub(crate) fn may_send(&self, last_index: u64, in_flight_max: usize) -> bool {
         match &self.state {
             ProgressState::Probe { sent } => sent.is_none(),
             ProgressState::Replicate { in_flight } => {
@@ -110,12 +110,12 @@ impl Progress {
 
     /// Whether the member needs a message for the new commit index, because no entries will carry
     /// it.
-    pub fn wants_commit(&self, commit: u64) -> bool {
+    pub(crate) fn wants_commit(&self, commit: u64) -> bool {
         matches!(self.state, ProgressState::Replicate { .. }) && self.commit_sent < commit
     }
 
     /// Records a message with `count` entries from `next` on.
-    pub fn sent(&mut self, count: u64, commit: u64, now_ms: u64) {
+    pub(crate) fn sent(&mut self, count: u64, commit: u64, now_ms: u64) {
         self.commit_sent = commit;
         match &mut self.state {
             ProgressState::Probe { sent } => {
@@ -130,7 +130,7 @@ impl Progress {
     }
 
     /// The logs match up to `index`. Returns whether that is new.
-    pub fn matches(&mut self, index: u64) -> bool {
+    pub(crate) fn matches(&mut self, index: u64) -> bool {
         let news = index > self.matched;
         self.matched = self.matched.max(index);
         self.refusals = 0;
@@ -155,7 +155,7 @@ impl Progress {
 
     /// Starts to probe where the logs diverge, beginning at `next`, but never before `matched + 1`.
     /// Also forgets the commit index that was sent, since that message may be lost.
-    pub fn probe(&mut self, next: u64) {
+    pub(crate) fn probe(&mut self, next: u64) {
         self.state = ProgressState::Probe { sent: None };
         self.next = next.max(self.matched + 1);
         self.commit_sent = 0;
@@ -164,7 +164,7 @@ impl Progress {
     /// The logs diverge before the entries that were sent; they may match up to the entry before
     /// `next`. If that was probed already, the next probe waits for a heartbeat. Otherwise a member
     /// that has lost its log and refuses what it once had would cause an endless exchange.
-    pub fn refused_at(&mut self, next: u64) {
+    pub(crate) fn refused_at(&mut self, next: u64) {
         let is_probed = matches!(self.state, ProgressState::Probe { sent: Some(_) });
         if is_probed && next.max(self.matched + 1) == self.next {
             return;
@@ -174,25 +174,25 @@ impl Progress {
 
     /// The member refused to continue from entries that it had acknowledged. Returns whether this
     /// has happened often enough to conclude that it has lost them.
-    pub fn refuses_what_it_had(&mut self) -> bool {
+    pub(crate) fn refuses_what_it_had(&mut self) -> bool {
         self.refusals += 1;
         self.refusals >= REFUSALS_MIN
     }
 
     /// The member has lost all entries after `index`.
-    pub fn lost_all_behind(&mut self, index: u64) {
+    pub(crate) fn lost_all_behind(&mut self, index: u64) {
         self.matched = self.matched.min(index);
         self.refusals = 0;
         self.probe(index.saturating_add(1));
     }
 
     /// Whether it answered a heartbeat that was sent less than `timeout_ms` ago.
-    pub fn is_alive(&self, now_ms: u64, timeout_ms: u64) -> bool {
+    pub(crate) fn is_alive(&self, now_ms: u64, timeout_ms: u64) -> bool {
         self.acked_ms.is_some_and(|acked_ms| now_ms < acked_ms.saturating_add(timeout_ms))
     }
 
     /// The name of the state for operators.
-    pub fn state_name(&self) -> &'static str {
+    pub(crate) fn state_name(&self) -> &'static str {
         match self.state {
             ProgressState::Probe { .. } => "probe",
             ProgressState::Replicate { .. } => "replicate",

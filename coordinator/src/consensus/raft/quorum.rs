@@ -9,7 +9,7 @@ use crate::storage::membership::Membership;
 /// Returns the highest value that a majority of the voters has reached. For example, if `value` is
 /// the last index that a voter has on disk, a majority has all entries up to the result. Returns
 /// the default if there are no voters.
-pub fn reached<T: Ord + Copy + Default>(
+pub(crate) fn reached<T: Ord + Copy + Default>(
     membership: &Membership,
     value: impl Fn(MemberId) -> T,
 ) -> T {
@@ -19,7 +19,7 @@ pub fn reached<T: Ord + Copy + Default>(
 }
 
 /// Whether a majority of the voters satisfies `predicate`.
-pub fn has_majority(membership: &Membership, predicate: impl Fn(MemberId) -> bool) -> bool {
+pub(crate) fn has_majority(membership: &Membership, predicate: impl Fn(MemberId) -> bool) -> bool {
     membership.voters().filter(|id| predicate(*id)).count() >= membership.majority()
 }
 

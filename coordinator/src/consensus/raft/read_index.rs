@@ -9,11 +9,11 @@ use crate::limits::READS_PENDING_MAX;
 
 /// The waiting requests: the ID of each, and the round of heartbeats that a majority must answer.
 #[derive(Debug, Default)]
-pub struct PendingReads(VecDeque<(u64, u64)>);
+pub(crate) struct PendingReads(VecDeque<(u64, u64)>);
 
 impl PendingReads {
     /// Ends all requests without a result.
-    pub fn give_up(self) -> impl Iterator<Item = ReadDone> {
+    pub(crate) fn give_up(self) -> impl Iterator<Item = ReadDone> {
         self.0.into_iter().map(|(id, _)| ReadDone { id, index: None })
     }
 }

@@ -14,7 +14,7 @@ use super::{Member, MemberRole, Membership, MembershipChange, Raft, Standing, qu
 
 /// What a leader knows about a member.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct MemberHealth {
+pub(crate) struct MemberHealth {
     /// Whether it answers heartbeats.
     pub alive: bool,
     /// What it last reported; `None` if it has not answered yet.
@@ -25,19 +25,19 @@ pub struct MemberHealth {
 
 impl MemberHealth {
     /// Whether it could help to form a majority, whatever its current role.
-    pub fn decides(&self) -> bool {
+    pub(crate) fn decides(&self) -> bool {
         self.alive && self.standing == Some(Standing::Voter)
     }
 
     /// Whether it can become a voter without delaying commits.
-    pub fn is_ready_to_vote(&self) -> bool {
+    pub(crate) fn is_ready_to_vote(&self) -> bool {
         self.decides() && self.caught_up
     }
 }
 
 /// The next membership change, if one is due. Only learners marked `rejoining` are promoted: those
 /// that lost their data or are being added as voters.
-pub fn next_change(
+pub(crate) fn next_change(
     membership: &Membership,
     health: impl Fn(MemberId) -> MemberHealth,
 ) -> Option<MembershipChange> {

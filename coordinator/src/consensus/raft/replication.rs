@@ -204,7 +204,7 @@ impl Raft {
     }
 
     /// The connection to a member is lost, and with it all messages in flight.
-    pub fn peer_unreachable(&mut self, peer: MemberId) {
+    pub(crate) fn peer_unreachable(&mut self, peer: MemberId) {
         let now_ms = self.now_ms;
         if let Some(progress) = self.progress_of(peer) {
             match &mut progress.state {

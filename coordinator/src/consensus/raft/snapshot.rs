@@ -11,7 +11,7 @@ use super::{ChunkReceived, ChunkWanted, MessageKind, NUMBER_MAX, Raft, SnapshotM
 
 /// A snapshot that is being received.
 #[derive(Debug)]
-pub struct Receiving {
+pub(crate) struct Receiving {
     from: MemberId,
     index: u64,
     term: u64,
@@ -29,7 +29,7 @@ impl Receiving {
 impl Raft {
     /// The lowest index that a snapshot for another member may have: entries after it are still in
     /// memory.
-    pub fn snapshot_index_min(&self) -> u64 {
+    pub(crate) fn snapshot_index_min(&self) -> u64 {
         self.log.base_index()
     }
 
@@ -237,7 +237,7 @@ impl Raft {
     }
 
     /// The received snapshot cannot be used.
-    pub fn snapshot_failed(&mut self, index: u64) {
+    pub(crate) fn snapshot_failed(&mut self, index: u64) {
         if let Some(receiving) = self.receiving.take_if(|one| one.index == index) {
             let kind = MessageKind::SnapshotAck { index, offset: 0, failed: true };
             self.send(receiving.from, kind);

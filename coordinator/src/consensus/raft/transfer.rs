@@ -12,7 +12,7 @@ use super::{Leading, MessageKind, Raft, Standing, TransferRefused};
 
 /// A leadership transfer in progress.
 #[derive(Debug)]
-pub struct Transfer {
+pub(crate) struct Transfer {
     pub to: MemberId,
     since_ms: u64,
     timeout_now_sent: bool,
@@ -20,7 +20,7 @@ pub struct Transfer {
 
 impl Leading {
     /// Whether the successor was told to start an election, so that it may already be elected.
-    pub fn is_handed_over(&self) -> bool {
+    pub(crate) fn is_handed_over(&self) -> bool {
         self.transfer.as_ref().is_some_and(|transfer| transfer.timeout_now_sent)
     }
 }

@@ -48,7 +48,7 @@ impl Figures {
 }
 
 impl Report<'_> {
-    pub fn figures(&self) -> Figures {
+    pub(crate) fn figures(&self) -> Figures {
         let mut figures = Figures::default();
         figures.text("version", VERSION);
         figures.text("server_state", self.mode());

@@ -52,7 +52,7 @@ const OPERATIONS: [(i32, &str); 26] = [
 ];
 
 /// Formats the responses.
-pub struct Report<'a> {
+pub(crate) struct Report<'a> {
     pub words: &'a FourLetterWords,
     pub live: &'a LiveState,
     pub status: MemberStatus,
@@ -60,7 +60,7 @@ pub struct Report<'a> {
 
 impl Report<'_> {
     /// The response to a word that needs only the state in memory.
-    pub fn of_word(&self, word: &str) -> String {
+    pub(crate) fn of_word(&self, word: &str) -> String {
         let needs_majority = ["cons", "dump", "srvr", "stat", "mntr", "wchc", "wchp", "wchs"];
         if self.status.leader_id.is_none() && needs_majority.contains(&word) {
             return NOT_SERVING.to_owned();
@@ -93,7 +93,7 @@ impl Report<'_> {
     }
 
     /// The response to `conf` or `dirs`. `size` is the total size of the member's files, in bytes.
-    pub fn of_folder(&self, word: &str, size: u64) -> String {
+    pub(crate) fn of_folder(&self, word: &str, size: u64) -> String {
         // ZooKeeper reports its snapshot and log directories separately; here they are the same.
         if word == "dirs" {
             return format!("datadir_size: {size}\nlogdir_size: {size}\n");

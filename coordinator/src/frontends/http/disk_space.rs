@@ -16,23 +16,23 @@ const LOGGED_EVERY: Duration = Duration::from_secs(60);
 
 /// The disk with a member's data folder.
 #[derive(Clone, Debug)]
-pub struct DiskSpace {
+pub(crate) struct DiskSpace {
     folder: PathBuf,
     free_bytes_min: u64,
 }
 
 impl DiskSpace {
-    pub fn new(folder: impl Into<PathBuf>) -> Self {
+    pub(crate) fn new(folder: impl Into<PathBuf>) -> Self {
         Self { folder: folder.into(), free_bytes_min: FREE_BYTES_MIN }
     }
 
-    pub fn free_bytes(&self) -> Option<u64> {
+    pub(crate) fn free_bytes(&self) -> Option<u64> {
         let volume = rustix::fs::statvfs(&self.folder).ok()?;
         Some(volume.f_bavail.saturating_mul(volume.f_frsize))
     }
 
     /// The warning, if there is too little free space.
-    pub fn warning(&self) -> Option<String> {
+    pub(crate) fn warning(&self) -> Option<String> {
         let free_bytes = self.free_bytes()?;
         let folder = self.folder.display();
         (free_bytes < self.free_bytes_min).then(|| {
@@ -44,7 +44,7 @@ impl DiskSpace {
     }
 
     /// Logs the warning, repeats it now and then, and logs when there is enough space again.
-    pub async fn watch(self, shutdown: Shutdown) {
+    pub(crate) async fn watch(self, shutdown: Shutdown) {
         let warnings = LogThrottle::new(LOGGED_EVERY);
         let mut was_low = false;
         while !shutdown.is_stopping() {

@@ -21,7 +21,7 @@ use crate::metrics::RequestKind;
 
 /// A snapshot of the metrics.
 #[derive(Debug)]
-pub struct Exposition {
+pub(crate) struct Exposition {
     status: MemberStatus,
     members: Members,
     flushes: Durations,
@@ -37,7 +37,7 @@ pub struct Exposition {
 
 impl Exposition {
     /// Takes a snapshot of a member's metrics.
-    pub fn new(front_ends: &FrontEnds, disk: &DiskSpace) -> Self {
+    pub(crate) fn new(front_ends: &FrontEnds, disk: &DiskSpace) -> Self {
         let service = front_ends.service();
         let metrics = &service.options().metrics;
         let requests = RequestKind::ALL.map(|kind| (kind, metrics.requests(kind).get()));
@@ -58,7 +58,7 @@ impl Exposition {
     }
 
     /// Encodes the metrics in Prometheus' text format.
-    pub fn text(mut self) -> Result<String, fmt::Error> {
+    pub(crate) fn text(mut self) -> Result<String, fmt::Error> {
         let mut registry = Registry::default();
         registry.register_collector(Box::new(std::mem::take(&mut self.zookeeper)));
         registry.register_collector(Box::new(ProcessMetrics));

@@ -17,7 +17,7 @@ const QUANTILES: [(&str, f64); 3] = [("0.5", 0.5), ("0.95", 0.95), ("0.99", 0.99
 
 /// A snapshot of the metrics.
 #[derive(Debug, Default)]
-pub struct ZooKeeperNames(pub Figures);
+pub(crate) struct ZooKeeperNames(pub Figures);
 
 /// Encodes a metric without a type. The encoder would change the names of counters, so that they
 /// are not ZooKeeper's, and it has no summaries.

@@ -38,7 +38,7 @@ const DEFAULT_LISTENER: &str = "PLAINTEXT";
 
 /// The cluster as seen by one request.
 #[derive(Clone, Copy)]
-pub struct ClusterView<'a> {
+pub(crate) struct ClusterView<'a> {
     pub directory: &'a Directory,
     pub listener: Option<&'a str>,
     pub version: i16,
@@ -47,7 +47,7 @@ pub struct ClusterView<'a> {
 impl ClusterView<'_> {
     /// ApiVersions. A client that expects a certain broker at this address must bootstrap again
     /// (KIP-1242).
-    pub fn api_versions(&self, request: &ApiVersionsRequest) -> ApiVersionsResponse {
+    pub(crate) fn api_versions(&self, request: &ApiVersionsRequest) -> ApiVersionsResponse {
         let error = match (&request.cluster_id, request.node_id) {
             (None, -1) => ErrorCode::None,
             (None, _) | (_, ..0) => ErrorCode::InvalidRequest,
@@ -64,7 +64,7 @@ impl ClusterView<'_> {
     }
 
     /// Metadata, as from a broker, except that it never creates topics.
-    pub fn metadata(&self, request: &MetadataRequest) -> MetadataResponse {
+    pub(crate) fn metadata(&self, request: &MetadataRequest) -> MetadataResponse {
         let topics = match &request.topics {
             // Version 0 asks for all topics with an empty list, later versions with null.
             Some(topics) if !(topics.is_empty() && self.version == 0) => {
@@ -170,7 +170,10 @@ impl ClusterView<'_> {
     }
 
     /// DescribeCluster, as from a broker.
-    pub fn describe_cluster(&self, request: &DescribeClusterRequest) -> DescribeClusterResponse {
+    pub(crate) fn describe_cluster(
+        &self,
+        request: &DescribeClusterRequest,
+    ) -> DescribeClusterResponse {
         let refused = |error: ErrorCode, message: String| DescribeClusterResponse {
             error_code: error.code(),
             error_message: Some(message.into()),
@@ -211,7 +214,10 @@ impl ClusterView<'_> {
     /// FindCoordinator: the leader of the internal topic's partition to which the key belongs. If
     /// the topic does not exist yet, the client has to retry. By then it knows the brokers, which
     /// create such topics.
-    pub fn find_coordinator(&self, request: &FindCoordinatorRequest) -> FindCoordinatorResponse {
+    pub(crate) fn find_coordinator(
+        &self,
+        request: &FindCoordinatorRequest,
+    ) -> FindCoordinatorResponse {
         let many = self.version >= 4;
         let keys = if many {
             request.coordinator_keys.as_slice()
@@ -267,7 +273,7 @@ impl ClusterView<'_> {
     /// InitProducerId: always asks the client to retry. A producer may send this request to its
     /// first bootstrap address before it knows any broker. It knows them by the time of the retry,
     /// and asks one.
-    pub fn init_producer_id(&self, _: &InitProducerIdRequest) -> InitProducerIdResponse {
+    pub(crate) fn init_producer_id(&self, _: &InitProducerIdRequest) -> InitProducerIdResponse {
         InitProducerIdResponse {
             error_code: ErrorCode::CoordinatorLoadInProgress.code(),
             producer_id: -1,
@@ -276,7 +282,7 @@ impl ClusterView<'_> {
     }
 
     /// Whether clients can reach any broker.
-    pub fn knows_brokers(&self) -> bool {
+    pub(crate) fn knows_brokers(&self) -> bool {
         self.endpoints().next().is_some()
     }
 
@@ -305,7 +311,7 @@ impl ClusterView<'_> {
 }
 
 /// The response to an ApiVersions request of an unknown version, encoded as version 0 (KIP-511).
-pub fn unknown_api_versions() -> ApiVersionsResponse {
+pub(crate) fn unknown_api_versions() -> ApiVersionsResponse {
     let own = APIS.iter().filter(|(key, _)| *key == ApiKey::ApiVersions);
     ApiVersionsResponse {
         error_code: ErrorCode::UnsupportedVersion.code(),

@@ -19,7 +19,7 @@ use crate::tree::{Node, NodeRef, Tree, acl};
 /// The brokers and topics in one version of the tree. Contains only nodes that everyone may read,
 /// since Kafka clients have not authenticated.
 #[derive(Debug, Default)]
-pub struct Directory {
+pub(crate) struct Directory {
     source: Source,
     /// `None` until a broker has chosen the ID.
     pub cluster_id: Option<String>,
@@ -35,7 +35,7 @@ pub struct Directory {
 struct Source([Option<Arc<Node>>; 3]);
 
 #[derive(Debug)]
-pub struct Topic {
+pub(crate) struct Topic {
     /// The topic's node when this was decoded, to tell whether anything has changed since.
     source: Arc<Node>,
     pub name: String,
@@ -45,7 +45,7 @@ pub struct Topic {
 }
 
 #[derive(Debug)]
-pub struct Partition {
+pub(crate) struct Partition {
     /// The preferred leader is first.
     pub replicas: Vec<BrokerId>,
     /// The leader and the in-sync replicas.
@@ -69,7 +69,7 @@ impl Source {
 
 impl Directory {
     /// The directory of a tree; `before` if nothing has changed since.
-    pub fn of(tree: &Tree, before: &Arc<Self>) -> Arc<Self> {
+    pub(crate) fn of(tree: &Tree, before: &Arc<Self>) -> Arc<Self> {
         let source = Source::of(tree);
         if before.source.is(&source) {
             return Arc::clone(before);
@@ -103,7 +103,7 @@ impl Directory {
         })
     }
 
-    pub fn topic_by_id(&self, id: TopicId) -> Option<&Arc<Topic>> {
+    pub(crate) fn topic_by_id(&self, id: TopicId) -> Option<&Arc<Topic>> {
         self.topics.get(self.names.get(&id)?)
     }
 }
@@ -131,7 +131,7 @@ impl Topic {
     }
 
     /// Whether brokers store their own state in this topic.
-    pub fn is_internal(&self) -> bool {
+    pub(crate) fn is_internal(&self) -> bool {
         is_internal_name(&self.name)
     }
 }

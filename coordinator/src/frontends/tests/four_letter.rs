@@ -18,7 +18,7 @@ async fn say(member: &TestMember, word: &str) -> String {
     answer_of(member.address, word).await
 }
 
-pub async fn answer_of(address: SocketAddr, word: &str) -> String {
+pub(crate) async fn answer_of(address: SocketAddr, word: &str) -> String {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(word.as_bytes()).await.unwrap();
     let mut answer = String::new();
@@ -27,7 +27,7 @@ pub async fn answer_of(address: SocketAddr, word: &str) -> String {
 }
 
 /// The metrics in a response to `mntr`.
-pub fn figures(answer: &str) -> BTreeMap<&str, &str> {
+pub(crate) fn figures(answer: &str) -> BTreeMap<&str, &str> {
     answer.lines().filter_map(|line| line.split_once('\t')).collect()
 }
 

@@ -21,7 +21,7 @@ use crate::server::{RunningServer, Server};
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A member with its own data folder.
-pub struct TestMember {
+pub(crate) struct TestMember {
     pub config: Config,
     pub address: SocketAddr,
     pub server: RunningServer,
@@ -30,12 +30,12 @@ pub struct TestMember {
 }
 
 impl TestMember {
-    pub async fn start() -> Self {
+    pub(crate) async fn start() -> Self {
         Self::start_with(|_| ()).await
     }
 
     /// Starts a member with changed options.
-    pub async fn start_with(change: impl FnOnce(&mut Config)) -> Self {
+    pub(crate) async fn start_with(change: impl FnOnce(&mut Config)) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let mut config = Config::new(dir.path().join("data"));
         config.listen = "127.0.0.1:0".to_owned();
@@ -52,19 +52,19 @@ impl TestMember {
     }
 
     /// Restarts the member on the same data folder.
-    pub async fn restart(self) -> Self {
+    pub(crate) async fn restart(self) -> Self {
         assert!(self.shutdown.finish(TIMEOUT).await, "the member stops");
         drop(self.server);
         Self::run(self.config, self.dir).await
     }
 
-    pub async fn connect(&self) -> RawClient {
+    pub(crate) async fn connect(&self) -> RawClient {
         RawClient::open(self.address, 10_000).await
     }
 }
 
 /// A connection of the native protocol.
-pub struct RawClient {
+pub(crate) struct RawClient {
     pub stream: TcpStream,
     read: BytesMut,
     next_xid: u64,
@@ -72,12 +72,12 @@ pub struct RawClient {
 }
 
 impl RawClient {
-    pub async fn open(address: SocketAddr, session_timeout_ms: u32) -> Self {
+    pub(crate) async fn open(address: SocketAddr, session_timeout_ms: u32) -> Self {
         let session = SessionRequest::New { session_timeout_ms };
         Self::hello(address, session, Zxid(0)).await.unwrap()
     }
 
-    pub async fn resume(
+    pub(crate) async fn resume(
         address: SocketAddr,
         session_id: SessionId,
         password: Vec<u8>,
@@ -85,7 +85,7 @@ impl RawClient {
         Self::hello(address, SessionRequest::Resume { session_id, password }, Zxid(0)).await
     }
 
-    pub async fn hello(
+    pub(crate) async fn hello(
         address: SocketAddr,
         session: SessionRequest,
         last_zxid_seen: Zxid,
@@ -116,14 +116,14 @@ impl RawClient {
         Ok(client)
     }
 
-    pub async fn send_frame<T: Serialize>(&mut self, frame: &T) {
+    pub(crate) async fn send_frame<T: Serialize>(&mut self, frame: &T) {
         let mut bytes = BytesMut::new();
         encode_frame(frame, FRAME_SIZE_MAX, &mut bytes).unwrap();
         self.stream.write_all(&bytes).await.unwrap();
     }
 
     /// Sends a request and returns its xid.
-    pub async fn send(&mut self, request: Request) -> u64 {
+    pub(crate) async fn send(&mut self, request: Request) -> u64 {
         self.next_xid += 1;
         let xid = self.next_xid;
         self.send_frame(&RequestFrame { xid, request }).await;
@@ -131,7 +131,7 @@ impl RawClient {
     }
 
     /// The next frame; `None` if the member closed the connection.
-    pub async fn receive<T: DeserializeOwned>(&mut self) -> Option<T> {
+    pub(crate) async fn receive<T: DeserializeOwned>(&mut self) -> Option<T> {
         tokio::time::timeout(TIMEOUT, self.receive_without_timeout()).await.expect("nothing came")
     }
 
@@ -146,12 +146,12 @@ impl RawClient {
         }
     }
 
-    pub async fn frame(&mut self) -> ServerFrame {
+    pub(crate) async fn frame(&mut self) -> ServerFrame {
         self.receive().await.expect("the member hung up")
     }
 
     /// Sends a request. Its reply must be the very next frame.
-    pub async fn ask(&mut self, request: Request) -> Result<Response, CoordinationError> {
+    pub(crate) async fn ask(&mut self, request: Request) -> Result<Response, CoordinationError> {
         let asked = self.send(request).await;
         match self.frame().await {
             ServerFrame::Reply { xid, result, .. } if xid == asked => result,
@@ -159,7 +159,7 @@ impl RawClient {
         }
     }
 
-    pub async fn create(
+    pub(crate) async fn create(
         &mut self,
         path: &str,
         mode: CreateMode,
@@ -170,11 +170,11 @@ impl RawClient {
         }
     }
 
-    pub async fn set(&mut self, path: &str, data: &str) {
+    pub(crate) async fn set(&mut self, path: &str, data: &str) {
         self.ask(Request::Write(set(path, data))).await.unwrap();
     }
 
-    pub async fn exists(&mut self, path: &str) -> bool {
+    pub(crate) async fn exists(&mut self, path: &str) -> bool {
         let (path, watch, linearizable) = (path.to_owned(), false, false);
         match self.ask(Request::Exists { path, watch, linearizable }).await.unwrap() {
             Response::Exists(stat) => stat.is_some(),
@@ -183,7 +183,7 @@ impl RawClient {
     }
 
     /// The next frame, which must be a watch event.
-    pub async fn event(&mut self) -> WatchEvent {
+    pub(crate) async fn event(&mut self) -> WatchEvent {
         match self.frame().await {
             ServerFrame::Watch(event) => event,
             other => panic!("{other:?} instead of an event"),
@@ -191,18 +191,18 @@ impl RawClient {
     }
 }
 
-pub fn create(path: &str, mode: CreateMode) -> Op {
+pub(crate) fn create(path: &str, mode: CreateMode) -> Op {
     Op::Create { path: path.to_owned(), data: path.as_bytes().to_vec(), mode, acl: Acl::open() }
 }
 
-pub fn set(path: &str, data: &str) -> Op {
+pub(crate) fn set(path: &str, data: &str) -> Op {
     Op::SetData { path: path.to_owned(), data: data.as_bytes().to_vec(), version: None }
 }
 
-pub fn get(path: &str, watch: bool) -> Request {
+pub(crate) fn get(path: &str, watch: bool) -> Request {
     Request::Get { path: path.to_owned(), watch, linearizable: false }
 }
 
-pub fn add_watch(path: &str, recursive: bool) -> Request {
+pub(crate) fn add_watch(path: &str, recursive: bool) -> Request {
     Request::AddWatch { path: path.to_owned(), recursive }
 }

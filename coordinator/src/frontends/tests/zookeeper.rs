@@ -19,7 +19,7 @@ mod login;
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A client of ZooKeeper's protocol that only sends and receives messages.
-pub struct Client {
+pub(crate) struct Client {
     pub stream: TcpStream,
     read: BytesMut,
     next_xid: i32,
@@ -34,7 +34,7 @@ enum Received {
 }
 
 impl Client {
-    pub async fn open(address: SocketAddr) -> Self {
+    pub(crate) async fn open(address: SocketAddr) -> Self {
         let hello = ConnectRequest {
             time_out: 10_000,
             passwd: Some(vec![0; 16]),
@@ -45,7 +45,7 @@ impl Client {
     }
 
     /// Connects. `None` if the member closes the connection instead of replying.
-    pub async fn hello(address: SocketAddr, hello: &ConnectRequest) -> Option<Self> {
+    pub(crate) async fn hello(address: SocketAddr, hello: &ConnectRequest) -> Option<Self> {
         let stream = TcpStream::connect(address).await.unwrap();
         let session = ConnectResponse::default();
         let mut client = Self { stream, read: BytesMut::new(), next_xid: 0, session };
@@ -54,7 +54,7 @@ impl Client {
         Some(client)
     }
 
-    pub fn resumption(&self) -> ConnectRequest {
+    pub(crate) fn resumption(&self) -> ConnectRequest {
         ConnectRequest {
             time_out: 10_000,
             session_id: self.session.session_id,
@@ -126,7 +126,7 @@ impl Client {
     }
 
     /// Sends a request. Its reply must be the very next message.
-    pub async fn ask(&mut self, request: Request) -> Result<Response, i32> {
+    pub(crate) async fn ask(&mut self, request: Request) -> Result<Response, i32> {
         let asked = self.send(&request).await;
         match self.receive().await {
             Received::Reply { xid, err: 0, body } if xid == asked => {
@@ -147,7 +147,7 @@ impl Client {
         }
     }
 
-    pub async fn create(&mut self, path: &str, flags: i32) -> Result<String, i32> {
+    pub(crate) async fn create(&mut self, path: &str, flags: i32) -> Result<String, i32> {
         match self.ask(Request::Create(create(path, flags))).await? {
             Response::Create(response) => Ok(response.path),
             other => panic!("{other:?}"),
@@ -165,7 +165,7 @@ impl Client {
         }
     }
 
-    pub async fn is_closed(&mut self) -> bool {
+    pub(crate) async fn is_closed(&mut self) -> bool {
         self.message().await.is_none()
     }
 }

@@ -52,7 +52,7 @@ const REQUEST_OVERHEAD: usize = 256;
 /// How often a session is kept alive while this member cannot accept its requests.
 const KEEP_ALIVE: Duration = Duration::from_millis(100);
 
-pub struct Connection<S> {
+pub(crate) struct Connection<S> {
     peer: SocketAddr,
     service: Arc<Service>,
     stream: S,
@@ -122,7 +122,7 @@ enum Exchanged {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
-    pub fn new(opened: Opened<S>, peer: SocketAddr, service: Arc<Service>) -> Self {
+    pub(crate) fn new(opened: Opened<S>, peer: SocketAddr, service: Arc<Service>) -> Self {
         let Opened { stream, read, session_queue, outbox, stats } = opened;
         Self {
             peer,
@@ -140,12 +140,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     }
 
     /// The client's address, its session and its connection.
-    pub fn names(&self) -> (SocketAddr, SessionId, ConnectionId) {
+    pub(crate) fn names(&self) -> (SocketAddr, SessionId, ConnectionId) {
         (self.peer, self.session_queue.session_id(), self.session_queue.connection_id())
     }
 
     /// Serves requests until the client disconnects or the session ends.
-    pub async fn run(&mut self) -> io::Result<()> {
+    pub(crate) async fn run(&mut self) -> io::Result<()> {
         loop {
             let takes_more = self.take_requests()?;
             if !self.fill_output() {

@@ -18,13 +18,13 @@ use crate::requests::{Granted, Opening, Service, SessionQueue};
 use crate::watches::{ConnectionKind, Outbox};
 
 /// Minimum size of the first message, in bytes: old clients that send no password.
-pub const SIZE_MIN: u32 = 28;
+pub(crate) const SIZE_MIN: u32 = 28;
 
 /// Maximum size of the first message, in bytes.
-pub const SIZE_MAX: u32 = 1024;
+pub(crate) const SIZE_MAX: u32 = 1024;
 
 /// A connection that has its session.
-pub struct Opened<S> {
+pub(crate) struct Opened<S> {
     pub stream: S,
     /// What was read after the first message.
     pub read: BytesMut,
@@ -35,7 +35,10 @@ pub struct Opened<S> {
 }
 
 /// Reads the first message and replies to it. `None` if the client gets no session.
-pub async fn open<S>(arrival: Arrival<S>, service: &Arc<Service>) -> io::Result<Option<Opened<S>>>
+pub(crate) async fn open<S>(
+    arrival: Arrival<S>,
+    service: &Arc<Service>,
+) -> io::Result<Option<Opened<S>>>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {

@@ -187,13 +187,13 @@ impl<T: Jute> Jute for Vec<T> {
 }
 
 /// Appends a length or count.
-pub fn put_length(length: usize, out: &mut BytesMut) {
+pub(crate) fn put_length(length: usize, out: &mut BytesMut) {
     // Anything longer does not fit into a message anyway, and the receiver will refuse it.
     out.put_i32(i32::try_from(length).unwrap_or(i32::MAX));
 }
 
 /// Appends a byte array with its length.
-pub fn put_slice(bytes: &[u8], out: &mut BytesMut) {
+pub(crate) fn put_slice(bytes: &[u8], out: &mut BytesMut) {
     put_length(bytes.len(), out);
     out.put_slice(bytes);
 }
@@ -214,6 +214,7 @@ macro_rules! records {
     ($($(#[$attribute:meta])* $name:ident { $($field:ident: $type:ty,)* })*) => {$(
         $(#[$attribute])*
         #[derive(Clone, Debug, Default, PartialEq, Eq)]
+        #[allow(unreachable_pub, reason = "private modules use the macro too")]
         pub struct $name {
             $(
                 #[doc = concat!("ZooKeeper's `", stringify!($field), "`.")]

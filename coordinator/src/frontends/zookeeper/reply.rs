@@ -19,7 +19,7 @@ use crate::watches::Answer;
 const SYNC_CONNECTED: i32 = 3;
 
 /// Appends the reply to a request.
-pub fn put_reply(
+pub(crate) fn put_reply(
     expected: &Expected,
     zxid: Zxid,
     result: Result<Answer, CoordinationError>,
@@ -47,7 +47,7 @@ pub fn put_reply(
     });
 }
 
-pub fn put_event(event: &WatchEvent, out: &mut BytesMut) {
+pub(crate) fn put_event(event: &WatchEvent, out: &mut BytesMut) {
     put_message(out, |out| {
         ReplyHeader { xid: xid::WATCH_EVENT, zxid: event.zxid.0, err: 0 }.encode(out);
         let kind = match event.kind {
@@ -205,7 +205,7 @@ fn code_of(shape: &Shape, error: &CoordinationError) -> i32 {
 }
 
 /// ZooKeeper's code for an error.
-pub fn code(error: &CoordinationError) -> i32 {
+pub(crate) fn code(error: &CoordinationError) -> i32 {
     match error {
         CoordinationError::NoNode { .. } => error_code::NO_NODE,
         CoordinationError::NodeExists { .. } => error_code::NODE_EXISTS,

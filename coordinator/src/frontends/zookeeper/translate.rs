@@ -12,7 +12,7 @@ use crate::watches::WatchKind;
 
 /// How to answer a request.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Expected {
+pub(crate) struct Expected {
     pub xid: i32,
     pub op: i32,
     /// When the request was read, in milliseconds of a monotonic clock.
@@ -23,7 +23,7 @@ pub struct Expected {
 
 /// The record after the header of a successful reply.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Shape {
+pub(crate) enum Shape {
     Empty,
     /// Empty, and the header has no zxid.
     Auth,
@@ -63,7 +63,7 @@ pub enum Shape {
 
 impl Shape {
     /// Whether this is the result of reading a node.
-    pub fn is_of_a_node(&self) -> bool {
+    pub(crate) fn is_of_a_node(&self) -> bool {
         matches!(
             self,
             Self::ExistingStat
@@ -77,7 +77,10 @@ impl Shape {
 }
 
 /// Parses a request. Fails only if the header is malformed: then the connection is unusable.
-pub fn request(message: &[u8], received_ms: u64) -> Result<(Expected, ClientRequest), JuteError> {
+pub(crate) fn request(
+    message: &[u8],
+    received_ms: u64,
+) -> Result<(Expected, ClientRequest), JuteError> {
     let mut reader = Reader::new(message);
     let RequestHeader { xid, op } = reader.read()?;
     let (shape, request) = match Request::decode(op, &mut reader) {

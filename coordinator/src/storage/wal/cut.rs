@@ -77,7 +77,7 @@ impl Wal {
     /// the remains of an earlier attempt that was interrupted. Not atomic: the caller must be able
     /// to repeat it after a crash. `Snapshots::finish_install` does so while the received
     /// snapshot's file has not been renamed yet.
-    pub fn begin_behind(
+    pub(crate) fn begin_behind(
         folder: &Path,
         files: &Files,
         options: WalOptions,

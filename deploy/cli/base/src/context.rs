@@ -130,7 +130,7 @@ impl Context {
     }
 
     /// Connects as a producer. Lets the brokers create missing topics.
-    pub async fn cluster_for_producer(&self) -> anyhow::Result<Cluster> {
+    pub(crate) async fn cluster_for_producer(&self) -> anyhow::Result<Cluster> {
         self.connect(ClusterOptions { allow_auto_topic_creation: true, ..cluster_options() }).await
     }
 
@@ -162,7 +162,7 @@ fn profile() -> Option<PathBuf> {
 }
 
 /// How commands connect to a cluster.
-pub fn cluster_options() -> ClusterOptions {
+pub(crate) fn cluster_options() -> ClusterOptions {
     let mut options = ClusterOptions::default();
     options.client.client_id = "ottla-cli".to_owned();
     options

@@ -61,7 +61,7 @@ impl Properties {
     }
 
     /// Parses a boolean like Java: everything except `true` is false.
-    pub fn is_true(&self, key: &str, default: bool) -> bool {
+    pub(crate) fn is_true(&self, key: &str, default: bool) -> bool {
         self.get(key).map_or(default, |value| value.trim().eq_ignore_ascii_case("true"))
     }
 
@@ -70,7 +70,7 @@ impl Properties {
     }
 
     /// Prints a warning that names the properties that neither the client nor the caller reads.
-    pub fn warn_of_unused(&self, used: &[&str]) {
+    pub(crate) fn warn_of_unused(&self, used: &[&str]) {
         let unused = self.unused(used);
         if !unused.is_empty() {
             eprintln!("Warning: properties without effect here: {}", unused.join(", "));
@@ -87,7 +87,10 @@ impl Properties {
         keys.filter(|key| !known.contains(key) && !key.starts_with(COORDINATOR_PREFIX)).collect()
     }
 
-    pub fn cluster_options(&self, defaults: ClusterOptions) -> anyhow::Result<ClusterOptions> {
+    pub(crate) fn cluster_options(
+        &self,
+        defaults: ClusterOptions,
+    ) -> anyhow::Result<ClusterOptions> {
         let mut options = defaults;
         options.client.client_id = self.text("client.id", &options.client.client_id);
         let client = &mut options.client;

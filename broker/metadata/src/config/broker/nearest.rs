@@ -29,7 +29,7 @@ fn meaning(key: &str) -> String {
 
 /// Removes settings that a nearer source sets, under whatever name. Flags are nearer than the
 /// environment, which is nearer than the file.
-pub fn keep_nearest(settings: &mut Settings) {
+pub(crate) fn keep_nearest(settings: &mut Settings) {
     let mut nearest: BTreeMap<String, Source> = BTreeMap::new();
     for (key, setting) in settings.iter() {
         let source = nearest.entry(meaning(key)).or_insert(setting.source);

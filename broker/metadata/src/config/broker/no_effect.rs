@@ -16,7 +16,7 @@ const LEADER_SELECTOR: &str = "org.apache.kafka.common.replica.LeaderSelector";
 
 /// The settings without effect, grouped by reason.
 #[derive(Debug, Default)]
-pub struct NoEffect {
+pub(crate) struct NoEffect {
     reasons: Vec<(String, Vec<Named>)>,
 }
 
@@ -28,12 +28,12 @@ struct Named {
 }
 
 /// Formats a key and the place where it is set.
-pub fn named(key: &str, place: &str) -> String {
+pub(crate) fn named(key: &str, place: &str) -> String {
     format!("{key} ({place})")
 }
 
 impl NoEffect {
-    pub fn add(&mut self, key: &str, place: &str, reason: impl Into<String>) {
+    pub(crate) fn add(&mut self, key: &str, place: &str, reason: impl Into<String>) {
         let (reason, named) =
             (reason.into(), Named { key: key.to_owned(), place: place.to_owned() });
         match self.reasons.iter_mut().find(|(known, _)| *known == reason) {
@@ -43,7 +43,7 @@ impl NoEffect {
     }
 
     /// Adds all settings that have no effect on a broker with these listeners.
-    pub fn add_all(&mut self, settings: &Settings, listeners: &[Endpoint]) {
+    pub(crate) fn add_all(&mut self, settings: &Settings, listeners: &[Endpoint]) {
         for (name, setting) in settings.iter() {
             if let Some(reason) = reason(name, setting, listeners) {
                 self.add(name, &setting.place, reason);
@@ -52,7 +52,7 @@ impl NoEffect {
     }
 
     /// Returns one warning for each reason, in the order of the lines in the file.
-    pub fn into_warnings(mut self) -> impl Iterator<Item = String> {
+    pub(crate) fn into_warnings(mut self) -> impl Iterator<Item = String> {
         let line =
             |named: &Named| line_of(&named.place).map(|(file, line)| (file.to_owned(), line));
         self.reasons.iter_mut().for_each(|(_, keys)| keys.sort_by_cached_key(line));

@@ -13,7 +13,7 @@ const DEFAULT_PORT: &str = "9092";
 
 /// Sets current keys from older ones, unless a source of the same or higher precedence sets them.
 /// Returns messages for the operator.
-pub fn translate(settings: &mut Settings, no_effect: &mut NoEffect) -> Vec<String> {
+pub(crate) fn translate(settings: &mut Settings, no_effect: &mut NoEffect) -> Vec<String> {
     let mut translation = Translation { settings, no_effect, taken: Vec::new(), notes: Vec::new() };
     translation.endpoint("listeners", "host.name", "port");
     translation.endpoint("advertised.listeners", "advertised.host.name", "advertised.port");

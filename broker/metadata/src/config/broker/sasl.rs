@@ -12,7 +12,7 @@ use super::{BrokerLayers, Overrides, Problem, Read, keys};
 use crate::config::listeners::{ListenerKeys, protocol_of};
 
 /// The keys that each SASL listener reads, with or without its prefix.
-pub const SASL_LISTENER_KEYS: [&str; 17] = [
+pub(crate) const SASL_LISTENER_KEYS: [&str; 17] = [
     "connection.failed.authentication.delay.ms",
     "connections.max.reauth.ms",
     "sasl.enabled.mechanisms",

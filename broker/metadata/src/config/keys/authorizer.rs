@@ -5,7 +5,7 @@ use super::Valid::*;
 use super::config_keys;
 
 config_keys! {
-    pub const AUTHORIZER: OttlaOptional;
+    pub(crate) const AUTHORIZER: OttlaOptional;
 
     Boolean "allow.everyone.if.no.acl.found" = "false", Any, ReadOnly, Works:
         "Whether the authorizer allows everything on a resource that no ACL covers.";

@@ -20,57 +20,61 @@ impl Effect {
     }
 }
 
-pub use Effect::Works;
+pub(crate) use Effect::Works;
 use Effect::{Ignored, Refused};
 
-pub const ASSIGNED_IN_PLACE: Effect = Ignored("the group coordinator computes assignments itself");
-pub const AT_ONCE: Effect = Ignored("this work is done as soon as it is due, without a schedule");
-pub const BROKER_LOGIN: Effect =
+pub(crate) const ASSIGNED_IN_PLACE: Effect =
+    Ignored("the group coordinator computes assignments itself");
+pub(crate) const AT_ONCE: Effect =
+    Ignored("this work is done as soon as it is due, without a schedule");
+pub(crate) const BROKER_LOGIN: Effect =
     Ignored("brokers need no SASL user: they log in to each other with the cluster's secret");
-pub const CHECKPOINTS: Effect =
+pub(crate) const CHECKPOINTS: Effect =
     Ignored("all checkpoints are written every log.flush.offset.checkpoint.interval.ms");
-pub const CLEANER_BUFFERS: Effect = Ignored("the cleaner sizes its buffers to fit the batches");
-pub const COORDINATOR_WAIT: Effect =
+pub(crate) const CLEANER_BUFFERS: Effect =
+    Ignored("the cleaner sizes its buffers to fit the batches");
+pub(crate) const COORDINATOR_WAIT: Effect =
     Ignored("a starting broker waits for its coordinators until it is stopped");
-pub const FAILED_DIRECTORIES: Effect =
+pub(crate) const FAILED_DIRECTORIES: Effect =
     Ignored("a broker with a failed log directory continues with its others");
-pub const GROUP_PROTOCOLS: Effect =
+pub(crate) const GROUP_PROTOCOLS: Effect =
     Ignored("classic and consumer groups are always offered, share and streams groups not yet");
-pub const GROUP_SHARDS: Effect =
+pub(crate) const GROUP_SHARDS: Effect =
     Ignored("the group coordinator has no threads or buffers of its own, nor an append delay");
-pub const JAVA: Effect = Ignored("Ottla loads no Java classes");
-pub const JAVA_TLS: Effect = Ignored("TLS is provided by rustls, not by Java");
-pub const KERBEROS: Effect = Ignored("Ottla has no Kerberos (GSSAPI)");
-pub const KRAFT: Effect =
+pub(crate) const JAVA: Effect = Ignored("Ottla loads no Java classes");
+pub(crate) const JAVA_TLS: Effect = Ignored("TLS is provided by rustls, not by Java");
+pub(crate) const KERBEROS: Effect = Ignored("Ottla has no Kerberos (GSSAPI)");
+pub(crate) const KRAFT: Effect =
     Ignored("Ottla has no KRaft controllers; coordinator.connect names its coordinators");
-pub const LISTENERS_TOGETHER: Effect = Ignored("all listeners open at the same time");
-pub const LZ4_LEVEL: Effect = Ignored("the lz4 encoder has one level");
-pub const METRICS: Effect = Ignored("metrics are served over HTTP (http.listen), without samples");
-pub const OTHER_BROKERS: Effect =
+pub(crate) const LISTENERS_TOGETHER: Effect = Ignored("all listeners open at the same time");
+pub(crate) const LZ4_LEVEL: Effect = Ignored("the lz4 encoder has one level");
+pub(crate) const METRICS: Effect =
+    Ignored("metrics are served over HTTP (http.listen), without samples");
+pub(crate) const OTHER_BROKERS: Effect =
     Ignored("requests to other brokers wait for replica.socket.timeout.ms");
-pub const PROVIDERS: Effect =
+pub(crate) const PROVIDERS: Effect =
     Ignored("only the class and the allow list of an env, file or directory provider count");
-pub const PURGATORY: Effect = Ignored("finished requests leave the waiting lists at once");
-pub const RELEASED_ONLY: Effect = Ignored("only released versions are offered");
-pub const SCOPES: Effect = Ignored("ACLs name the subject of an OAuth token, not its scope");
-pub const SETUP_TIMEOUT: Effect =
+pub(crate) const PURGATORY: Effect = Ignored("finished requests leave the waiting lists at once");
+pub(crate) const RELEASED_ONLY: Effect = Ignored("only released versions are offered");
+pub(crate) const SCOPES: Effect = Ignored("ACLs name the subject of an OAuth token, not its scope");
+pub(crate) const SETUP_TIMEOUT: Effect =
     Ignored("every connection attempt may take socket.connection.setup.timeout.ms");
-pub const SHARE_GROUPS: Effect = Ignored("this broker has no share groups yet");
-pub const SOCKET_BUFFERS: Effect =
+pub(crate) const SHARE_GROUPS: Effect = Ignored("this broker has no share groups yet");
+pub(crate) const SOCKET_BUFFERS: Effect =
     Ignored("the operating system sizes the followers' socket buffers");
-pub const STREAMS_GROUPS: Effect = Ignored("this broker has no streams groups yet");
-pub const THREADS: Effect = Ignored("the broker sizes its thread pools itself");
-pub const THROTTLES: Effect =
+pub(crate) const STREAMS_GROUPS: Effect = Ignored("this broker has no streams groups yet");
+pub(crate) const THREADS: Effect = Ignored("the broker sizes its thread pools itself");
+pub(crate) const THROTTLES: Effect =
     Ignored("throttled replication is paced byte by byte, without sample windows");
-pub const TIERED: Effect = Ignored("Ottla has no tiered storage");
-pub const TLS_VERSIONS: Effect =
+pub(crate) const TIERED: Effect = Ignored("Ottla has no tiered storage");
+pub(crate) const TLS_VERSIONS: Effect =
     Ignored("the newest TLS version in ssl.enabled.protocols is tried first");
-pub const TWO_PHASE_COMMIT: Effect =
+pub(crate) const TWO_PHASE_COMMIT: Effect =
     Ignored("two-phase commits (KIP-939) are not final in Kafka and not offered");
 
 /// Ignoring the policy would allow clients what it should forbid.
-pub const POLICY: Effect = Refused(
+pub(crate) const POLICY: Effect = Refused(
     "Ottla loads no Java classes, so clients could do what the policy forbids; remove it to start \
      without",
 );
-pub const TIERED_TOPIC: Effect = Refused("Ottla has no tiered storage");
+pub(crate) const TIERED_TOPIC: Effect = Refused("Ottla has no tiered storage");

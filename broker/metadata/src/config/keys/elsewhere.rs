@@ -6,7 +6,7 @@ use super::Valid::*;
 use super::config_keys;
 
 config_keys! {
-    pub const ELSEWHERE: KafkaOnly;
+    pub(crate) const ELSEWHERE: KafkaOnly;
 
     Int "broker.heartbeat.interval.ms" = "2000", Any, ReadOnly, KRAFT:
         "Time between a broker's heartbeats to a KRaft controller.";

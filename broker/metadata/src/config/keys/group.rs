@@ -4,7 +4,7 @@ use super::Valid::*;
 use super::config_keys;
 
 config_keys! {
-    pub const GROUP: Kafka;
+    pub(crate) const GROUP: Kafka;
 
     Int "consumer.assignment.interval.ms" = "1000", AtLeast(0), ClusterWide, Works:
         "Shortest time between two assignments of the group.";

@@ -4,7 +4,7 @@ use super::Valid::*;
 use super::config_keys;
 
 config_keys! {
-    pub const GROUPS: Kafka;
+    pub(crate) const GROUPS: Kafka;
 
     Int "add.partitions.to.txn.retry.backoff.max.ms" = "100", AtLeast(0), ReadOnly, Works:
         "How long the broker tries to add partitions to a busy transaction, for one request.";

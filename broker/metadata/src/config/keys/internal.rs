@@ -4,7 +4,7 @@ use super::Valid::*;
 use super::config_keys;
 
 config_keys! {
-    pub const INTERNAL: KafkaInternal;
+    pub(crate) const INTERNAL: KafkaInternal;
 
     Long "controller.performance.always.log.threshold.ms" = "2000", AtLeast(0), ReadOnly, KRAFT:
         "KRaft controller events that take longer than this are logged.";

@@ -4,7 +4,7 @@ use super::Valid::*;
 use super::config_keys;
 
 config_keys! {
-    pub const LOG: Kafka;
+    pub(crate) const LOG: Kafka;
 
     Class "alter.config.policy.class.name" = null, Any, ReadOnly, POLICY:
         "Java class that may refuse config changes; Ottla loads no Java classes.";

@@ -5,7 +5,7 @@ use super::config_keys;
 
 config_keys! {
     /// Configs that Kafka does not have.
-    pub const OWN: Ottla;
+    pub(crate) const OWN: Ottla;
 
     String "acks.all.durability" = "disk", OneOf(&["disk", "page-cache"]), ClusterWide, Works:
         "When acks=all is answered: disk, on every in-sync replica, or page-cache, as Kafka does.";
@@ -25,7 +25,7 @@ config_keys! {
 
 config_keys! {
     /// Security configs that Kafka does not have.
-    pub const OWN_SECURITY: OttlaOptional;
+    pub(crate) const OWN_SECURITY: OttlaOptional;
 
     Password "coordinator.password" = null, Any, ReadOnly, Works:
         "Password of coordinator.user.";
@@ -70,7 +70,7 @@ config_keys! {
 config_keys! {
     /// Configs that can only be set at run time; DescribeConfigs includes them only if they are
     /// set.
-    pub const RUN_TIME: RunTime;
+    pub(crate) const RUN_TIME: RunTime;
 
     Long "follower.replication.throttled.rate" = "9223372036854775807", AtLeast(0),
         ClusterWide, Works:

@@ -5,7 +5,7 @@ use super::effect;
 
 /// How a retired key is treated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Retired {
+pub(crate) enum Retired {
     /// Its value is used for these keys, unless they are set.
     TakenAs(&'static [&'static str]),
     /// It is the host or port of a single PLAINTEXT endpoint for this key.
@@ -17,7 +17,7 @@ pub enum Retired {
 use Retired::{Ignored, PartOf, TakenAs};
 
 /// Retired keys by name.
-pub const NAMES: [(&str, Retired); 32] = [
+pub(crate) const NAMES: [(&str, Retired); 32] = [
     ("advertised.host.name", PartOf("advertised.listeners")),
     ("advertised.port", PartOf("advertised.listeners")),
     ("auto.include.jmx.reporter", Ignored(effect::METRICS.reason())),
@@ -68,7 +68,7 @@ pub const NAMES: [(&str, Retired); 32] = [
 ];
 
 /// Retired keys by prefix.
-pub const PREFIXES: [(&str, Retired); 14] = [
+pub(crate) const PREFIXES: [(&str, Retired); 14] = [
     ("client.quota.callback.", Ignored(effect::JAVA.reason())),
     ("config.providers.", Ignored(effect::PROVIDERS.reason())),
     ("confluent.", Ignored(CONFLUENT)),
@@ -92,7 +92,7 @@ const DEFAULT_QUOTAS: &str = "default quotas belong to the cluster; set them wit
 const COORDINATOR_KEYS: &str = "brokers use their own protocol to talk to the coordinators";
 const CONFLUENT: &str = "only Confluent's server reads it";
 
-pub fn find(name: &str) -> Option<Retired> {
+pub(crate) fn find(name: &str) -> Option<Retired> {
     let exact = NAMES.iter().find(|(known, _)| *known == name);
     let by_prefix = || PREFIXES.iter().find(|(prefix, _)| name.starts_with(prefix));
     exact.or_else(by_prefix).map(|(_, retired)| *retired)

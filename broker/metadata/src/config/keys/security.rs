@@ -4,7 +4,7 @@ use super::Valid::*;
 use super::config_keys;
 
 config_keys! {
-    pub const SECURITY: Kafka;
+    pub(crate) const SECURITY: Kafka;
 
     String "authorizer.class.name" = "", Any, ReadOnly, Works:
         "Kafka's StandardAuthorizer or AclAuthorizer enforces ACLs; empty allows everything.";

@@ -4,7 +4,7 @@ use super::Valid::*;
 use super::config_keys;
 
 config_keys! {
-    pub const SERVER: Kafka;
+    pub(crate) const SERVER: Kafka;
 
     List "advertised.listeners" = null, Any, ReadOnly, Works:
         "Addresses that clients and other brokers connect to; the same as listeners if not set.";

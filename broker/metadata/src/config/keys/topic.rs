@@ -4,7 +4,7 @@ use super::Valid::*;
 use super::config_keys;
 
 config_keys! {
-    pub const TOPIC: Kafka;
+    pub(crate) const TOPIC: Kafka;
 
     List "cleanup.policy" = "delete", ListOf(&["compact", "delete"]), ClusterWide, Works:
         "What happens to old segments: delete them, compact them, or both.";
@@ -87,7 +87,7 @@ config_keys! {
 
 config_keys! {
     /// Kafka's topic configs that DescribeConfigs includes only if they are set.
-    pub const TOPIC_INTERNAL: KafkaInternal;
+    pub(crate) const TOPIC_INTERNAL: KafkaInternal;
 
     Int "internal.segment.bytes" = null, Any, ClusterWide, Works:
         "Size at which a new segment begins, without the usual minimum; for tests.";
@@ -95,7 +95,7 @@ config_keys! {
 
 config_keys! {
     /// Topic configs that Kafka does not have.
-    pub const TOPIC_OWN: Ottla;
+    pub(crate) const TOPIC_OWN: Ottla;
 
     String "acks.all.durability" = "disk", OneOf(&["disk", "page-cache"]), ClusterWide, Works:
         "When acks=all is answered: disk, on every in-sync replica, or page-cache, as Kafka does.";

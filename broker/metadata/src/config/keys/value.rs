@@ -16,7 +16,7 @@ pub enum Value {
 
 impl Value {
     /// Formats the value like Kafka's `ConfigDef.convertToString`.
-    pub fn to_text(&self) -> String {
+    pub(crate) fn to_text(&self) -> String {
         match self {
             Self::Boolean(value) => value.to_string(),
             Self::Integer(value) => value.to_string(),

@@ -127,21 +127,21 @@ impl ProducerEntry {
         }
     }
 
-    pub fn unknown_before(&self) -> Option<i32> {
+    pub(crate) fn unknown_before(&self) -> Option<i32> {
         self.unknown_before
     }
 
-    pub fn last_batch(&self) -> Option<&BatchMetadata> {
+    pub(crate) fn last_batch(&self) -> Option<&BatchMetadata> {
         self.batches.last()
     }
 
     /// Whether the producer has an open transaction that a batch of this epoch belongs to.
-    pub fn has_open_transaction(&self, producer_epoch: i16) -> bool {
+    pub(crate) fn has_open_transaction(&self, producer_epoch: i16) -> bool {
         self.current_txn_first_offset.is_some() && self.producer_epoch == producer_epoch
     }
 
     /// The appended batch that `header` is a retry of.
-    pub fn find_duplicate(&self, header: &BatchHeader) -> Option<&BatchMetadata> {
+    pub(crate) fn find_duplicate(&self, header: &BatchHeader) -> Option<&BatchMetadata> {
         if header.producer_epoch != self.producer_epoch {
             return None;
         }
@@ -169,7 +169,7 @@ impl ProducerEntry {
     }
 
     /// Whether a producer of this epoch may still write.
-    pub fn check_producer_epoch(
+    pub(crate) fn check_producer_epoch(
         &self,
         producer_id: i64,
         producer_epoch: i16,
@@ -220,7 +220,7 @@ impl ProducerEntry {
     /// end the transaction that the producer has begun since, and is written again if there is
     /// none, because the coordinator waits for it. A transaction in the largest epoch can only be
     /// ended by a marker of the same one.
-    pub fn check_marker(
+    pub(crate) fn check_marker(
         &self,
         header: &BatchHeader,
         marker: &Marker,

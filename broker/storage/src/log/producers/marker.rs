@@ -17,7 +17,7 @@ pub struct Marker {
 ///
 /// # Errors
 /// If the batch's record cannot be read.
-pub fn find_marker(batch: &RecordBatch) -> Result<Option<Marker>, BatchError> {
+pub(crate) fn find_marker(batch: &RecordBatch) -> Result<Option<Marker>, BatchError> {
     if !batch.header.is_control() {
         return Ok(None);
     }

@@ -28,9 +28,9 @@ const ENTRY_BYTES: usize = 46;
 /// Our addition, for each entry.
 const ADDED_BYTES: usize = 4;
 
-pub const SNAPSHOT_SUFFIX: &str = ".snapshot";
+pub(crate) const SNAPSHOT_SUFFIX: &str = ".snapshot";
 
-pub fn snapshot_file(folder: &Path, offset: i64) -> PathBuf {
+pub(crate) fn snapshot_file(folder: &Path, offset: i64) -> PathBuf {
     segment_file(folder, offset, SNAPSHOT_SUFFIX)
 }
 
@@ -105,7 +105,7 @@ fn decode(mut bytes: &[u8]) -> Result<Producers, String> {
 }
 
 /// Writes a snapshot without syncing it. The CRC detects one that was cut short.
-pub fn write(
+pub(crate) fn write(
     file_system: &FileSystem,
     folder: &Path,
     offset: i64,
@@ -121,7 +121,7 @@ pub fn write(
 }
 
 /// Reads a snapshot. Returns `Ok(Err(what))` if it is damaged.
-pub fn read(
+pub(crate) fn read(
     file_system: &FileSystem,
     folder: &Path,
     offset: i64,

@@ -90,14 +90,17 @@ impl SnapshotFiles {
 
     /// Deletes the snapshots whose offsets match. After a truncation, a snapshot beyond the log's
     /// end must go: it describes batches that no longer exist, and a later replay could load it.
-    pub fn remove_if(&mut self, is_unwanted: impl Fn(i64) -> bool) -> Result<(), StorageError> {
+    pub(crate) fn remove_if(
+        &mut self,
+        is_unwanted: impl Fn(i64) -> bool,
+    ) -> Result<(), StorageError> {
         let unwanted: Vec<i64> =
             self.offsets.iter().copied().filter(|&offset| is_unwanted(offset)).collect();
         unwanted.into_iter().try_for_each(|offset| self.remove(offset))
     }
 
     /// Renames the snapshot of a segment that is being deleted. Returns the file to remove later.
-    pub fn rename_deleted(&mut self, offset: i64) -> Result<Option<PathBuf>, StorageError> {
+    pub(crate) fn rename_deleted(&mut self, offset: i64) -> Result<Option<PathBuf>, StorageError> {
         if !self.offsets.remove(&offset) {
             return Ok(None);
         }
@@ -113,11 +116,11 @@ impl SnapshotFiles {
         Ok(Some(to.into()))
     }
 
-    pub fn unsynced(&self) -> &BTreeSet<i64> {
+    pub(crate) fn unsynced(&self) -> &BTreeSet<i64> {
         &self.unsynced
     }
 
-    pub fn note_synced(&mut self, offset: i64) {
+    pub(crate) fn note_synced(&mut self, offset: i64) {
         self.unsynced.remove(&offset);
     }
 }

@@ -94,7 +94,7 @@ impl ProducerState {
         &self.producers
     }
 
-    pub fn into_producers(self) -> Producers {
+    pub(crate) fn into_producers(self) -> Producers {
         self.producers
     }
 
@@ -136,7 +136,7 @@ impl ProducerState {
         Ok(FirstWrite::Verify(self.verifications.begin(write)))
     }
 
-    pub fn forget_verifications(&mut self) {
+    pub(crate) fn forget_verifications(&mut self) {
         self.verifications.clear();
     }
 
@@ -243,7 +243,7 @@ impl ProducerState {
     }
 
     /// Records a batch that recovery found in a segment. Returns the transaction that it aborts.
-    pub fn append_scanned(
+    pub(crate) fn append_scanned(
         &mut self,
         segment: &Segment,
         batch: &ScannedBatch,

@@ -50,13 +50,13 @@ impl UnstableTransactions {
     }
 
     /// How many transactions have no marker.
-    pub fn open_count(&self) -> usize {
+    pub(crate) fn open_count(&self) -> usize {
         self.transactions.lock().open.len()
     }
 
     /// Whether a transaction has been open for longer than `max_age_ms`, by the timestamps of its
     /// records. Transactions without timestamps do not count.
-    pub fn has_late(&self, now_ms: i64, max_age_ms: i64) -> bool {
+    pub(crate) fn has_late(&self, now_ms: i64, max_age_ms: i64) -> bool {
         let transactions = self.transactions.lock();
         let mut started = transactions.open.values().filter(|timestamp| **timestamp >= 0);
         started.any(|timestamp| now_ms.saturating_sub(*timestamp) > max_age_ms)
@@ -74,7 +74,7 @@ impl UnstableTransactions {
     }
 
     /// Takes over the transactions of `other` that have ended and are not final.
-    pub fn adopt_unreplicated(&self, other: &Self) {
+    pub(crate) fn adopt_unreplicated(&self, other: &Self) {
         let unreplicated = std::mem::take(&mut other.transactions.lock().unreplicated);
         self.transactions.lock().unreplicated = unreplicated;
     }

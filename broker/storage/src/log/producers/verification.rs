@@ -50,13 +50,13 @@ struct Pending {
 /// The guards of a log, by producer ID and epoch. They exist only while this broker leads: a new
 /// leader verifies again.
 #[derive(Debug, Default)]
-pub struct PendingVerifications {
+pub(crate) struct PendingVerifications {
     pending: BTreeMap<(i64, i16), Pending>,
 }
 
 impl PendingVerifications {
     /// Returns the producer's guard. Concurrent requests of one transaction share it.
-    pub fn begin(&mut self, write: &PlannedWrite) -> VerificationGuard {
+    pub(crate) fn begin(&mut self, write: &PlannedWrite) -> VerificationGuard {
         let key = (write.producer_id, write.producer_epoch);
         if self.pending.len() >= GUARDS_MAX && !self.pending.contains_key(&key) {
             self.remove_oldest();
@@ -88,7 +88,7 @@ impl PendingVerifications {
     }
 
     /// Whether a batch that would open a transaction was verified.
-    pub fn check(
+    pub(crate) fn check(
         &self,
         header: &BatchHeader,
         verification: Verification,
@@ -104,7 +104,7 @@ impl PendingVerifications {
 
     /// Whether the first batch of a transaction has a sequence number that it may begin with.
     /// `is_known`: the log remembers the producer.
-    pub fn check_sequence(
+    pub(crate) fn check_sequence(
         &self,
         header: &BatchHeader,
         is_known: bool,
@@ -125,12 +125,12 @@ impl PendingVerifications {
     }
 
     /// The producer's transaction is open now, and needs no guard.
-    pub fn opened(&mut self, producer_id: i64, producer_epoch: i16) {
+    pub(crate) fn opened(&mut self, producer_id: i64, producer_epoch: i16) {
         self.remove_until(producer_id, producer_epoch);
     }
 
     /// A marker has ended the producer's transaction.
-    pub fn ended(&mut self, producer_id: i64, marker_epoch: i16, transaction_version: i16) {
+    pub(crate) fn ended(&mut self, producer_id: i64, marker_epoch: i16, transaction_version: i16) {
         // From transaction version 2 on, a marker has the epoch of the next transaction, whose
         // guard must stay: the producer learns that epoch before the markers are written.
         let is_next = transaction_version >= EPOCH_BUMPS_FROM;
@@ -146,12 +146,12 @@ impl PendingVerifications {
     }
 
     /// Removes the guards of producers that have not asked for this long.
-    pub fn expire(&mut self, now_ms: i64, expiration_ms: i64) {
+    pub(crate) fn expire(&mut self, now_ms: i64, expiration_ms: i64) {
         self.pending
             .retain(|_, pending| now_ms.saturating_sub(pending.last_asked_ms) < expiration_ms);
     }
 
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.pending.clear();
     }
 }

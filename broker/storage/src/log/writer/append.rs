@@ -64,7 +64,7 @@ impl AppendInfo {
 
 /// A batch with its offsets, ready to be written.
 #[derive(Debug)]
-pub struct PlacedBatch {
+pub(crate) struct PlacedBatch {
     header: BatchHeader,
     /// Replaces the header in `bytes`. A follower writes the leader's bytes as they are.
     head: Option<PatchedHeader>,
@@ -95,7 +95,7 @@ impl PlacedBatch {
 }
 
 /// Checks the batches that a leader sent. A batch that is cut off at the end is ignored.
-pub fn follower_batches(records: Bytes) -> Result<Vec<PlacedBatch>, AppendError> {
+pub(crate) fn follower_batches(records: Bytes) -> Result<Vec<PlacedBatch>, AppendError> {
     let place = |batch: RecordBatch| {
         let marker = find_marker(&batch).map_err(batch_error)?;
         let RecordBatch { header, bytes } = batch;
@@ -113,7 +113,7 @@ pub fn follower_batches(records: Bytes) -> Result<Vec<PlacedBatch>, AppendError>
 
 impl LogWriter {
     /// Numbers and writes batches. Nothing is appended if this fails.
-    pub fn append_as_leader(
+    pub(crate) fn append_as_leader(
         &mut self,
         batches: Vec<ValidBatch>,
         append: &LeaderAppend,
@@ -166,7 +166,7 @@ impl LogWriter {
     }
 
     /// Writes batches of the leader. If one fails, those before it have been appended.
-    pub fn append_as_follower(
+    pub(crate) fn append_as_follower(
         &mut self,
         batches: &[PlacedBatch],
         config: &LogConfig,

@@ -22,7 +22,7 @@ use crate::segment::{CLEANED_SUFFIX, SEGMENT_SUFFIXES, SWAP_SUFFIX, Segment, seg
 
 /// The segments that a compacted one replaces.
 #[derive(Clone, Copy, Debug)]
-pub struct ReplacedSegments<'a> {
+pub(crate) struct ReplacedSegments<'a> {
     /// Next to one another in the log.
     pub sources: &'a [Arc<Segment>],
     /// [`LogOffsets::truncations`](crate::offsets::LogOffsets::truncations) when they were
@@ -37,7 +37,7 @@ impl LogWriter {
     /// Replaces segments by the complete `.cleaned` one of the same base offset. Returns `false`,
     /// and changes nothing, if the log was truncated since or has not all of them any more. The
     /// journal must have no entries for them.
-    pub fn replace_segments(
+    pub(crate) fn replace_segments(
         &mut self,
         replaced: &ReplacedSegments<'_>,
     ) -> Result<bool, StorageError> {

@@ -13,7 +13,7 @@ use crate::segment::Segment;
 
 /// What the oldest segments are judged by.
 #[derive(Clone, Copy, Debug)]
-pub struct RetentionLimits {
+pub(crate) struct RetentionLimits {
     /// `None`: segments are not deleted by age.
     pub max_age_ms: Option<i64>,
     /// `None`: segments are not deleted by size.
@@ -23,7 +23,7 @@ pub struct RetentionLimits {
 impl LogWriter {
     /// Deletes the oldest segments that are beyond the limits or before the log's start, but never
     /// any above the high watermark. Returns how many.
-    pub fn delete_old_segments(
+    pub(crate) fn delete_old_segments(
         &mut self,
         limits: RetentionLimits,
         config: &LogConfig,

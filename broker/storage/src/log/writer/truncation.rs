@@ -16,7 +16,11 @@ use crate::log_config::LogConfig;
 impl LogWriter {
     /// Cuts everything from `offset` on, and a batch that `offset` is inside of. If that lowers the
     /// high watermark, it is logged: it may only happen after an unclean election.
-    pub fn truncate_to(&mut self, offset: i64, config: &LogConfig) -> Result<(), StorageError> {
+    pub(crate) fn truncate_to(
+        &mut self,
+        offset: i64,
+        config: &LogConfig,
+    ) -> Result<(), StorageError> {
         let (offsets, log) = (self.offsets.get(), self.folder.topic_partition());
         if offset >= offsets.end {
             // This log may have led an epoch without writing anything. Its leader does not know
@@ -40,7 +44,7 @@ impl LogWriter {
 
     /// Cuts the log at the first of its `missing` records, so that they are fetched from the leader
     /// again. The records behind them go to the trash.
-    pub fn refetch_missing(
+    pub(crate) fn refetch_missing(
         &mut self,
         missing: &[OffsetRange],
         config: &LogConfig,
@@ -109,7 +113,7 @@ impl LogWriter {
     }
 
     /// Deletes all records. The next one gets `offset`.
-    pub fn reset(&mut self, offset: i64) -> Result<(), StorageError> {
+    pub(crate) fn reset(&mut self, offset: i64) -> Result<(), StorageError> {
         let folder = self.folder.clone();
         let (dir, log) = (folder.dir(), folder.topic_partition());
         let _outside_journal = folder.leave_journal()?;

@@ -41,7 +41,7 @@ pub(super) struct Partition {
 }
 
 impl Partition {
-    pub fn new(queue: Arc<PartitionQueue>, backoff: Backoff) -> Self {
+    pub(crate) fn new(queue: Arc<PartitionQueue>, backoff: Backoff) -> Self {
         Self {
             queue,
             sequences: Sequences::default(),
@@ -59,7 +59,7 @@ impl Partition {
     }
 
     /// The leader, looked up only after the metadata has changed.
-    pub fn leader(&mut self, metadata: &ClusterMetadata) -> Option<BrokerId> {
+    pub(crate) fn leader(&mut self, metadata: &ClusterMetadata) -> Option<BrokerId> {
         if self.leader.0 != metadata.generation {
             let topic = metadata.topic(&self.queue.topic);
             let leader = topic.and_then(|topic| topic.leader(self.queue.partition).ok());
@@ -70,7 +70,7 @@ impl Partition {
 
     /// Adopts the newest producer id if there is one and the partition's state allows it. Returns
     /// whether batches can be sent.
-    pub fn identify(&mut self, newest: &Identity) -> bool {
+    pub(crate) fn identify(&mut self, newest: &Identity) -> bool {
         let Identity::Known(newest) = newest else {
             return matches!(newest, Identity::None)
                 || (self.identity.is_some() && !self.needs_identity());
@@ -103,7 +103,7 @@ impl Partition {
     }
 
     /// The producer fields for the next batch.
-    pub fn stamp(&self, base_sequence: i32) -> Stamp {
+    pub(crate) fn stamp(&self, base_sequence: i32) -> Stamp {
         match self.identity {
             Some(ProducerIdentity { producer_id, producer_epoch }) => {
                 Stamp { producer_id, producer_epoch, base_sequence }
@@ -114,14 +114,14 @@ impl Partition {
 
     /// The producer fields for a retried batch. Under the same producer id it keeps its sequence,
     /// so that a broker that already has it recognizes it.
-    pub fn stamp_again(&mut self, batch: &ReadyBatch) -> Stamp {
+    pub(crate) fn stamp_again(&mut self, batch: &ReadyBatch) -> Stamp {
         let own = self.has_stamped(batch).then_some(batch.stamp.base_sequence);
         let base_sequence = self.sequences.sent_again(own, batch.records_count);
         self.stamp(base_sequence)
     }
 
     /// Adds a failed batch to `retries`, in order.
-    pub fn put_back(&mut self, batch: ReadyBatch) {
+    pub(crate) fn put_back(&mut self, batch: ReadyBatch) {
         let place = self.retries.partition_point(|other| other.number < batch.number);
         self.retries.insert(place, batch);
     }
@@ -137,7 +137,7 @@ pub(super) struct Broker {
 }
 
 impl Broker {
-    pub fn new(backoff: Backoff) -> Self {
+    pub(crate) fn new(backoff: Backoff) -> Self {
         Self { link: Link::Down, in_flight: 0, not_before: None, backoff }
     }
 }
@@ -163,7 +163,7 @@ pub(super) enum Identity {
 }
 
 impl Identity {
-    pub fn new(options: &ProducerOptions) -> Self {
+    pub(crate) fn new(options: &ProducerOptions) -> Self {
         match (options.idempotent, &options.transactional_id) {
             (false, _) => Self::None,
             (true, None) => Self::Wanted { not_before: Instant::now() },
@@ -186,7 +186,7 @@ pub(super) struct Refresh {
 }
 
 impl Refresh {
-    pub fn new(cluster: &Cluster, age_max_ms: u64) -> Self {
+    pub(crate) fn new(cluster: &Cluster, age_max_ms: u64) -> Self {
         let now = Instant::now();
         let age_max = Duration::from_millis(age_max_ms);
         Self {
@@ -200,12 +200,12 @@ impl Refresh {
     }
 
     /// Requests a refresh as soon as the pause since the last one is over.
-    pub fn want(&mut self) {
+    pub(crate) fn want(&mut self) {
         self.wanted = true;
     }
 
     /// `Ok` if a refresh is due, else the time when it will be, if known.
-    pub fn ask_at(&self, now: Instant) -> Result<(), Option<Instant>> {
+    pub(crate) fn ask_at(&self, now: Instant) -> Result<(), Option<Instant>> {
         if self.running {
             return Err(None);
         }
@@ -214,7 +214,7 @@ impl Refresh {
     }
 
     /// Records a completed refresh; the next one happens after `pause` at the earliest.
-    pub fn done(&mut self, now: Instant, pause: Duration) {
+    pub(crate) fn done(&mut self, now: Instant, pause: Duration) {
         self.running = false;
         self.wanted = false;
         self.not_before = now + pause;

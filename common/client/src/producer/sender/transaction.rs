@@ -30,7 +30,7 @@ pub(super) struct Joining {
 }
 
 impl Joining {
-    pub fn new(cluster: &Cluster) -> Self {
+    pub(crate) fn new(cluster: &Cluster) -> Self {
         Self {
             transaction: None,
             wanted: BTreeSet::new(),

@@ -37,13 +37,13 @@ use crate::membership::ConsumerGroupMetadata;
 
 /// The pause after CONCURRENT_TRANSACTIONS when a transaction begins: the previous one is usually
 /// completed within milliseconds.
-pub const CONCURRENT_PAUSE: Duration = Duration::from_millis(20);
+pub(crate) const CONCURRENT_PAUSE: Duration = Duration::from_millis(20);
 
 /// The last version of AddPartitionsToTxn for clients; later ones are for brokers.
 const ADD_PARTITIONS_VERSION_MAX: i16 = 3;
 
 #[derive(Debug)]
-pub struct Coordinators {
+pub(crate) struct Coordinators {
     cluster: Cluster,
     transactional_id: KafkaString,
     transaction_timeout_ms: i32,
@@ -69,19 +69,23 @@ struct Question<'a, R: ApiRequest> {
 }
 
 impl Coordinators {
-    pub fn new(cluster: Cluster, transactional_id: &str, transaction_timeout_ms: i32) -> Self {
+    pub(crate) fn new(
+        cluster: Cluster,
+        transactional_id: &str,
+        transaction_timeout_ms: i32,
+    ) -> Self {
         let transactional_id = transactional_id.into();
         Self { cluster, transactional_id, transaction_timeout_ms, known: Mutex::default() }
     }
 
     /// The protocol that the cluster uses for transactions. Known after the first request.
-    pub fn protocol(&self) -> TransactionProtocol {
+    pub(crate) fn protocol(&self) -> TransactionProtocol {
         self.known.lock().protocol
     }
 
     /// Requests a producer id, or a new epoch of the `current` one. This also fences older
     /// producers, and aborts the transaction that one of them has left open.
-    pub async fn init_producer_id(
+    pub(crate) async fn init_producer_id(
         &self,
         current: Option<ProducerIdentity>,
     ) -> Result<ProducerIdentity, ClientError> {
@@ -98,7 +102,7 @@ impl Coordinators {
     }
 
     /// Adds partitions to a transaction of the older protocol (before KIP-890). Does not retry.
-    pub async fn add_partitions(
+    pub(crate) async fn add_partitions(
         &self,
         producer: ProducerIdentity,
         partitions: &[TopicPartition],
@@ -128,7 +132,7 @@ impl Coordinators {
     }
 
     /// Adds a group's offsets to a transaction of the older protocol.
-    pub async fn add_offsets(
+    pub(crate) async fn add_offsets(
         &self,
         producer: ProducerIdentity,
         group: &str,
@@ -145,7 +149,7 @@ impl Coordinators {
     }
 
     /// Sends offsets to the group coordinator, which commits them with the transaction.
-    pub async fn commit_offsets(
+    pub(crate) async fn commit_offsets(
         &self,
         transaction: &CurrentTransaction,
         group: &ConsumerGroupMetadata,
@@ -196,7 +200,7 @@ impl Coordinators {
 
     /// Commits or aborts a transaction. Returns the producer id and epoch of the next one, in the
     /// newer protocol.
-    pub async fn end(
+    pub(crate) async fn end(
         &self,
         transaction: &CurrentTransaction,
         result: TransactionResult,

@@ -33,7 +33,7 @@ impl TransactionError {
 
 /// Who refused a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RefusedBy {
+pub(crate) enum RefusedBy {
     /// The transaction coordinator.
     Coordinator,
     /// The leader of a partition, or a group coordinator.
@@ -42,7 +42,7 @@ pub enum RefusedBy {
 
 /// Whether the producer must stop. After any other permanent error, aborting the transaction is
 /// enough.
-pub fn is_fatal(error: &ClientError, refused_by: RefusedBy) -> bool {
+pub(crate) fn is_fatal(error: &ClientError, refused_by: RefusedBy) -> bool {
     let Some(code) = error.code() else {
         return matches!(error, ClientError::Closed | ClientError::UnsupportedVersion { .. });
     };

@@ -14,7 +14,7 @@ use super::errors::{RefusedBy, TransactionError, is_fatal};
 
 /// How partitions join a transaction, and when the producer gets a new epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum TransactionProtocol {
+pub(crate) enum TransactionProtocol {
     /// The client adds each partition with AddPartitionsToTxn. Committing keeps the epoch.
     #[default]
     V1,
@@ -25,12 +25,12 @@ pub enum TransactionProtocol {
 
 impl TransactionProtocol {
     /// The protocol for a finalized level of `transaction.version`.
-    pub fn of_level(level: i16) -> Self {
+    pub(crate) fn of_level(level: i16) -> Self {
         if level >= 2 { Self::V2 } else { Self::V1 }
     }
 
     /// The highest version of Produce. From 12 on, a write adds the partition to the transaction.
-    pub fn produce_version_max(self) -> i16 {
+    pub(crate) fn produce_version_max(self) -> i16 {
         match self {
             Self::V1 => 11,
             Self::V2 => i16::MAX,
@@ -39,7 +39,7 @@ impl TransactionProtocol {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TransactionResult {
+pub(crate) enum TransactionResult {
     Commit,
     Abort,
 }
@@ -54,7 +54,7 @@ impl TransactionResult {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CurrentTransaction {
+pub(crate) struct CurrentTransaction {
     /// Counts the transactions of this producer, from 1.
     pub number: u64,
     pub identity: ProducerIdentity,
@@ -77,7 +77,7 @@ enum Phase {
 
 /// What the sender does with the batches of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Admission {
+pub(crate) enum Admission {
     /// Send them with this producer id and epoch.
     Send(ProducerIdentity),
     /// First add the partition to the transaction.
@@ -88,7 +88,7 @@ pub enum Admission {
 }
 
 #[derive(Debug, Default)]
-pub struct TransactionState {
+pub(crate) struct TransactionState {
     phase: Phase,
     /// The open transaction or the last one. `None` before the first InitProducerId.
     current: Option<CurrentTransaction>,
@@ -101,7 +101,7 @@ pub struct TransactionState {
 impl TransactionState {
     /// Whether InitProducerId must come before the next transaction. `newest` is the protocol that
     /// the cluster uses.
-    pub fn needs_epoch(
+    pub(crate) fn needs_epoch(
         &self,
         call: &'static str,
         newest: TransactionProtocol,
@@ -117,23 +117,27 @@ impl TransactionState {
         }
     }
 
-    pub fn identity(&self) -> Option<ProducerIdentity> {
+    pub(crate) fn identity(&self) -> Option<ProducerIdentity> {
         self.current.map(|current| current.identity)
     }
 
-    pub fn protocol(&self) -> TransactionProtocol {
+    pub(crate) fn protocol(&self) -> TransactionProtocol {
         self.current.map(|current| current.protocol).unwrap_or_default()
     }
 
     /// Records the answer to InitProducerId.
-    pub fn initialized(&mut self, identity: ProducerIdentity, protocol: TransactionProtocol) {
+    pub(crate) fn initialized(
+        &mut self,
+        identity: ProducerIdentity,
+        protocol: TransactionProtocol,
+    ) {
         let number = self.current.map_or(0, |current| current.number);
         self.current = Some(CurrentTransaction { number, identity, protocol });
         self.phase = Phase::Ready;
     }
 
     /// Begins a transaction, after `needs_epoch` has returned false or the answer was recorded.
-    pub fn begin(&mut self) {
+    pub(crate) fn begin(&mut self) {
         if let Some(current) = &mut self.current {
             current.number += 1;
             self.phase = Phase::Open;
@@ -143,7 +147,7 @@ impl TransactionState {
     }
 
     /// Fails unless a record can be added to the transaction.
-    pub fn check_open(&self) -> Result<(), ClientError> {
+    pub(crate) fn check_open(&self) -> Result<(), ClientError> {
         match (&self.phase, &self.failure) {
             (Phase::Stopped(error), _) | (Phase::Open, Some(error)) => Err(error.clone()),
             (Phase::Open, None) => Ok(()),
@@ -156,7 +160,7 @@ impl TransactionState {
     ///
     /// Call it only while the partition has a batch. A transaction does not end before its batches
     /// are delivered or dropped, so the batch then belongs to the current transaction.
-    pub fn admit(&mut self, joined: u64) -> Admission {
+    pub(crate) fn admit(&mut self, joined: u64) -> Admission {
         match (&self.phase, &self.failure, self.current) {
             (Phase::Stopped(error), ..) => Admission::Drop(error.clone()),
             (Phase::Closing(TransactionResult::Abort), ..) => {
@@ -175,7 +179,7 @@ impl TransactionState {
     }
 
     /// The transaction to which offsets are added.
-    pub fn add_offsets(&mut self) -> Result<CurrentTransaction, TransactionError> {
+    pub(crate) fn add_offsets(&mut self) -> Result<CurrentTransaction, TransactionError> {
         if let Phase::Stopped(error) = &self.phase {
             return Err(TransactionError::Fatal(error.clone()));
         }
@@ -194,21 +198,25 @@ impl TransactionState {
 
     /// Fails the transaction because a record was not delivered. Call it before the application
     /// sees the error: otherwise it could commit the transaction without that record.
-    pub fn lost(&mut self, error: &ClientError) {
+    pub(crate) fn lost(&mut self, error: &ClientError) {
         if self.accepts_batches() {
             self.fail(error.clone(), RefusedBy::Partition);
         }
     }
 
     /// Records that partitions cannot be added to `transaction`, unless that has ended meanwhile.
-    pub fn refused_partitions(&mut self, transaction: &CurrentTransaction, error: ClientError) {
+    pub(crate) fn refused_partitions(
+        &mut self,
+        transaction: &CurrentTransaction,
+        error: ClientError,
+    ) {
         if self.is_delivering(transaction) {
             self.fail(error, RefusedBy::Coordinator);
         }
     }
 
     /// Whether this transaction is open and its batches are being delivered.
-    pub fn is_delivering(&self, transaction: &CurrentTransaction) -> bool {
+    pub(crate) fn is_delivering(&self, transaction: &CurrentTransaction) -> bool {
         self.current == Some(*transaction) && self.accepts_batches()
     }
 
@@ -217,7 +225,7 @@ impl TransactionState {
     }
 
     /// Records a permanent error of the open transaction, and returns it as its callers see it.
-    pub fn fail(&mut self, error: ClientError, refused_by: RefusedBy) -> TransactionError {
+    pub(crate) fn fail(&mut self, error: ClientError, refused_by: RefusedBy) -> TransactionError {
         if is_fatal(&error, refused_by) {
             return self.stop(error);
         }
@@ -225,7 +233,7 @@ impl TransactionState {
     }
 
     /// Records a fatal error.
-    pub fn stop(&mut self, error: ClientError) -> TransactionError {
+    pub(crate) fn stop(&mut self, error: ClientError) -> TransactionError {
         self.phase = Phase::Stopped(error.clone());
         TransactionError::Fatal(error)
     }
@@ -238,7 +246,7 @@ impl TransactionState {
     }
 
     /// The first step of a commit or an abort: no record is accepted any more.
-    pub fn close(&mut self, result: TransactionResult) -> Result<(), TransactionError> {
+    pub(crate) fn close(&mut self, result: TransactionResult) -> Result<(), TransactionError> {
         let reason = match &self.phase {
             Phase::Stopped(error) => return Err(TransactionError::Fatal(error.clone())),
             Phase::Ending(other) if *other == result => return Ok(()),
@@ -265,7 +273,7 @@ impl TransactionState {
 
     /// The second step, when all records were delivered or dropped. Returns the transaction to end,
     /// or `None` if the coordinator does not know of it.
-    pub fn end(
+    pub(crate) fn end(
         &mut self,
         result: TransactionResult,
     ) -> Result<Option<CurrentTransaction>, TransactionError> {
@@ -284,7 +292,7 @@ impl TransactionState {
     }
 
     /// The last step: records the answer to EndTxn, which has the next epoch in the newer protocol.
-    pub fn ended(
+    pub(crate) fn ended(
         &mut self,
         result: TransactionResult,
         answer: Result<Option<ProducerIdentity>, ClientError>,

@@ -27,8 +27,8 @@ use crate::context::Context;
 use crate::key_values::pairs;
 use crate::output::misuse;
 
-pub use plan::{ConsumePlan, ProducePlan};
-pub use report::{Counters, Summary};
+pub(crate) use plan::{ConsumePlan, ProducePlan};
+pub(crate) use report::{Counters, Summary};
 use transactions::CommitArguments;
 
 #[derive(Debug, Subcommand)]
@@ -46,7 +46,7 @@ pub enum BenchCommand {
 }
 
 #[derive(Args, Clone, Debug)]
-pub struct TopicArguments {
+pub(crate) struct TopicArguments {
     /// The topic; created if it does not exist.
     #[arg(default_value = "ottla-bench")]
     pub topic: String,
@@ -72,7 +72,7 @@ impl TopicArguments {
 
 /// When a benchmark ends.
 #[derive(Args, Clone, Copy, Debug)]
-pub struct ExtentArguments {
+pub(crate) struct ExtentArguments {
     /// Stop after this many records.
     #[arg(short = 'n', long)]
     pub records: Option<u64>,
@@ -88,7 +88,7 @@ impl ExtentArguments {
 }
 
 #[derive(Args, Clone, Debug)]
-pub struct SendArguments {
+pub(crate) struct SendArguments {
     /// The size of a record's value.
     #[arg(short = 's', long, default_value = "1000", value_parser = size)]
     pub record_size: usize,
@@ -195,7 +195,7 @@ pub struct LatencyArguments {
 }
 
 /// Runs `ottla bench`.
-pub async fn run(context: &Context, command: BenchCommand) -> anyhow::Result<()> {
+pub(crate) async fn run(context: &Context, command: BenchCommand) -> anyhow::Result<()> {
     match command {
         BenchCommand::Produce(arguments) => {
             let sent =

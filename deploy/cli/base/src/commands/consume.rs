@@ -21,8 +21,8 @@ use tokio::time::Instant;
 use crate::context::Context;
 use crate::output::misuse;
 
-pub use format::Template;
-pub use group::{GroupRole, read as read_as_member};
+pub(crate) use format::Template;
+pub(crate) use group::{GroupRole, read as read_as_member};
 
 /// Flags of `ottla consume`.
 #[derive(Args, Debug)]
@@ -70,7 +70,7 @@ pub struct ConsumeArguments {
 
 /// Where to start in each partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Start {
+pub(crate) enum Start {
     At(Position),
     /// This many records before the end.
     Last(i64),
@@ -97,11 +97,11 @@ impl std::str::FromStr for Start {
 }
 
 /// The default of Kafka's consumer.
-pub const PARTITION_FETCH_BYTES: i32 = 1 << 20;
+pub(crate) const PARTITION_FETCH_BYTES: i32 = 1 << 20;
 
 /// What to read and when to stop. Also used by the Kafka-compatible tools.
 #[derive(Clone, Debug)]
-pub struct Reading {
+pub(crate) struct Reading {
     pub topics: Vec<String>,
     /// Only these partitions; all if empty.
     pub partitions: Vec<i32>,
@@ -129,7 +129,7 @@ impl Reading {
 
 /// How reading ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Finished {
+pub(crate) struct Finished {
     pub records: u64,
     /// Whether no record arrived in time.
     pub timed_out: bool,
@@ -138,14 +138,14 @@ pub struct Finished {
 }
 
 /// A record to print, with its partition and batch.
-pub struct Shown<'a> {
+pub(crate) struct Shown<'a> {
     pub partition: &'a TopicPartition,
     pub batch: &'a BatchHeader,
     pub record: RecordView<'a>,
 }
 
 /// Runs `ottla consume`.
-pub async fn run(context: &Context, arguments: &ConsumeArguments) -> anyhow::Result<()> {
+pub(crate) async fn run(context: &Context, arguments: &ConsumeArguments) -> anyhow::Result<()> {
     let template = match (&arguments.format, arguments.keys) {
         (Some(format), _) => Template::new(format).map_err(misuse)?,
         (None, true) => Template::new("%k\\t%s\\n").map_err(misuse)?,
@@ -186,7 +186,7 @@ pub async fn run(context: &Context, arguments: &ConsumeArguments) -> anyhow::Res
 }
 
 /// Reads records and prints each with `write`.
-pub async fn read(
+pub(crate) async fn read(
     cluster: &Cluster,
     reading: &Reading,
     mut write: impl FnMut(&mut dyn Write, &Shown<'_>) -> std::io::Result<()>,
@@ -328,7 +328,7 @@ const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 
 /// The offsets that ListOffsets returns; a partition without records after `timestamp` has none.
-pub async fn offsets(
+pub(crate) async fn offsets(
     cluster: &Cluster,
     partitions: &[TopicPartition],
     timestamp: i64,

@@ -39,7 +39,7 @@ pub struct DumpArguments {
 
 /// What to do with an index. Printing and verifying compare it with its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum IndexDump {
+pub(crate) enum IndexDump {
     Print,
     Verify,
     /// Only what a broker checks when it starts.
@@ -47,7 +47,7 @@ pub enum IndexDump {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct DumpOptions {
+pub(crate) struct DumpOptions {
     pub records: bool,
     /// Print the keys and values of records.
     pub contents: bool,
@@ -75,7 +75,11 @@ pub fn run(output: Output, command: &LogCommand) -> anyhow::Result<()> {
 ///
 /// # Errors
 /// If a file cannot be read or is damaged. What can be read is printed first.
-pub fn dump_files(output: Output, files: &[PathBuf], options: DumpOptions) -> anyhow::Result<()> {
+pub(crate) fn dump_files(
+    output: Output,
+    files: &[PathBuf],
+    options: DumpOptions,
+) -> anyhow::Result<()> {
     let mut printer = Printer { output, to: BufWriter::new(std::io::stdout().lock()) };
     let mut damaged = Vec::new();
     for file in files {

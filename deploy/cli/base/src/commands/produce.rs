@@ -27,8 +27,8 @@ use crate::output::{Output, count_of, misuse};
 use json::JsonRecord;
 use transactions::TransactionArguments;
 
-pub use input::{Chunks, Delimiter};
-pub use sender::Sender;
+pub(crate) use input::{Chunks, Delimiter};
+pub(crate) use sender::Sender;
 
 /// Flags of `ottla produce`.
 #[derive(Args, Debug)]
@@ -68,7 +68,7 @@ pub struct ProduceArguments {
 }
 
 #[derive(Args, Clone, Debug)]
-pub struct SendingArguments {
+pub(crate) struct SendingArguments {
     /// The acknowledgements to wait for: 0, 1 or all.
     #[arg(short, long, default_value = "all", value_parser = parse_acks)]
     acks: Acks,
@@ -86,7 +86,7 @@ pub struct SendingArguments {
     no_idempotence: bool,
 }
 
-pub fn parse_acks(text: &str) -> Result<Acks, String> {
+pub(crate) fn parse_acks(text: &str) -> Result<Acks, String> {
     match text {
         "0" => Ok(Acks::None),
         "1" => Ok(Acks::Leader),
@@ -125,7 +125,7 @@ impl SendingArguments {
 }
 
 /// Runs `ottla produce`.
-pub async fn run(context: &Context, arguments: &ProduceArguments) -> anyhow::Result<()> {
+pub(crate) async fn run(context: &Context, arguments: &ProduceArguments) -> anyhow::Result<()> {
     let headers = headers(&arguments.header)?;
     let options = arguments.transactions.apply(arguments.sending.options())?;
     let topic = &arguments.topic;
@@ -290,7 +290,7 @@ fn split_key<'a>(line: &'a [u8], separator: &[u8]) -> (Option<&'a [u8]>, &'a [u8
 }
 
 /// The properties of Kafka's producer that [`options_from_properties`] reads.
-pub const PRODUCER_KEYS: [&str; 12] = [
+pub(crate) const PRODUCER_KEYS: [&str; 12] = [
     "acks",
     "batch.size",
     "buffer.memory",
@@ -306,7 +306,7 @@ pub const PRODUCER_KEYS: [&str; 12] = [
 ];
 
 /// The options that properties of Kafka's producer ask for.
-pub fn options_from_properties(
+pub(crate) fn options_from_properties(
     defaults: ProducerOptions,
     properties: &[(String, String)],
 ) -> anyhow::Result<ProducerOptions> {

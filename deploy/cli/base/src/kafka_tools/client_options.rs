@@ -33,7 +33,7 @@ impl CommonArguments {
 
     /// Like [`connect`](Self::connect), but lets the brokers create missing topics, as Kafka's
     /// producers do.
-    pub async fn connect_producer(
+    pub(crate) async fn connect_producer(
         &self,
         properties: &Properties,
         used: &[&str],

@@ -25,7 +25,7 @@ use formatter::Formatter;
 /// This tool helps to read data from Kafka topics and outputs it to standard output.
 #[derive(Debug, Parser)]
 #[command(name = "kafka-console-consumer", version)]
-pub struct ConsoleConsumer {
+pub(crate) struct ConsoleConsumer {
     #[command(flatten)]
     common: CommonArguments,
     /// The topic to consume on.
@@ -99,7 +99,7 @@ const CONSUMER_KEYS: [&str; 6] = [
 
 const FETCH_BYTES: &str = "max.partition.fetch.bytes";
 
-pub async fn run(arguments: &ConsoleConsumer) -> anyhow::Result<()> {
+pub(crate) async fn run(arguments: &ConsoleConsumer) -> anyhow::Result<()> {
     if !arguments.property.is_empty() {
         Output { json: false }.line(
             "Option --property is deprecated and will be removed in a future version. \

@@ -17,7 +17,7 @@ use crate::properties::Properties;
 /// This tool helps to read data from standard input and publish it to Kafka.
 #[derive(Debug, Parser)]
 #[command(name = "kafka-console-producer", version)]
-pub struct ConsoleProducer {
+pub(crate) struct ConsoleProducer {
     #[command(flatten)]
     common: CommonArguments,
     /// The topic name to produce messages to.
@@ -94,7 +94,7 @@ struct Line<'a> {
     value: Option<&'a [u8]>,
 }
 
-pub async fn run(arguments: &ConsoleProducer) -> anyhow::Result<()> {
+pub(crate) async fn run(arguments: &ConsoleProducer) -> anyhow::Result<()> {
     if !arguments.property.is_empty() {
         Output { json: false }.line(
             "Warning: --property is deprecated and will be removed in a future version. \

@@ -10,7 +10,7 @@ use crate::output::{Output, misuse, refuse};
 /// Print the batches of log segments and the entries of their indexes.
 #[derive(Debug, Parser)]
 #[command(name = "kafka-dump-log", version)]
-pub struct DumpLog {
+pub(crate) struct DumpLog {
     /// The files to print, separated by commas: segments, indexes, snapshots or checkpoints.
     #[arg(long, required = true, value_delimiter = ',')]
     files: Vec<PathBuf>,
@@ -81,7 +81,7 @@ fn check_decoder(flag: &str, class: Option<&str>) -> anyhow::Result<()> {
     }
 }
 
-pub fn run(arguments: &DumpLog) -> anyhow::Result<()> {
+pub(crate) fn run(arguments: &DumpLog) -> anyhow::Result<()> {
     dump_files(Output { json: false }, &arguments.files, arguments.options()?)
 }
 

@@ -28,7 +28,7 @@ const TRANSACTION_MS: u64 = 3_000;
 /// This tool is used to verify the producer performance.
 #[derive(Debug, Parser)]
 #[command(name = "kafka-producer-perf-test", version)]
-pub struct ProducerPerf {
+pub(crate) struct ProducerPerf {
     #[command(flatten)]
     common: CommonArguments,
     /// Produce messages to this topic.
@@ -66,7 +66,7 @@ pub struct ProducerPerf {
 /// This tool is used to verify the consumer performance.
 #[derive(Debug, Parser)]
 #[command(name = "kafka-consumer-perf-test", version)]
-pub struct ConsumerPerf {
+pub(crate) struct ConsumerPerf {
     #[command(flatten)]
     common: CommonArguments,
     /// The topic to consume from.
@@ -101,7 +101,7 @@ fn print(line: impl Display) -> anyhow::Result<()> {
 }
 
 /// Runs `kafka-producer-perf-test`.
-pub async fn producer(arguments: &ProducerPerf) -> anyhow::Result<()> {
+pub(crate) async fn producer(arguments: &ProducerPerf) -> anyhow::Result<()> {
     refuse("--print-metrics", arguments.print_metrics, METRICS_ADVICE)?;
     let id = arguments.transactional_id.as_ref().map(|id| format!("transactional.id={id}"));
     // Later texts override earlier ones, so `--transactional-id` comes last.
@@ -182,7 +182,7 @@ struct Consumed {
 }
 
 /// Runs `kafka-consumer-perf-test`.
-pub async fn consumer(arguments: &ConsumerPerf) -> anyhow::Result<()> {
+pub(crate) async fn consumer(arguments: &ConsumerPerf) -> anyhow::Result<()> {
     refuse("--print-metrics", arguments.print_metrics, METRICS_ADVICE)?;
     let cluster = arguments.common.cluster().await?;
     let wanted = arguments.num_records.or(arguments.messages).unwrap_or_default();

@@ -36,7 +36,7 @@ pub struct ConnectArguments {
 }
 
 /// Runs the benchmark. It fails with the first connection that fails.
-pub async fn run(context: &Context, arguments: &ConnectArguments) -> anyhow::Result<()> {
+pub(crate) async fn run(context: &Context, arguments: &ConnectArguments) -> anyhow::Result<()> {
     let concurrency = positive("--concurrency", arguments.concurrency)?;
     let ConnectArguments { count, duration, .. } = *arguments;
     if count == Some(0) {

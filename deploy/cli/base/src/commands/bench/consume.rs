@@ -27,13 +27,13 @@ use super::{BenchConsumeArguments, positive};
 /// How long a broker may wait for more records.
 const MAX_WAIT_MS: i32 = 500;
 /// How long to wait for the next record without --follow.
-pub const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// ListOffsets: the first offset.
 const EARLIEST: i64 = -2;
 
 /// Runs the benchmark until the high watermarks, or the limit of records or time (the [`Budget`]).
 /// Without --follow, it also ends when no record has arrived for `idle_timeout`.
-pub async fn run(
+pub(crate) async fn run(
     cluster: &Cluster,
     arguments: &BenchConsumeArguments,
     idle_timeout: Duration,

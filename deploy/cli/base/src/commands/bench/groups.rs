@@ -137,7 +137,7 @@ struct Bench {
     tasks: JoinSet<()>,
 }
 
-pub async fn run(context: &Context, arguments: &GroupsArguments) -> anyhow::Result<()> {
+pub(crate) async fn run(context: &Context, arguments: &GroupsArguments) -> anyhow::Result<()> {
     if arguments.groups == 0 || arguments.members == 0 || arguments.prompt_ms == 0 {
         return Err(misuse("--groups, --members and --prompt-ms must be at least 1"));
     }

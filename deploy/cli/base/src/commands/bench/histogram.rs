@@ -15,7 +15,7 @@ const DOUBLINGS: usize = 34;
 
 /// Times in microseconds.
 #[derive(Clone, Debug)]
-pub struct Histogram {
+pub(crate) struct Histogram {
     buckets: Vec<u64>,
     count: u64,
     sum_us: u64,
@@ -23,7 +23,7 @@ pub struct Histogram {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Deserialize, Serialize)]
-pub struct Percentiles {
+pub(crate) struct Percentiles {
     pub avg_ms: f64,
     pub p50_ms: f64,
     pub p95_ms: f64,
@@ -48,7 +48,7 @@ impl Default for Histogram {
 
 impl Histogram {
     /// Adds `count` samples of the same latency.
-    pub fn add(&mut self, time: Duration, count: u64) {
+    pub(crate) fn add(&mut self, time: Duration, count: u64) {
         let time_us = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         let index = bucket_of(time_us).min(self.buckets.len() - 1);
         if let Some(bucket) = self.buckets.get_mut(index) {
@@ -59,11 +59,11 @@ impl Histogram {
         self.max_us = self.max_us.max(time_us);
     }
 
-    pub fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         self.count
     }
 
-    pub fn merge(&mut self, other: &Self) {
+    pub(crate) fn merge(&mut self, other: &Self) {
         for (mine, theirs) in self.buckets.iter_mut().zip(&other.buckets) {
             *mine += theirs;
         }
@@ -72,7 +72,7 @@ impl Histogram {
         self.max_us = self.max_us.max(other.max_us);
     }
 
-    pub fn percentiles(&self) -> Percentiles {
+    pub(crate) fn percentiles(&self) -> Percentiles {
         if self.count == 0 {
             return Percentiles::default();
         }

@@ -38,7 +38,7 @@ const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(10);
 const IN_FLIGHT_MAX: usize = 1024;
 
 /// Runs the benchmark.
-pub async fn run(context: &Context, arguments: &LatencyArguments) -> anyhow::Result<()> {
+pub(crate) async fn run(context: &Context, arguments: &LatencyArguments) -> anyhow::Result<()> {
     if arguments.record_size < STAMP_SIZE || arguments.acks == 0 || arguments.rate == 0 {
         let wants =
             format!("--record-size of at least {STAMP_SIZE}, --acks 1 or all, and --rate above 0");

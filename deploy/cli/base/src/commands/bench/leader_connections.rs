@@ -13,14 +13,14 @@ use ottla_common::types::BrokerId;
 use super::ExtentArguments;
 
 #[derive(Debug)]
-pub struct LeaderConnection {
+pub(crate) struct LeaderConnection {
     pub connection: Connection,
     pub partitions: Vec<i32>,
 }
 
 impl LeaderConnection {
     /// Up to `count` handles to the same connection, which share no partitions.
-    pub fn split(&self, count: usize) -> impl Iterator<Item = Self> {
+    pub(crate) fn split(&self, count: usize) -> impl Iterator<Item = Self> {
         (0..count.min(self.partitions.len())).map(move |first| Self {
             connection: self.connection.clone(),
             partitions: self.partitions.iter().copied().skip(first).step_by(count).collect(),
@@ -29,7 +29,7 @@ impl LeaderConnection {
 }
 
 /// For the connections that a benchmark opens itself, with the cluster's TLS and login.
-pub fn options(cluster: &Cluster) -> ClientOptions {
+pub(crate) fn options(cluster: &Cluster) -> ClientOptions {
     let security = cluster.options().client.security.clone();
     ClientOptions { security, ..ClientOptions::named("ottla-bench") }
 }
@@ -37,7 +37,7 @@ pub fn options(cluster: &Cluster) -> ClientOptions {
 /// Opens up to `connections` connections to each leader and distributes its partitions over them.
 /// If a leader has fewer partitions than that, several connections use the same partition if
 /// `shared` (producers); otherwise it gets one connection per partition (consumers).
-pub async fn open(
+pub(crate) async fn open(
     cluster: &Cluster,
     topic: &TopicMetadata,
     connections: usize,
@@ -68,19 +68,19 @@ pub async fn open(
 
 /// The remaining records and time of all connections.
 #[derive(Debug)]
-pub struct Budget {
+pub(crate) struct Budget {
     records: AtomicU64,
     deadline: Option<Instant>,
 }
 
 impl Budget {
-    pub fn new(extent: &ExtentArguments) -> Arc<Self> {
+    pub(crate) fn new(extent: &ExtentArguments) -> Arc<Self> {
         let records = AtomicU64::new(extent.records.unwrap_or(u64::MAX));
         Arc::new(Self { records, deadline: extent.deadline() })
     }
 
     /// Takes up to `wanted` records; returns 0 at the end.
-    pub fn take(&self, wanted: u64) -> u64 {
+    pub(crate) fn take(&self, wanted: u64) -> u64 {
         if self.is_late() {
             return 0;
         }
@@ -89,7 +89,7 @@ impl Budget {
         before.unwrap_or(0).min(wanted)
     }
 
-    pub fn is_over(&self) -> bool {
+    pub(crate) fn is_over(&self) -> bool {
         self.is_late() || self.records.load(Ordering::Relaxed) == 0
     }
 

@@ -12,7 +12,7 @@ use ottla_protocol::records::{BatchBuilder, BatchOptions};
 const DISTINCT_BATCHES: usize = 8;
 
 #[derive(Clone, Copy, Debug)]
-pub struct LoadOptions {
+pub(crate) struct LoadOptions {
     /// The size of a record's value.
     pub record_bytes: usize,
     /// The number of records in a batch.
@@ -23,33 +23,33 @@ pub struct LoadOptions {
 }
 
 #[derive(Clone, Debug)]
-pub struct Load {
+pub(crate) struct Load {
     batches: Vec<Bytes>,
     options: LoadOptions,
 }
 
 /// The identity of an idempotent producer.
 #[derive(Clone, Copy, Debug)]
-pub struct ProducerIdentity {
+pub(crate) struct ProducerIdentity {
     pub id: i64,
     pub epoch: i16,
 }
 
 impl Load {
-    pub fn build(options: LoadOptions) -> anyhow::Result<Self> {
+    pub(crate) fn build(options: LoadOptions) -> anyhow::Result<Self> {
         let mut random = fastrand::Rng::with_seed(options.seed);
         let build = |_| build_batch(options, options.batch_records, &mut random);
         let batches = (0..DISTINCT_BATCHES).map(build).collect::<anyhow::Result<_>>()?;
         Ok(Self { batches, options })
     }
 
-    pub fn batch_records(&self) -> usize {
+    pub(crate) fn batch_records(&self) -> usize {
         self.options.batch_records
     }
 
     /// The batch for a sender's request number `turn`. Its bytes are shared, unless it is not full
     /// or needs an `identity`: a producer and the batch's base sequence.
-    pub fn batch(
+    pub(crate) fn batch(
         &self,
         turn: usize,
         records: usize,

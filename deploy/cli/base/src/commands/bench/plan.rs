@@ -16,7 +16,7 @@ use crate::commands::produce::options_from_properties;
 
 /// A run of `ottla bench produce` with the properties of Kafka's producer.
 #[derive(Clone, Debug)]
-pub struct ProducePlan {
+pub(crate) struct ProducePlan {
     pub topic: String,
     pub records: u64,
     pub record_bytes: usize,
@@ -29,7 +29,11 @@ pub struct ProducePlan {
 }
 
 impl ProducePlan {
-    pub async fn run(&self, cluster: &Cluster, counters: Arc<Counters>) -> anyhow::Result<Summary> {
+    pub(crate) async fn run(
+        &self,
+        cluster: &Cluster,
+        counters: Arc<Counters>,
+    ) -> anyhow::Result<Summary> {
         let options = options_from_properties(ProducerOptions::default(), &self.properties)?;
         let acks = match options.acks {
             Acks::None => 0,
@@ -68,7 +72,7 @@ impl ProducePlan {
 
 /// A run of `ottla bench consume`.
 #[derive(Clone, Debug)]
-pub struct ConsumePlan {
+pub(crate) struct ConsumePlan {
     pub topic: String,
     pub records: u64,
     /// The largest part of a partition in a fetch response.
@@ -78,7 +82,7 @@ pub struct ConsumePlan {
 }
 
 impl ConsumePlan {
-    pub async fn run(&self, cluster: &Cluster) -> anyhow::Result<Summary> {
+    pub(crate) async fn run(&self, cluster: &Cluster) -> anyhow::Result<Summary> {
         let arguments = BenchConsumeArguments {
             topic: self.topic.clone(),
             extent: ExtentArguments { records: Some(self.records), duration: None },

@@ -28,7 +28,7 @@ use super::{BenchProduceArguments, ExtentArguments, SendArguments, positive, tra
 const REPLICATION_TIMEOUT_MS: i32 = 30_000;
 
 /// Runs the benchmark; `counters` can be watched while it runs.
-pub async fn run(
+pub(crate) async fn run(
     cluster: &Cluster,
     arguments: &BenchProduceArguments,
     counters: Arc<Counters>,

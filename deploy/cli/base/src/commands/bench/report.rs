@@ -15,7 +15,7 @@ use crate::output::{Output, count_text, size_text};
 
 /// The progress of all connections.
 #[derive(Debug, Default)]
-pub struct Counters {
+pub(crate) struct Counters {
     /// Records acknowledged, or received.
     pub records: AtomicU64,
     /// Bytes on the wire; with transactions, bytes of the values.
@@ -33,20 +33,20 @@ struct WindowSums {
 
 /// The acknowledged records of an interval, for a progress line of `kafka-producer-perf-test`.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Window {
+pub(crate) struct Window {
     pub records: u64,
     pub latency_avg_ms: f64,
     pub latency_max_ms: f64,
 }
 
 impl Counters {
-    pub fn add(&self, records: u64, bytes: u64) {
+    pub(crate) fn add(&self, records: u64, bytes: u64) {
         self.records.fetch_add(records, Ordering::Relaxed);
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// Adds the latency of records that were acknowledged together.
-    pub fn add_latency(&self, records: u64, latency: Duration) {
+    pub(crate) fn add_latency(&self, records: u64, latency: Duration) {
         let latency_ms = latency.as_secs_f64() * 1000.0;
         let mut window = self.window.lock();
         window.records += records;
@@ -55,7 +55,7 @@ impl Counters {
     }
 
     /// Returns the count and latency of the records since the previous call, and resets them.
-    pub fn take_window(&self) -> Window {
+    pub(crate) fn take_window(&self) -> Window {
         let WindowSums { records, latency_ms, latency_max_ms } =
             std::mem::take(&mut *self.window.lock());
         Window { records, latency_avg_ms: latency_ms / records.max(1) as f64, latency_max_ms }
@@ -63,14 +63,14 @@ impl Counters {
 }
 
 /// Shows the current rate on standard error, if that is a terminal, until it is dropped.
-pub struct ProgressDisplay {
+pub(crate) struct ProgressDisplay {
     task: tokio::task::JoinHandle<()>,
     bar: ProgressBar,
 }
 
 impl ProgressDisplay {
     /// Starts a progress bar. `records` is the total, if it is known.
-    pub fn start(counters: Arc<Counters>, records: Option<u64>) -> Self {
+    pub(crate) fn start(counters: Arc<Counters>, records: Option<u64>) -> Self {
         let template = "{elapsed_precise} {wide_bar} {msg}";
         let bar = match records {
             Some(records) => ProgressBar::new(records).with_style(
@@ -111,7 +111,7 @@ impl Drop for ProgressDisplay {
 
 /// The results of a benchmark.
 #[derive(Clone, Debug, Serialize)]
-pub struct Summary {
+pub(crate) struct Summary {
     /// `produce`, `consume` or `latency`.
     pub benchmark: &'static str,
     pub seconds: f64,
@@ -129,7 +129,7 @@ pub struct Summary {
 }
 
 impl Summary {
-    pub fn new(
+    pub(crate) fn new(
         benchmark: &'static str,
         elapsed: Duration,
         counters: &Counters,
@@ -150,13 +150,13 @@ impl Summary {
         }
     }
 
-    pub fn with_latency(mut self, name: &str, latency: Percentiles) -> Self {
+    pub(crate) fn with_latency(mut self, name: &str, latency: Percentiles) -> Self {
         let value = serde_json::to_value(latency).unwrap_or_default();
         self.latencies.insert(name.to_owned(), value);
         self
     }
 
-    pub fn print(&self, output: Output) -> anyhow::Result<()> {
+    pub(crate) fn print(&self, output: Output) -> anyhow::Result<()> {
         if output.json {
             return output.value(self);
         }

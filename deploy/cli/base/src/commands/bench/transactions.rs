@@ -31,7 +31,7 @@ const TEXT_SIZE_MIN: usize = 4 << 20;
 
 /// The flags of `ottla bench produce` for transactions.
 #[derive(Args, Clone, Debug)]
-pub struct CommitArguments {
+pub(crate) struct CommitArguments {
     /// Write in transactions, and commit after so many records (1000) or so much time (100ms).
     #[arg(long, value_name = "INTERVAL")]
     pub transactions: Option<CommitInterval>,
@@ -51,7 +51,7 @@ pub struct CommitArguments {
 
 /// When a transaction is committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CommitInterval {
+pub(crate) enum CommitInterval {
     Records(u64),
     Time(Duration),
 }
@@ -90,7 +90,7 @@ impl CommitInterval {
 }
 
 /// Runs the benchmark; `counters` can be watched while it runs.
-pub async fn run(
+pub(crate) async fn run(
     cluster: &Cluster,
     arguments: &BenchProduceArguments,
     interval: CommitInterval,

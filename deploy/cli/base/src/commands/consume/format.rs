@@ -10,7 +10,7 @@ use super::Shown;
 
 /// A format with placeholders for the parts of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Template {
+pub(crate) struct Template {
     pieces: Vec<Piece>,
 }
 
@@ -30,13 +30,13 @@ enum Piece {
 
 impl Template {
     /// Values only, one per line.
-    pub fn values() -> Self {
+    pub(crate) fn values() -> Self {
         Self { pieces: vec![Piece::Value, Piece::Text(b"\n".to_vec())] }
     }
 
     /// Parses the value of `--format`. An unknown placeholder is an error; an unknown backslash
     /// escape stands for the escaped character.
-    pub fn new(text: &str) -> Result<Self, String> {
+    pub(crate) fn new(text: &str) -> Result<Self, String> {
         let mut pieces = Vec::new();
         let mut plain = Vec::new();
         let mut chars = text.chars();
@@ -80,7 +80,7 @@ impl Template {
     }
 
     /// Prints a record. A null key or value prints as nothing, and its size as -1.
-    pub fn write(&self, to: &mut dyn Write, shown: &Shown<'_>) -> io::Result<()> {
+    pub(crate) fn write(&self, to: &mut dyn Write, shown: &Shown<'_>) -> io::Result<()> {
         let record = &shown.record;
         let size = |part: Option<&[u8]>| part.map_or(-1, |bytes| bytes.len() as i64);
         for piece in &self.pieces {
@@ -136,7 +136,7 @@ fn write_headers(to: &mut dyn Write, shown: &Shown<'_>) -> io::Result<()> {
 }
 
 /// Prints a record as one line of JSON, which `ottla produce --json` reads.
-pub fn write_json(to: &mut dyn Write, shown: &Shown<'_>) -> io::Result<()> {
+pub(crate) fn write_json(to: &mut dyn Write, shown: &Shown<'_>) -> io::Result<()> {
     let record = &shown.record;
     let mut object = Map::new();
     object.insert("topic".to_owned(), shown.partition.topic.as_ref().into());

@@ -53,7 +53,7 @@ struct Until {
 }
 
 /// How to take part in a group.
-pub struct GroupRole {
+pub(crate) struct GroupRole {
     pub group: String,
     /// `None`: the consumer protocol (KIP-848) if the broker offers it, or else the classic one.
     pub protocol: Option<GroupProtocol>,
@@ -63,7 +63,7 @@ pub struct GroupRole {
 
 /// Reads records as a member of a group, and prints each with `write`, until a signal arrives or
 /// the reading is done.
-pub async fn read(
+pub(crate) async fn read(
     cluster: &Cluster,
     reading: &Reading,
     role: GroupRole,

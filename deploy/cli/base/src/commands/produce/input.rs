@@ -16,7 +16,7 @@ const READ_SIZE: usize = 1 << 20;
 const CHUNKS_WAITING_MAX: usize = 4;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Delimiter {
+pub(crate) enum Delimiter {
     /// The end of a line, as Java reads them: `\n`, `\r\n` or `\r`.
     Line,
     /// These bytes, and no others.
@@ -52,7 +52,7 @@ impl Delimiter {
 
 /// Complete records of one input.
 #[derive(Debug)]
-pub struct Chunk {
+pub(crate) struct Chunk {
     bytes: Bytes,
     delimiter: Delimiter,
     source: Arc<str>,
@@ -62,7 +62,7 @@ pub struct Chunk {
 
 impl Chunk {
     /// The records, without their delimiters. The end of the input also ends a record.
-    pub fn records(&self) -> impl Iterator<Item = &[u8]> {
+    pub(crate) fn records(&self) -> impl Iterator<Item = &[u8]> {
         let (mut rest, delimiter) = (&self.bytes[..], &self.delimiter);
         std::iter::from_fn(move || {
             if rest.is_empty() {
@@ -76,20 +76,20 @@ impl Chunk {
     }
 
     /// A place in the input, for errors: `FILE line 3`.
-    pub fn place(&self, line: u64) -> String {
+    pub(crate) fn place(&self, line: u64) -> String {
         let unit = if self.delimiter == Delimiter::Line { "line" } else { "record" };
         format!("{} {unit} {line}", self.source)
     }
 }
 
 /// The chunks of files, or of standard input.
-pub struct Chunks {
+pub(crate) struct Chunks {
     chunks: mpsc::Receiver<anyhow::Result<Chunk>>,
 }
 
 impl Chunks {
     /// Starts to read. A file that cannot be read ends the input after the files before it.
-    pub fn open(files: Vec<PathBuf>, delimiter: Delimiter) -> Self {
+    pub(crate) fn open(files: Vec<PathBuf>, delimiter: Delimiter) -> Self {
         let (sender, chunks) = mpsc::channel(CHUNKS_WAITING_MAX);
         std::thread::spawn(move || {
             let read = match files.as_slice() {
@@ -109,7 +109,7 @@ impl Chunks {
     }
 
     /// The next chunk; `None` at the end.
-    pub async fn next(&mut self) -> anyhow::Result<Option<Chunk>> {
+    pub(crate) async fn next(&mut self) -> anyhow::Result<Option<Chunk>> {
         self.chunks.recv().await.transpose()
     }
 }

@@ -100,7 +100,7 @@ fn explain(error: &serde_json::Error) -> anyhow::Error {
 
 /// A record that was read.
 #[derive(Debug, PartialEq, Eq)]
-pub struct JsonRecord {
+pub(crate) struct JsonRecord {
     key: Option<Bytes>,
     value: Option<Bytes>,
     pub headers: Vec<RecordHeader>,
@@ -110,7 +110,7 @@ pub struct JsonRecord {
 
 impl JsonRecord {
     /// Reads a line.
-    pub fn parse(line: &[u8]) -> anyhow::Result<Self> {
+    pub(crate) fn parse(line: &[u8]) -> anyhow::Result<Self> {
         let fields: Fields = serde_json::from_slice(line).map_err(|error| explain(&error))?;
         let Some(value) = bytes_of("value", fields.value, fields.value_base64)? else {
             bail!("the record has no value (for a tombstone, write \"value\": null)");
@@ -126,7 +126,7 @@ impl JsonRecord {
 
     /// The record to send. The partition and the timestamp of `template` override its own; the key
     /// of `template` is the default.
-    pub fn record<'a>(
+    pub(crate) fn record<'a>(
         &'a self,
         template: ProducerRecord<'a>,
         headers: &'a [RecordHeader],

@@ -18,7 +18,7 @@ use crate::output::Interrupted;
 const DELIVERIES_MAX: usize = 1 << 16;
 
 /// Sends records without waiting for their delivery, which it tracks.
-pub struct Sender {
+pub(crate) struct Sender {
     producer: Producer,
     /// The records whose result is not counted yet, oldest first.
     deliveries: VecDeque<Delivery>,
@@ -30,7 +30,7 @@ pub struct Sender {
 }
 
 impl Sender {
-    pub fn new(cluster: &Cluster, options: ProducerOptions) -> Result<Self, ClientError> {
+    pub(crate) fn new(cluster: &Cluster, options: ProducerOptions) -> Result<Self, ClientError> {
         let producer = Producer::new(cluster.clone(), options)?;
         Ok(Self {
             producer,
@@ -42,13 +42,13 @@ impl Sender {
     }
 
     /// Limits how long a record may wait for room in the buffer.
-    pub fn with_block_max(self, block_max: Duration) -> Self {
+    pub(crate) fn with_block_max(self, block_max: Duration) -> Self {
         Self { block_max: Some(block_max), ..self }
     }
 
     /// Sends in transactions, if the flags ask for them. The producer must have been created with
     /// the options of the same flags.
-    pub fn with_transactions(self, arguments: &TransactionArguments) -> Self {
+    pub(crate) fn with_transactions(self, arguments: &TransactionArguments) -> Self {
         Self { transactions: arguments.of(&self.producer), ..self }
     }
 
@@ -56,7 +56,7 @@ impl Sender {
     ///
     /// # Errors
     /// If this record cannot be sent, or one before it was not delivered.
-    pub async fn send(&mut self, record: ProducerRecord<'_>) -> anyhow::Result<()> {
+    pub(crate) async fn send(&mut self, record: ProducerRecord<'_>) -> anyhow::Result<()> {
         if let Some(transactions) = &mut self.transactions {
             transactions.begin().await?;
         }
@@ -114,7 +114,7 @@ impl Sender {
     ///
     /// # Errors
     /// The first failure.
-    pub async fn settle(&mut self) -> anyhow::Result<()> {
+    pub(crate) async fn settle(&mut self) -> anyhow::Result<()> {
         self.producer.flush().await;
         let mut first = Ok(());
         while !self.deliveries.is_empty() {
@@ -157,7 +157,7 @@ impl Sender {
     ///
     /// # Errors
     /// The error of `sending`, or else of the first record that was not delivered.
-    pub async fn run(
+    pub(crate) async fn run(
         &mut self,
         sending: impl AsyncFnOnce(&mut Self) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
@@ -170,12 +170,12 @@ impl Sender {
     }
 
     /// The number of acknowledged records of each partition; in transactions, of committed ones.
-    pub fn delivered(&self) -> &BTreeMap<i32, u64> {
+    pub(crate) fn delivered(&self) -> &BTreeMap<i32, u64> {
         &self.delivered
     }
 
     /// The number of committed transactions; `None` if records are not sent in transactions.
-    pub fn committed_transactions(&self) -> Option<u64> {
+    pub(crate) fn committed_transactions(&self) -> Option<u64> {
         self.transactions.as_ref().map(InputTransactions::committed)
     }
 }

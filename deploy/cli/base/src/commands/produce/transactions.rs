@@ -9,7 +9,7 @@ use crate::output::{count_of, misuse};
 
 /// The flags of `ottla produce` for transactions.
 #[derive(Args, Clone, Debug)]
-pub struct TransactionArguments {
+pub(crate) struct TransactionArguments {
     /// Write all records in one transaction, which a bad line or Ctrl-C aborts. An older producer
     /// with the same ID is fenced.
     #[arg(long, value_name = "ID", conflicts_with = "no_idempotence")]
@@ -34,7 +34,7 @@ pub struct TransactionArguments {
 
 impl TransactionArguments {
     /// Adds what these flags ask for to the options of a producer.
-    pub fn apply(&self, options: ProducerOptions) -> anyhow::Result<ProducerOptions> {
+    pub(crate) fn apply(&self, options: ProducerOptions) -> anyhow::Result<ProducerOptions> {
         if self.transactional_id.is_some() && options.acks != Acks::All {
             return Err(misuse("--transactional-id needs --acks all"));
         }
@@ -47,7 +47,7 @@ impl TransactionArguments {
     }
 
     /// The transactions of this producer, if it has a transactional ID.
-    pub fn of(&self, producer: &Producer) -> Option<InputTransactions> {
+    pub(crate) fn of(&self, producer: &Producer) -> Option<InputTransactions> {
         self.transactional_id.as_ref().map(|_| InputTransactions {
             producer: producer.clone(),
             records_max: self.transaction_records.unwrap_or(u64::MAX),
@@ -70,7 +70,7 @@ enum Stage {
 }
 
 /// The transactions of a producer, one after the other.
-pub struct InputTransactions {
+pub(crate) struct InputTransactions {
     producer: Producer,
     records_max: u64,
     stage: Stage,
@@ -83,7 +83,7 @@ pub struct InputTransactions {
 
 impl InputTransactions {
     /// Begins a transaction, unless one is open.
-    pub async fn begin(&mut self) -> Result<(), TransactionError> {
+    pub(crate) async fn begin(&mut self) -> Result<(), TransactionError> {
         if self.stage != Stage::Open {
             self.producer.begin_transaction().await?;
             (self.stage, self.records) = (Stage::Open, 0);
@@ -92,24 +92,24 @@ impl InputTransactions {
     }
 
     /// Counts a record that was sent. Returns whether the transaction has all of its records.
-    pub fn add_record(&mut self) -> bool {
+    pub(crate) fn add_record(&mut self) -> bool {
         self.records += 1;
         self.records >= self.records_max
     }
 
     /// Counts a record that was acknowledged.
-    pub fn acknowledge(&mut self, partition: i32) {
+    pub(crate) fn acknowledge(&mut self, partition: i32) {
         *self.acknowledged.entry(partition).or_default() += 1;
     }
 
     /// Whether the future of [`Self::commit`] was dropped before the outcome was known.
-    pub fn is_committing(&self) -> bool {
+    pub(crate) fn is_committing(&self) -> bool {
         self.stage == Stage::Committing
     }
 
     /// Commits the transaction, if there is one to commit. Returns the number of its records in
     /// each partition.
-    pub async fn commit(&mut self) -> Result<BTreeMap<i32, u64>, TransactionError> {
+    pub(crate) async fn commit(&mut self) -> Result<BTreeMap<i32, u64>, TransactionError> {
         if self.stage == Stage::Idle {
             return Ok(BTreeMap::new());
         }
@@ -133,7 +133,7 @@ impl InputTransactions {
     }
 
     /// Aborts the transaction, if one is open, and says so on standard error.
-    pub async fn abort(&mut self) {
+    pub(crate) async fn abort(&mut self) {
         if self.stage != Stage::Open {
             return;
         }
@@ -149,7 +149,7 @@ impl InputTransactions {
     }
 
     /// The number of committed transactions.
-    pub fn committed(&self) -> u64 {
+    pub(crate) fn committed(&self) -> u64 {
         self.committed
     }
 }

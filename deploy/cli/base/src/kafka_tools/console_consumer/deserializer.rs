@@ -5,7 +5,7 @@ use std::io;
 use crate::output::misuse;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Deserializer {
+pub(crate) enum Deserializer {
     /// Prints the bytes unchanged. Serves both `StringDeserializer` and `ByteArrayDeserializer`.
     #[default]
     Bytes,
@@ -21,7 +21,7 @@ pub enum Deserializer {
 
 impl Deserializer {
     /// Finds a deserializer by the name of its Java class.
-    pub fn of_class(class: &str) -> anyhow::Result<Self> {
+    pub(crate) fn of_class(class: &str) -> anyhow::Result<Self> {
         let name = class.trim().rsplit('.').next().unwrap_or_default();
         Ok(match name {
             "StringDeserializer" | "ByteArrayDeserializer" => Self::Bytes,
@@ -47,7 +47,7 @@ impl Deserializer {
     ///
     /// # Errors
     /// If the bytes have the wrong format.
-    pub fn text_of(self, bytes: &[u8]) -> io::Result<Vec<u8>> {
+    pub(crate) fn text_of(self, bytes: &[u8]) -> io::Result<Vec<u8>> {
         let text = match self {
             Self::Bytes => return Ok(bytes.to_vec()),
             Self::Boolean => match bytes {

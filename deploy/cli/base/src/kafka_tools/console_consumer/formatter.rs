@@ -31,7 +31,7 @@ impl Kind {
 
 /// The parts of a record to print, from the properties of Kafka's `DefaultMessageFormatter`.
 #[derive(Debug)]
-pub struct Formatter {
+pub(crate) struct Formatter {
     kind: Kind,
     timestamp: bool,
     partition: bool,
@@ -55,7 +55,7 @@ impl Formatter {
     ///
     /// # Errors
     /// If the formatter or a deserializer is unknown.
-    pub fn new(class: Option<&str>, properties: &Properties) -> anyhow::Result<Self> {
+    pub(crate) fn new(class: Option<&str>, properties: &Properties) -> anyhow::Result<Self> {
         let deserializer = |key: &str| match properties.get(key) {
             Some(class) => Deserializer::of_class(&class),
             None => Ok(Deserializer::Bytes),
@@ -80,7 +80,7 @@ impl Formatter {
         })
     }
 
-    pub fn write(&self, to: &mut dyn Write, shown: &Shown<'_>) -> io::Result<()> {
+    pub(crate) fn write(&self, to: &mut dyn Write, shown: &Shown<'_>) -> io::Result<()> {
         if self.kind == Kind::NoOp {
             return Ok(());
         }

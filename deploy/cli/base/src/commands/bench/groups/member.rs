@@ -20,7 +20,7 @@ use crate::commands::bench::histogram::Histogram;
 const PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, Debug)]
-pub struct Intervals {
+pub(crate) struct Intervals {
     /// `None`: as the protocol says.
     pub heartbeat: Option<Duration>,
     /// `None`: no commits.
@@ -29,7 +29,7 @@ pub struct Intervals {
 
 /// Latencies and errors of all members.
 #[derive(Debug, Default)]
-pub struct Counted {
+pub(crate) struct Counted {
     /// `None` while nothing is measured.
     measured: Mutex<Option<Measured>>,
     errors: Mutex<BTreeMap<String, u64>>,
@@ -37,25 +37,25 @@ pub struct Counted {
 
 /// The latencies of requests.
 #[derive(Debug, Default)]
-pub struct Measured {
+pub(crate) struct Measured {
     pub heartbeats: Histogram,
     pub commits: Histogram,
 }
 
 impl Counted {
     /// Measures for `time`.
-    pub async fn measure(&self, time: Duration) -> Measured {
+    pub(crate) async fn measure(&self, time: Duration) -> Measured {
         *self.measured.lock() = Some(Measured::default());
         tokio::time::sleep(time).await;
         self.measured.lock().take().unwrap_or_default()
     }
 
     /// The number of failures by error.
-    pub fn errors(&self) -> BTreeMap<String, u64> {
+    pub(crate) fn errors(&self) -> BTreeMap<String, u64> {
         self.errors.lock().clone()
     }
 
-    pub fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         format!("errors of members so far: {:?}", self.errors.lock())
     }
 
@@ -76,7 +76,7 @@ impl Counted {
     }
 }
 
-pub struct Task {
+pub(crate) struct Task {
     pub member: Membership,
     /// The member's number within its group.
     pub number: usize,
@@ -88,7 +88,7 @@ pub struct Task {
 }
 
 impl Task {
-    pub async fn run(mut self) {
+    pub(crate) async fn run(mut self) {
         let leave = self.leave.clone();
         leave.run_until_cancelled(self.work()).await;
         self.tracker.report(self.number, None);

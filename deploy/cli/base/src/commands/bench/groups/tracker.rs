@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 #[derive(Debug, Default)]
-pub struct GroupTracker {
+pub(crate) struct GroupTracker {
     state: Mutex<State>,
     settled: Notify,
 }
@@ -65,21 +65,21 @@ impl State {
 
 impl GroupTracker {
     /// Starts to wait for a rebalance after which `members` share all partitions.
-    pub fn expect(&self, members: usize, partitions: i32) {
+    pub(crate) fn expect(&self, members: usize, partitions: i32) {
         let mut state = self.state.lock();
         state.partitions_expected = usize::try_from(partitions).unwrap_or(0);
         state.expect(members);
     }
 
     /// Starts to wait for a rebalance with one more member.
-    pub fn expect_more(&self) {
+    pub(crate) fn expect_more(&self) {
         let mut state = self.state.lock();
         let members = state.members_expected + 1;
         state.expect(members);
     }
 
     /// Starts to wait for a rebalance with one member less.
-    pub fn expect_fewer(&self) {
+    pub(crate) fn expect_fewer(&self) {
         let mut state = self.state.lock();
         let members = state.members_expected.saturating_sub(1);
         if members == 0 {
@@ -90,7 +90,7 @@ impl GroupTracker {
 
     /// Records a member's epoch and its number of partitions; `None` when it has left, or is about
     /// to join again.
-    pub fn report(&self, member: usize, now: Option<(i32, usize)>) {
+    pub(crate) fn report(&self, member: usize, now: Option<(i32, usize)>) {
         let mut state = self.state.lock();
         state.set(member, now);
         if state.settled_at.is_none() && state.is_settled() {
@@ -100,7 +100,7 @@ impl GroupTracker {
     }
 
     /// Waits until the group has settled. Returns the time at which it did.
-    pub async fn settled(&self, timeout: Duration) -> anyhow::Result<Instant> {
+    pub(crate) async fn settled(&self, timeout: Duration) -> anyhow::Result<Instant> {
         let wait = async {
             loop {
                 // Created before the check, so that a notification in between is not lost.
