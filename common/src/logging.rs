@@ -100,7 +100,8 @@ mod tests {
             tracing::subscriber::with_default(tracing_subscriber::registry().with(lines), || {
                 let _span = tracing::error_span!("request", client = %id).entered();
                 let error = std::io::Error::other(id);
-                tracing::error!(%id, text = id, error = &error as &dyn std::error::Error, "of {id}");
+                let error = &error as &dyn std::error::Error;
+                tracing::error!(%id, text = id, error, "of {id}");
             });
             let log = std::fs::read_to_string(file.path()).unwrap();
             let line = log.strip_suffix('\n').unwrap();

@@ -47,7 +47,8 @@ impl Principal {
         let text = self.to_string();
         if self.kind != USER {
             return Some(format!(
-                "every client has the type User, so none is {text:?}; the user of that name is {:?}",
+                "every client has the type User, so none is {text:?}; \
+                 the user of that name is {:?}",
                 format!("{USER}:{text}")
             ));
         }

@@ -68,7 +68,11 @@ ottla_protocol::for_each_api!(decode_by_key);
 macro_rules! decode_record_by_name {
     ($(($module:ident, $name:ident))*) => {
         /// Decodes a record with our codec.
-        pub(crate) fn decode_record(name: &str, version: i16, frame: Bytes) -> Result<Decoded, WireError> {
+        pub(crate) fn decode_record(
+            name: &str,
+            version: i16,
+            frame: Bytes,
+        ) -> Result<Decoded, WireError> {
             match name {
                 $(stringify!($name) => {
                     decode_as::<messages::records::$module::$name>(frame, version)

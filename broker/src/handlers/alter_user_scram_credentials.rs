@@ -16,7 +16,7 @@ use ottla_common::cluster_tree::DEFAULT_ENTITY;
 use ottla_common::scram::{ITERATIONS, ScramCredential, ScramMechanism};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::alter_user_scram_credentials::request::ScramCredentialUpsertion;
-use ottla_protocol::messages::alter_user_scram_credentials::response::AlterUserScramCredentialsResult as UserResult;
+use ottla_protocol::messages::alter_user_scram_credentials::response;
 use ottla_protocol::messages::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
 };
@@ -26,6 +26,8 @@ use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
 use super::shared::dedup::keep_first;
 use crate::controller::admin::AdminError;
+
+type UserResult = response::AlterUserScramCredentialsResult;
 
 /// The longest name and the longest salt, in bytes.
 const FIELD_SIZE_MAX: usize = 1024;

@@ -9,7 +9,7 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
 use std::task::{Context, Poll, ready};
 
-use bytes::{Buf, Bytes};
+use bytes::Buf;
 use ottla_common::tls::TlsSession;
 use ottla_metadata::limits;
 use ottla_protocol::frame::EncodedFrame;
@@ -319,7 +319,7 @@ fn send_file(socket: &TcpStream, region: &FileRegion) -> io::Result<usize> {
 /// Reads the start of a region, at most [`limits::FILE_COPY_SIZE`] bytes, for platforms without
 /// `sendfile`.
 #[cfg(not(target_os = "linux"))]
-fn read_region(region: &FileRegion) -> io::Result<Bytes> {
+fn read_region(region: &FileRegion) -> io::Result<bytes::Bytes> {
     let mut bytes = vec![0; region.length.min(limits::FILE_COPY_SIZE)];
     let read = region.file.read_at(&mut bytes, region.position)?;
     bytes.truncate(read);

@@ -45,7 +45,8 @@ pub(crate) fn certified_key(store: &Store) -> Result<Arc<CertifiedKey>, TlsError
     let p521 = || P521Key::new(&key).map(|key| Arc::new(key) as Arc<dyn SigningKey>);
     let key = any_supported_type(&key).ok().or_else(p521).ok_or_else(|| {
         refused(
-            "the key is not supported; use RSA of 2048 to 4096 bits, P-256, P-384, P-521 or Ed25519",
+            "the key is not supported; use RSA of 2048 to 4096 bits, \
+             P-256, P-384, P-521 or Ed25519",
         )
     })?;
     let own = chain.first().ok_or_else(|| refused("the key has no certificate"))?;

@@ -67,7 +67,10 @@ impl Watcher {
         let (name, store) = (&self.name, self.acceptor.key_source());
         let reloaded = self.acceptor.reload();
         if let Ok(true) = reloaded {
-            tracing::info!(listener = %name, %store, "new connections use the replaced certificates");
+            tracing::info!(
+                listener = %name, %store,
+                "new connections use the replaced certificates"
+            );
         }
         let refusal = reloaded.err().map(|error| {
             format!("listener {name} cannot use the new certificates, the old ones stay: {error}")

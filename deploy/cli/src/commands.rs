@@ -1,23 +1,23 @@
 //! The commands of `ottla`, one file for each. Those that handle records are in `ottla_cli_base`.
 
-pub mod acls;
-pub mod broker;
-pub mod cluster;
-pub mod completions;
-pub mod configs;
-pub mod coordinator;
-pub mod dev;
+pub(crate) mod acls;
+pub(crate) mod broker;
+pub(crate) mod cluster;
+pub(crate) mod completions;
+pub(crate) mod configs;
+pub(crate) mod coordinator;
+pub(crate) mod dev;
 mod examples;
-pub mod groups;
-pub mod kafka_links;
-pub mod man;
-pub mod quotas;
-pub mod secure;
-pub mod tokens;
-pub mod top;
-pub mod topics;
-pub mod transactions;
-pub mod users;
+pub(crate) mod groups;
+pub(crate) mod kafka_links;
+pub(crate) mod man;
+pub(crate) mod quotas;
+pub(crate) mod secure;
+pub(crate) mod tokens;
+pub(crate) mod top;
+pub(crate) mod topics;
+pub(crate) mod transactions;
+pub(crate) mod users;
 
 use std::ffi::OsString;
 
@@ -29,7 +29,7 @@ use crate::context::{Context, GlobalArguments, block_on};
 /// Ottla: a Kafka-compatible broker with its own coordinator.
 #[derive(Debug, Parser)]
 #[command(name = "ottla", version, disable_help_subcommand = true, max_term_width = 100)]
-pub struct Arguments {
+pub(crate) struct Arguments {
     #[command(flatten)]
     pub global: GlobalArguments,
     #[command(subcommand)]
@@ -37,7 +37,7 @@ pub struct Arguments {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum Command {
+pub(crate) enum Command {
     /// Run a whole cluster in one process, to try things out.
     Dev(dev::DevArguments),
     /// Run a broker.
@@ -103,14 +103,14 @@ fn definition() -> clap::Command {
 }
 
 /// Parses the command line. Exits after printing the help, or a mistake.
-pub fn parse(line: Vec<OsString>) -> Arguments {
+pub(crate) fn parse(line: Vec<OsString>) -> Arguments {
     let mut matches = definition().get_matches_from(line);
     let parsed = Arguments::from_arg_matches_mut(&mut matches);
     parsed.unwrap_or_else(|error| error.format(&mut definition()).exit())
 }
 
 /// Runs a command.
-pub fn run(arguments: Arguments) -> anyhow::Result<()> {
+pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
     let Arguments { global, command } = arguments;
     // Only clients read the profile: a mistake in it must not keep a server from starting.
     let context = || Context::new(&global);

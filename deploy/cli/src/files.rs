@@ -10,17 +10,17 @@ use serde::de::DeserializeOwned;
 use crate::output::misuse;
 
 /// Reads a text file of any encoding that [`read_text`] detects.
-pub fn text(path: &Path) -> anyhow::Result<String> {
+pub(crate) fn text(path: &Path) -> anyhow::Result<String> {
     read_text(path).with_context(|| format!("cannot read {}", path.display()))
 }
 
 /// Parses a JSON file. Errors name the line and column, too.
-pub fn json<T: DeserializeOwned>(path: &Path) -> anyhow::Result<T> {
+pub(crate) fn json<T: DeserializeOwned>(path: &Path) -> anyhow::Result<T> {
     serde_json::from_str(&text(path)?).with_context(|| path.display().to_string())
 }
 
 /// Reads and checks the file of a reassignment.
-pub fn plan(path: &Path) -> anyhow::Result<Plan> {
+pub(crate) fn plan(path: &Path) -> anyhow::Result<Plan> {
     let name = path.display();
     Plan::parse(&text(path)?).map_err(|error| match error {
         PlanError::Syntax(error) => anyhow::Error::new(error).context(name.to_string()),

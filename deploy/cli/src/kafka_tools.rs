@@ -41,14 +41,14 @@ use crate::output::{Output, misuse};
 use server_stop::{Server, stop};
 
 /// Finds a tool by the name of the program: `kafka-topics` or `bin/kafka-topics.sh`.
-pub fn tool_name(program: &Path) -> Option<&'static str> {
+pub(crate) fn tool_name(program: &Path) -> Option<&'static str> {
     let name = program.file_name()?.to_str()?;
     let name = name.strip_suffix(".sh").unwrap_or(name);
     crate::commands::kafka_links::KAFKA_TOOLS.into_iter().find(|tool| *tool == name)
 }
 
 /// Runs a tool. Kafka's tools exit with 0 or 1.
-pub fn run(tool: &'static str, arguments: Vec<OsString>) -> ExitCode {
+pub(crate) fn run(tool: &'static str, arguments: Vec<OsString>) -> ExitCode {
     let program = arguments.first().map(PathBuf::from).unwrap_or_default();
     let done = match tool {
         "kafka-server-start" => server_start::start_broker(arguments),
@@ -117,7 +117,7 @@ async fn run_client(tool: &'static str, arguments: Vec<OsString>) -> anyhow::Res
 
 /// Fails if an option was given that does not apply to this action, with the message of Kafka's
 /// tools. `options` has the name of each, whether it was given, and the actions that accept it.
-pub fn check_options(action: &str, options: &[(&str, bool, &[&str])]) -> anyhow::Result<()> {
+pub(crate) fn check_options(action: &str, options: &[(&str, bool, &[&str])]) -> anyhow::Result<()> {
     let refused = options.iter().find(|(_, given, actions)| *given && !actions.contains(&action));
     match refused {
         Some((option, ..)) => {
@@ -128,12 +128,15 @@ pub fn check_options(action: &str, options: &[(&str, bool, &[&str])]) -> anyhow:
 }
 
 /// Prints a line as text: these tools have no JSON output.
-pub fn print(line: impl Display) -> anyhow::Result<()> {
+pub(crate) fn print(line: impl Display) -> anyhow::Result<()> {
     Output { json: false }.line(line)
 }
 
 /// Prints a table as several tools do: columns as wide as their longest cell, and a tab after each.
-pub fn print_table<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> anyhow::Result<()> {
+pub(crate) fn print_table<const N: usize>(
+    head: [&str; N],
+    rows: &[[String; N]],
+) -> anyhow::Result<()> {
     let mut widths = head.map(str::len);
     for row in rows {
         for (width, cell) in widths.iter_mut().zip(row) {
@@ -150,7 +153,7 @@ pub fn print_table<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> any
 }
 
 /// The text that most tools print for an error: the broker's message, if it sent one.
-pub fn message_of(error: &ClientError) -> String {
+pub(crate) fn message_of(error: &ClientError) -> String {
     match error {
         ClientError::Refused { message: Some(message), .. } => message.clone(),
         error => error.to_string(),
@@ -159,7 +162,7 @@ pub fn message_of(error: &ClientError) -> String {
 
 /// The text of the exception that Kafka's Java client would throw: its class, and the client's own
 /// message instead of the broker's.
-pub fn exception_of(error: &ClientError) -> String {
+pub(crate) fn exception_of(error: &ClientError) -> String {
     match error.code().and_then(exception) {
         Some((class, words)) => format!("org.apache.kafka.common.errors.{class}: {words}"),
         None => message_of(error),
@@ -167,7 +170,7 @@ pub fn exception_of(error: &ClientError) -> String {
 }
 
 /// Like [`exception_of`], but with the broker's message, if it sent one.
-pub fn exception_with_message(error: &ClientError) -> String {
+pub(crate) fn exception_with_message(error: &ClientError) -> String {
     match (error.code().and_then(exception), error) {
         (Some((class, _)), ClientError::Refused { message: Some(message), .. }) => {
             format!("org.apache.kafka.common.errors.{class}: {message}")
@@ -177,7 +180,7 @@ pub fn exception_with_message(error: &ClientError) -> String {
 }
 
 /// The message of [`exception_of`], without the class.
-pub fn exception_message(error: &ClientError) -> String {
+pub(crate) fn exception_message(error: &ClientError) -> String {
     match error.code().and_then(exception) {
         Some((_, words)) => words.to_owned(),
         None => message_of(error),

@@ -6,7 +6,7 @@ use ottla_common::types::TopicPartition;
 use crate::output::misuse;
 
 /// The partitions of `topic` and `topic:partition,…`.
-pub async fn selected_partitions(
+pub(crate) async fn selected_partitions(
     admin: &Admin,
     topics: &[String],
 ) -> anyhow::Result<Vec<TopicPartition>> {

@@ -8,21 +8,21 @@ use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
 use crate::output::misuse;
 
-pub fn random_bytes<const N: usize>() -> io::Result<[u8; N]> {
+pub(crate) fn random_bytes<const N: usize>() -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
     getrandom::fill(&mut bytes)?;
     Ok(bytes)
 }
 
 /// A password of 160 random bits that needs no quotes in a shell, a JAAS text or a properties file.
-pub fn generate() -> io::Result<Secret> {
+pub(crate) fn generate() -> io::Result<Secret> {
     const ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
     let letters = random_bytes::<32>()?.map(|byte| char::from(ALPHABET[usize::from(byte % 32)]));
     Ok(Secret::new(letters.iter().collect()))
 }
 
 /// Reads the first line of standard input.
-pub fn from_stdin() -> anyhow::Result<Secret> {
+pub(crate) fn from_stdin() -> anyhow::Result<Secret> {
     let mut line = String::new();
     io::stdin().lock().read_line(&mut line)?;
     let line = line.trim_end_matches(['\r', '\n']);
@@ -31,7 +31,7 @@ pub fn from_stdin() -> anyhow::Result<Secret> {
 }
 
 /// Asks for a new password twice.
-pub fn ask_twice(prompt: &str) -> anyhow::Result<Secret> {
+pub(crate) fn ask_twice(prompt: &str) -> anyhow::Result<Secret> {
     if !io::stdin().is_terminal() {
         return Err(misuse(
             "cannot ask for a password without a terminal; use --password-stdin or --generate",

@@ -25,7 +25,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(5);
 
 /// The load of `fill`.
 #[derive(Args, Clone, Debug)]
-pub struct Fill {
+pub(crate) struct Fill {
     /// Number of nodes to create
     #[arg(long, default_value_t = 1_000_000)]
     nodes: usize,
@@ -60,7 +60,7 @@ async fn fill_parents(mut session: Session, parents: Vec<usize>, fill: Fill) -> 
 }
 
 /// Creates the nodes.
-pub async fn fill(servers: &[SocketAddr], fill: Fill) -> anyhow::Result<Value> {
+pub(crate) async fn fill(servers: &[SocketAddr], fill: Fill) -> anyhow::Result<Value> {
     let began = Instant::now();
     let mut sessions = open_all(servers, fill.sessions).await?;
     if let Some(first) = sessions.first_mut() {
@@ -91,7 +91,7 @@ async fn idle(mut session: Session) -> anyhow::Result<()> {
 }
 
 /// Opens sessions, reports that they are open, and keeps them alive until stdin is closed.
-pub async fn hold(servers: &[SocketAddr], sessions: usize) -> anyhow::Result<Value> {
+pub(crate) async fn hold(servers: &[SocketAddr], sessions: usize) -> anyhow::Result<Value> {
     let began = Instant::now();
     let opened = open_all(servers, sessions).await?;
     println!("{}", json!({ "sessions": sessions, "seconds": began.elapsed().as_secs_f64() }));
@@ -107,7 +107,7 @@ pub async fn hold(servers: &[SocketAddr], sessions: usize) -> anyhow::Result<Val
 }
 
 /// Waits until each server opens a session and answers a read.
-pub async fn wait(servers: &[SocketAddr]) -> anyhow::Result<Value> {
+pub(crate) async fn wait(servers: &[SocketAddr]) -> anyhow::Result<Value> {
     let began = Instant::now();
     for number in 0..servers.len() {
         let server = server_of(servers, number)?;

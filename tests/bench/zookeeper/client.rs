@@ -25,7 +25,7 @@ const ALL_PERMISSIONS: i32 = 31;
 
 /// The header of a reply or watch event.
 #[derive(Clone, Copy, Debug)]
-pub struct Reply {
+pub(crate) struct Reply {
     /// The request's number, or a special value for events and pings.
     pub xid: i32,
     /// 0, or an error code.
@@ -33,7 +33,7 @@ pub struct Reply {
 }
 
 impl Reply {
-    pub const fn is_event(self) -> bool {
+    pub(crate) const fn is_event(self) -> bool {
         self.xid == xid::WATCH_EVENT
     }
 }
@@ -41,11 +41,11 @@ impl Reply {
 /// The session to resume has expired.
 #[derive(Debug, thiserror::Error)]
 #[error("the session has expired")]
-pub struct Expired;
+pub(crate) struct Expired;
 
 /// A session with its current connection.
 #[derive(Debug)]
-pub struct Session {
+pub(crate) struct Session {
     stream: TcpStream,
     incoming: BytesMut,
     outgoing: BytesMut,
@@ -57,12 +57,12 @@ pub struct Session {
 }
 
 impl Session {
-    pub async fn open(server: SocketAddr) -> anyhow::Result<Self> {
+    pub(crate) async fn open(server: SocketAddr) -> anyhow::Result<Self> {
         Self::connect(server, &ConnectRequest::default()).await
     }
 
     /// Resumes the session on a new connection, perhaps to another server.
-    pub async fn resume(&self, server: SocketAddr) -> anyhow::Result<Self> {
+    pub(crate) async fn resume(&self, server: SocketAddr) -> anyhow::Result<Self> {
         let request = ConnectRequest {
             last_zxid_seen: self.zxid,
             session_id: self.granted.session_id,
@@ -99,7 +99,7 @@ impl Session {
     }
 
     /// Buffers a request. Returns its xid.
-    pub fn put(&mut self, request: &Request) -> i32 {
+    pub(crate) fn put(&mut self, request: &Request) -> i32 {
         self.next_xid += 1;
         let header = RequestHeader { xid: self.next_xid, op: request.op() };
         put_message(&mut self.outgoing, |out| {
@@ -109,20 +109,20 @@ impl Session {
         self.next_xid
     }
 
-    pub fn put_ping(&mut self) {
+    pub(crate) fn put_ping(&mut self) {
         let header = RequestHeader { xid: xid::PING, op: Request::Ping.op() };
         put_message(&mut self.outgoing, |out| header.encode(out));
     }
 
     /// Sends the buffered requests.
-    pub async fn flush(&mut self) -> anyhow::Result<()> {
+    pub(crate) async fn flush(&mut self) -> anyhow::Result<()> {
         self.stream.write_all(&self.outgoing).await?;
         self.outgoing.clear();
         Ok(())
     }
 
     /// Waits for the next reply or event.
-    pub async fn next(&mut self) -> anyhow::Result<Reply> {
+    pub(crate) async fn next(&mut self) -> anyhow::Result<Reply> {
         let message = self.message().await?;
         let header: ReplyHeader = Reader::new(&message).read()?;
         self.zxid = self.zxid.max(header.zxid);
@@ -130,7 +130,7 @@ impl Session {
     }
 
     /// Sends a request and waits for its reply. An error code in the reply is an error.
-    pub async fn call(&mut self, request: &Request) -> anyhow::Result<()> {
+    pub(crate) async fn call(&mut self, request: &Request) -> anyhow::Result<()> {
         match self.ask(request).await? {
             error_code::OK => Ok(()),
             err => bail!("{request:?} failed with error code {err}"),
@@ -139,7 +139,7 @@ impl Session {
 
     /// Sends a request and waits for its reply. Returns its error code, or 0. Discards the events
     /// and other replies that arrive first.
-    pub async fn ask(&mut self, request: &Request) -> anyhow::Result<i32> {
+    pub(crate) async fn ask(&mut self, request: &Request) -> anyhow::Result<i32> {
         let number = self.put(request);
         self.flush().await?;
         loop {
@@ -169,18 +169,18 @@ impl Session {
 }
 
 /// Creates a persistent node with an open ACL.
-pub fn create(path: String, data: &[u8]) -> Request {
+pub(crate) fn create(path: String, data: &[u8]) -> Request {
     let anyone = Id { scheme: "world".to_owned(), id: "anyone".to_owned() };
     let acl = vec![Acl { perms: ALL_PERMISSIONS, id: anyone }];
     Request::Create(CreateRequest { path, data: Some(data.to_vec()), acl, flags: 0 })
 }
 
 /// Replaces a node's data, at any version.
-pub fn set(path: String, data: &[u8]) -> Request {
+pub(crate) fn set(path: String, data: &[u8]) -> Request {
     Request::SetData(SetDataRequest { path, data: Some(data.to_vec()), version: -1 })
 }
 
 /// Reads a node's data, and sets a watch if asked to.
-pub fn get(path: String, watch: bool) -> Request {
+pub(crate) fn get(path: String, watch: bool) -> Request {
     Request::GetData(WatchedPath { path, watch })
 }

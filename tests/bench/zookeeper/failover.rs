@@ -18,7 +18,7 @@ use super::{open_all, reconnect, server_of};
 
 /// The load of `failover`.
 #[derive(Args, Clone, Debug)]
-pub struct Kill {
+pub(crate) struct Kill {
     /// PID of the server to kill with SIGKILL, after a second of writing
     #[arg(long)]
     pid: i32,
@@ -63,7 +63,7 @@ async fn write(
 }
 
 /// Kills the process during writes. Returns when the first and the last session could write again.
-pub async fn run(servers: &[SocketAddr], kill: Kill) -> anyhow::Result<Value> {
+pub(crate) async fn run(servers: &[SocketAddr], kill: Kill) -> anyhow::Result<Value> {
     let mut first = Session::open(server_of(servers, 0)?).await?;
     // `ask` ignores error codes: the nodes may exist from an earlier run.
     first.ask(&create("/failover".to_owned(), b"")).await?;

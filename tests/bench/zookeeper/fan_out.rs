@@ -13,7 +13,7 @@ use super::{open_all, server_of};
 
 /// The load of `fan-out`.
 #[derive(Args, Clone, Debug)]
-pub struct Watching {
+pub(crate) struct Watching {
     /// Number of sessions that watch the same node
     #[arg(long, default_value_t = 1_000)]
     watchers: usize,
@@ -35,7 +35,7 @@ async fn receive_event(mut session: Session) -> anyhow::Result<(Session, Instant
 }
 
 /// Changes the watched node repeatedly and measures the time from each request to the last event.
-pub async fn run(servers: &[SocketAddr], watching: Watching) -> anyhow::Result<Value> {
+pub(crate) async fn run(servers: &[SocketAddr], watching: Watching) -> anyhow::Result<Value> {
     let mut writer = Session::open(server_of(servers, 0)?).await?;
     writer.ask(&create(PATH.to_owned(), b"")).await?;
     let mut watchers = open_all(servers, watching.watchers).await?;

@@ -9,7 +9,7 @@ const PARTS: u64 = 32;
 const BUCKETS: usize = 1024;
 
 #[derive(Clone, Debug)]
-pub struct Histogram {
+pub(crate) struct Histogram {
     counts: Vec<u64>,
     total: u64,
     longest: Duration,
@@ -22,7 +22,7 @@ impl Default for Histogram {
 }
 
 impl Histogram {
-    pub fn record(&mut self, took: Duration) {
+    pub(crate) fn record(&mut self, took: Duration) {
         let bucket = bucket_of(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
         if let Some(count) = self.counts.get_mut(bucket.min(BUCKETS - 1)) {
             *count += 1;
@@ -31,7 +31,7 @@ impl Histogram {
         self.longest = self.longest.max(took);
     }
 
-    pub fn merge(&mut self, other: &Self) {
+    pub(crate) fn merge(&mut self, other: &Self) {
         for (own, theirs) in self.counts.iter_mut().zip(&other.counts) {
             *own += theirs;
         }
@@ -39,16 +39,16 @@ impl Histogram {
         self.longest = self.longest.max(other.longest);
     }
 
-    pub const fn total(&self) -> u64 {
+    pub(crate) const fn total(&self) -> u64 {
         self.total
     }
 
-    pub fn longest_ms(&self) -> f64 {
+    pub(crate) fn longest_ms(&self) -> f64 {
         self.longest.as_secs_f64() * 1e3
     }
 
     /// The duration that `share` of 1,000 durations do not exceed, in milliseconds.
-    pub fn per_mille_ms(&self, share: u64) -> f64 {
+    pub(crate) fn per_mille_ms(&self, share: u64) -> f64 {
         let wanted = (self.total * share).div_ceil(1000);
         let mut seen = 0;
         for (bucket, count) in self.counts.iter().enumerate() {

@@ -22,7 +22,7 @@ const KEYS: usize = 1_000;
 
 /// The requests of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Work {
+pub(crate) enum Work {
     /// Create nodes, each session below its own parent
     Create,
     /// Set the data of one of 1,000 nodes
@@ -35,7 +35,7 @@ pub enum Work {
 
 /// The load of `run`.
 #[derive(Args, Clone, Debug)]
-pub struct Load {
+pub(crate) struct Load {
     /// Kind of requests
     #[arg(long, value_enum)]
     work: Work,
@@ -187,7 +187,7 @@ async fn prepare(servers: &[SocketAddr], load: &Load, run: u64, data: &[u8]) -> 
 }
 
 /// Runs the load and returns its throughput and latency.
-pub async fn run(servers: &[SocketAddr], load: Load) -> anyhow::Result<Value> {
+pub(crate) async fn run(servers: &[SocketAddr], load: Load) -> anyhow::Result<Value> {
     let data: Rc<[u8]> = vec![b'x'; load.size].into();
     let run_number = fastrand::u64(..);
     prepare(servers, &load, run_number, &data).await?;

@@ -1,7 +1,7 @@
 //! SCRAM users: how they are made, shown and deleted.
 
 use ottla_protocol::messages::alter_client_quotas::{AlterClientQuotasRequest, request as quota};
-use ottla_protocol::messages::alter_user_scram_credentials::AlterUserScramCredentialsRequest as Alter;
+use ottla_protocol::messages::alter_user_scram_credentials;
 use ottla_protocol::messages::alter_user_scram_credentials::request::*;
 use ottla_protocol::messages::describe_client_quotas::DescribeClientQuotasRequest;
 use ottla_protocol::messages::describe_configs::DescribeConfigsRequest;
@@ -12,6 +12,8 @@ use ottla_protocol::messages::incremental_alter_configs::{
 };
 
 use super::*;
+
+type Alter = alter_user_scram_credentials::AlterUserScramCredentialsRequest;
 
 const SHA_256: ScramMechanism = ScramMechanism::Sha256;
 

@@ -1,7 +1,7 @@
 //! `ottla acls`: lists, adds and removes ACLs, and explains decisions.
 
 mod explain;
-pub mod selection;
+pub(crate) mod selection;
 
 use clap::{Args, Subcommand};
 use ottla_common::acl::{
@@ -15,7 +15,7 @@ use crate::context::Context;
 use crate::output::{Output, confirm, count_of, misuse};
 
 #[derive(Debug, Subcommand)]
-pub enum AclsCommand {
+pub(crate) enum AclsCommand {
     /// List ACLs. With a resource, lists all that apply to it, including prefixes and *.
     List {
         /// Only the ACLs that name this user: alice, or User:alice.
@@ -39,7 +39,7 @@ pub enum AclsCommand {
 }
 
 #[derive(Args, Debug)]
-pub struct RuleArguments {
+pub(crate) struct RuleArguments {
     /// The user: alice, User:alice, or * for everyone.
     user: String,
     #[command(flatten)]
@@ -162,13 +162,13 @@ fn for_user(filters: &[AclFilter], user: &str) -> Vec<AclFilter> {
 }
 
 /// The values for filters: each item, or one `None` if there are no items.
-pub fn or_all<T>(items: impl IntoIterator<Item = T>) -> Vec<Option<T>> {
+pub(crate) fn or_all<T>(items: impl IntoIterator<Item = T>) -> Vec<Option<T>> {
     let items: Vec<Option<T>> = items.into_iter().map(Some).collect();
     if items.is_empty() { vec![None] } else { items }
 }
 
 /// Runs `ottla acls`.
-pub async fn run(context: &Context, command: AclsCommand) -> anyhow::Result<()> {
+pub(crate) async fn run(context: &Context, command: AclsCommand) -> anyhow::Result<()> {
     let output = context.output;
     match command {
         AclsCommand::List { user, resources } => {
@@ -212,7 +212,7 @@ pub async fn run(context: &Context, command: AclsCommand) -> anyhow::Result<()> 
 }
 
 /// The ACLs that any of the filters selects, sorted by resource.
-pub async fn matching(
+pub(crate) async fn matching(
     admin: &ottla_client::admin::Admin,
     filters: &[AclFilter],
 ) -> anyhow::Result<Vec<AclBinding>> {

@@ -8,7 +8,7 @@ use crate::context::GlobalArguments;
 /// Flags of `ottla broker`: those of the server, with or without the word `serve`.
 #[derive(Args, Debug)]
 #[command(args_conflicts_with_subcommands = true)]
-pub struct BrokerArguments {
+pub(crate) struct BrokerArguments {
     #[command(subcommand)]
     command: Option<BrokerCommand>,
     #[command(flatten)]
@@ -22,7 +22,7 @@ enum BrokerCommand {
 }
 
 /// Runs a broker, on the server's own runtime.
-pub fn run(global: &GlobalArguments, arguments: &BrokerArguments) -> anyhow::Result<()> {
+pub(crate) fn run(global: &GlobalArguments, arguments: &BrokerArguments) -> anyhow::Result<()> {
     global.check_for_broker()?;
     match &arguments.command {
         Some(BrokerCommand::Serve(serve)) => serve::run(serve),

@@ -13,7 +13,7 @@ use crate::context::Context;
 use crate::output::{Output, size_text};
 
 #[derive(Debug, Subcommand)]
-pub enum ClusterCommand {
+pub(crate) enum ClusterCommand {
     /// Print the cluster ID, the controller and the brokers.
     Describe,
     /// Print the load of each broker, and under-replicated and offline partitions.
@@ -46,7 +46,7 @@ pub enum ClusterCommand {
 }
 
 /// Runs `ottla cluster`.
-pub async fn run(context: &Context, command: ClusterCommand) -> anyhow::Result<()> {
+pub(crate) async fn run(context: &Context, command: ClusterCommand) -> anyhow::Result<()> {
     let admin = context.admin().await?;
     match command {
         ClusterCommand::Status => status::print(context.output, &admin).await,

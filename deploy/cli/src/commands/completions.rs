@@ -7,12 +7,12 @@ use super::definition;
 
 /// Flags of `ottla completions`.
 #[derive(Args, Debug)]
-pub struct CompletionsArguments {
+pub(crate) struct CompletionsArguments {
     /// The shell.
     shell: Shell,
 }
 
-pub fn run(arguments: &CompletionsArguments) -> anyhow::Result<()> {
+pub(crate) fn run(arguments: &CompletionsArguments) -> anyhow::Result<()> {
     // Buffered, because `generate` panics on a write error, such as a closed pipe.
     let mut script = Vec::new();
     clap_complete::generate(arguments.shell, &mut definition(), "ottla", &mut script);

@@ -12,7 +12,7 @@ use crate::output::{Output, count_of, misuse};
 
 /// The resources that have configs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum ResourceKind {
+pub(crate) enum ResourceKind {
     /// A topic, by name.
     Topic,
     /// A broker, by ID.
@@ -26,7 +26,7 @@ pub enum ResourceKind {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum ConfigsCommand {
+pub(crate) enum ConfigsCommand {
     /// Print configs and their sources.
     Describe {
         /// The type of resource.
@@ -60,7 +60,7 @@ pub enum ConfigsCommand {
 }
 
 /// Runs `ottla configs`.
-pub async fn run(context: &Context, command: ConfigsCommand) -> anyhow::Result<()> {
+pub(crate) async fn run(context: &Context, command: ConfigsCommand) -> anyhow::Result<()> {
     let admin = context.admin().await?;
     match command {
         ConfigsCommand::Describe { kind, name, all } => {

@@ -28,7 +28,7 @@ const ADVICE: &str = "is it running? --coordinators names other addresses, --com
     login, \"ottla dev\" starts one";
 
 #[derive(Debug, Subcommand)]
-pub enum CoordinatorCommand {
+pub(crate) enum CoordinatorCommand {
     /// Run a coordinator member until SIGINT or SIGTERM.
     Serve(Box<ottla_coordinator::serve::Serve>),
     /// Print the state of each member: role, zxid, log, clients.
@@ -67,7 +67,7 @@ pub enum CoordinatorCommand {
 }
 
 /// Runs a command of `ottla coordinator`, except `serve`, which needs a runtime of its own.
-pub async fn run(context: &Context, command: CoordinatorCommand) -> anyhow::Result<()> {
+pub(crate) async fn run(context: &Context, command: CoordinatorCommand) -> anyhow::Result<()> {
     use CoordinatorCommand as Do;
     match command {
         Do::Status => ensemble::status(context).await,
@@ -105,7 +105,7 @@ pub async fn run(context: &Context, command: CoordinatorCommand) -> anyhow::Resu
 }
 
 /// Opens a session with the coordinator.
-pub async fn connect(context: &Context) -> anyhow::Result<Client> {
+pub(crate) async fn connect(context: &Context) -> anyhow::Result<Client> {
     let mut config = ClientConfig::new(context.coordinators.clone(), "ottla");
     config.request_timeout = REQUEST_TIMEOUT;
     config.login = login(context)?;

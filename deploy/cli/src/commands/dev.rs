@@ -12,7 +12,7 @@ use crate::output::{Output, misuse};
 
 /// Flags of `ottla dev`.
 #[derive(Args, Debug)]
-pub struct DevArguments {
+pub(crate) struct DevArguments {
     /// The data folder.
     #[arg(long, value_name = "DIR", default_value = "ottla-data")]
     dir: PathBuf,
@@ -42,7 +42,7 @@ pub struct DevArguments {
 }
 
 /// Runs the cluster until SIGINT or SIGTERM, or until the coordinator fails.
-pub fn run(output: Output, arguments: DevArguments) -> anyhow::Result<()> {
+pub(crate) fn run(output: Output, arguments: DevArguments) -> anyhow::Result<()> {
     let began = Instant::now();
     let is_secure = arguments.secure || LocalSecurity::exists(&arguments.dir);
     let security = is_secure.then(|| LocalSecurity::open(&arguments.dir)).transpose()?;

@@ -25,7 +25,7 @@ fn all() -> Vec<Example> {
 }
 
 /// Adds examples to `root` and to all commands below it.
-pub fn add(root: Command) -> Command {
+pub(crate) fn add(root: Command) -> Command {
     add_to(root, &all().iter().collect::<Vec<_>>(), 0)
 }
 

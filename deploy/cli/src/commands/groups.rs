@@ -16,10 +16,10 @@ use serde_json::{Value, json};
 use crate::context::Context;
 use crate::output::{Output, count_of, printable};
 
-pub use reset::ResetArguments;
+pub(crate) use reset::ResetArguments;
 
 #[derive(Debug, Subcommand)]
-pub enum GroupsCommand {
+pub(crate) enum GroupsCommand {
     /// List groups.
     List,
     /// Print the state, assignor, number of members and lag of groups.
@@ -53,7 +53,7 @@ pub enum GroupsCommand {
 
 /// Flags of `ottla lag`.
 #[derive(Args, Debug)]
-pub struct LagArguments {
+pub(crate) struct LagArguments {
     /// Only these groups; all by default.
     groups: Vec<String>,
     /// Repeat at this interval.
@@ -62,7 +62,7 @@ pub struct LagArguments {
 }
 
 /// Runs `ottla groups`.
-pub async fn run(context: &Context, command: GroupsCommand) -> anyhow::Result<()> {
+pub(crate) async fn run(context: &Context, command: GroupsCommand) -> anyhow::Result<()> {
     let admin = context.admin().await?;
     let output = context.output;
     match command {
@@ -200,7 +200,7 @@ async fn exists(admin: &Admin, group: &str) -> anyhow::Result<bool> {
 }
 
 /// Runs `ottla lag`.
-pub async fn lag(context: &Context, arguments: &LagArguments) -> anyhow::Result<()> {
+pub(crate) async fn lag(context: &Context, arguments: &LagArguments) -> anyhow::Result<()> {
     let admin = context.admin().await?;
     loop {
         let mut rows: Vec<[Value; 5]> = Vec::new();

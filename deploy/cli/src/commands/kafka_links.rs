@@ -10,7 +10,7 @@ use clap::Args;
 use crate::output::Output;
 
 /// Called by one of these names, this program takes the flags of that tool.
-pub const KAFKA_TOOLS: [&str; 26] = [
+pub(crate) const KAFKA_TOOLS: [&str; 26] = [
     "kafka-acls",
     "kafka-broker-api-versions",
     "kafka-cluster",
@@ -41,13 +41,13 @@ pub const KAFKA_TOOLS: [&str; 26] = [
 
 /// Flags of `ottla kafka-links`.
 #[derive(Args, Debug)]
-pub struct KafkaLinksArguments {
+pub(crate) struct KafkaLinksArguments {
     /// The folder for the links; created if it does not exist.
     directory: PathBuf,
 }
 
 /// Creates the links, in place of older ones. Files that are not links stay, and are an error.
-pub fn run(output: Output, arguments: &KafkaLinksArguments) -> anyhow::Result<()> {
+pub(crate) fn run(output: Output, arguments: &KafkaLinksArguments) -> anyhow::Result<()> {
     let directory = &arguments.directory;
     let program = std::env::current_exe().context("cannot find this program's file")?;
     std::fs::create_dir_all(directory)

@@ -9,13 +9,13 @@ use crate::output::Output;
 
 /// Flags of `ottla man`.
 #[derive(Args, Debug)]
-pub struct ManArguments {
+pub(crate) struct ManArguments {
     /// Where to write the pages, for example ~/.local/share/man/man1
     folder: PathBuf,
 }
 
 /// Writes a page for `root` and for each of its subcommands.
-pub fn run(output: Output, root: Command, arguments: &ManArguments) -> anyhow::Result<()> {
+pub(crate) fn run(output: Output, root: Command, arguments: &ManArguments) -> anyhow::Result<()> {
     let folder = &arguments.folder;
     std::fs::create_dir_all(folder)
         .and_then(|()| clap_mangen::generate_to(root, folder))

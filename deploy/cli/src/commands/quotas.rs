@@ -11,7 +11,7 @@ use crate::output::{Output, count_of, misuse};
 const DEFAULT: &str = "<default>";
 
 #[derive(Debug, Subcommand)]
-pub enum QuotasCommand {
+pub(crate) enum QuotasCommand {
     /// List quotas.
     List {
         #[command(flatten)]
@@ -37,7 +37,7 @@ pub enum QuotasCommand {
 }
 
 #[derive(Args, Debug, Default)]
-pub struct EntityArguments {
+pub(crate) struct EntityArguments {
     /// The user.
     #[arg(long, value_name = "NAME", conflicts_with = "user_default")]
     user: Option<String>,
@@ -91,7 +91,7 @@ impl EntityArguments {
 }
 
 /// Runs `ottla quotas`.
-pub async fn run(context: &Context, command: QuotasCommand) -> anyhow::Result<()> {
+pub(crate) async fn run(context: &Context, command: QuotasCommand) -> anyhow::Result<()> {
     match command {
         QuotasCommand::List { entity } => {
             let named = entity.named()?;

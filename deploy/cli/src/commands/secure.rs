@@ -22,15 +22,15 @@ use self::folder::{
     CA_CERTIFICATE, SERVER_KEY_STORE, SecureFolder, create, create_public, replace,
 };
 use self::host::Host;
-pub use self::local::LocalSecurity;
-pub use self::texts::Addresses;
+pub(crate) use self::local::LocalSecurity;
+pub(crate) use self::texts::Addresses;
 use crate::files;
 use crate::output::Output;
 
 const CERTIFICATE_DAYS: u16 = 365;
 
 #[derive(Debug, Subcommand)]
-pub enum SecureCommand {
+pub(crate) enum SecureCommand {
     /// Create a certificate authority, certificates, an administrator and all config files.
     Init(init::InitArguments),
     /// Issue a certificate for a further server, or for a client.
@@ -59,7 +59,7 @@ pub enum SecureCommand {
 }
 
 #[derive(Args, Debug)]
-pub struct CommonFlags {
+pub(crate) struct CommonFlags {
     /// The folder of the authority and the config files.
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
@@ -79,7 +79,7 @@ fn client_name(text: &str) -> Result<String, String> {
 }
 
 /// Runs `ottla secure`.
-pub fn run(output: Output, command: &SecureCommand) -> anyhow::Result<()> {
+pub(crate) fn run(output: Output, command: &SecureCommand) -> anyhow::Result<()> {
     let written = match command {
         SecureCommand::Init(arguments) => return init::run(output, arguments),
         SecureCommand::Issue { common, host, client, replace } => {

@@ -13,7 +13,7 @@ use crate::context::Context;
 use crate::output::Output;
 
 #[derive(Debug, Subcommand)]
-pub enum TokensCommand {
+pub(crate) enum TokensCommand {
     /// List the tokens that you may see, without their secrets.
     List {
         /// Only the tokens of this user; can be repeated.
@@ -53,7 +53,7 @@ pub enum TokensCommand {
 }
 
 /// Runs `ottla tokens`.
-pub async fn run(context: &Context, command: TokensCommand) -> anyhow::Result<()> {
+pub(crate) async fn run(context: &Context, command: TokensCommand) -> anyhow::Result<()> {
     let (admin, output) = (context.admin().await?, context.output);
     let signed = |ms: Option<u64>| ms.map(|ms| i64::try_from(ms).unwrap_or(i64::MAX));
     match command {

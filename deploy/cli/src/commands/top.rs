@@ -17,7 +17,7 @@ use crate::output::{Output, count_text, size_text};
 
 /// Flags of `ottla top`.
 #[derive(Args, Debug)]
-pub struct ClusterTopArguments {
+pub(crate) struct ClusterTopArguments {
     /// The interval in milliseconds.
     #[arg(long, default_value_t = 2_000, value_parser = clap::value_parser!(u64).range(100..))]
     interval_ms: u64,
@@ -39,7 +39,7 @@ struct Sample {
     groups: Vec<GroupLag>,
 }
 
-pub async fn run(context: &Context, arguments: &ClusterTopArguments) -> anyhow::Result<()> {
+pub(crate) async fn run(context: &Context, arguments: &ClusterTopArguments) -> anyhow::Result<()> {
     let (admin, output) = (context.admin().await?, context.output);
     let clears = !output.json && std::io::stdout().is_terminal();
     let rounds = arguments.rounds.unwrap_or(if output.json { 1 } else { u64::MAX });

@@ -1,6 +1,6 @@
 //! `ottla topics`. Deletions, reassignments and leader elections are in the submodules.
 
-pub mod deletion;
+pub(crate) mod deletion;
 mod elect;
 mod reassign;
 
@@ -16,7 +16,7 @@ use crate::key_values::pairs;
 use crate::output::{Output, count_of};
 
 #[derive(Debug, Subcommand)]
-pub enum TopicsCommand {
+pub(crate) enum TopicsCommand {
     /// Create topics.
     Create(CreateArguments),
     /// List topics.
@@ -52,7 +52,7 @@ pub enum TopicsCommand {
 
 /// Flags of `ottla topics create`.
 #[derive(Args, Debug)]
-pub struct CreateArguments {
+pub(crate) struct CreateArguments {
     /// The topics.
     #[arg(required = true)]
     topics: Vec<String>,
@@ -74,7 +74,7 @@ pub struct CreateArguments {
 }
 
 /// Runs `ottla topics`.
-pub async fn run(context: &Context, command: TopicsCommand) -> anyhow::Result<()> {
+pub(crate) async fn run(context: &Context, command: TopicsCommand) -> anyhow::Result<()> {
     let admin = context.admin().await?;
     let output = context.output;
     match command {

@@ -1,7 +1,7 @@
 //! `ottla transactions`: what transaction coordinators and partition leaders know of transactions.
 //! Aborting has a file of its own.
 
-pub mod abort;
+pub(crate) mod abort;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,10 +20,10 @@ use crate::context::Context;
 use crate::output::Output;
 use crate::partitions::selected_partitions;
 
-pub use abort::AbortArguments;
+pub(crate) use abort::AbortArguments;
 
 #[derive(Debug, Subcommand)]
-pub enum TransactionsCommand {
+pub(crate) enum TransactionsCommand {
     /// List transactional IDs and the states of their latest transactions.
     List(ListTransactionsArguments),
     /// Print the latest transactions of transactional IDs, with their producers and partitions.
@@ -43,7 +43,7 @@ pub enum TransactionsCommand {
 
 /// Flags of `ottla transactions list`.
 #[derive(Args, Debug)]
-pub struct ListTransactionsArguments {
+pub(crate) struct ListTransactionsArguments {
     /// Only this state, such as Ongoing, PrepareCommit or CompleteAbort; can be repeated.
     #[arg(long = "state", value_name = "STATE")]
     states: Vec<String>,
@@ -60,7 +60,7 @@ pub struct ListTransactionsArguments {
 
 /// Flags of `ottla transactions describe-producers`.
 #[derive(Args, Debug)]
-pub struct DescribeProducersArguments {
+pub(crate) struct DescribeProducersArguments {
     /// The topic.
     topic: String,
     /// Only this partition; can be repeated.
@@ -73,7 +73,7 @@ pub struct DescribeProducersArguments {
 
 /// Flags of `ottla transactions find-hanging`.
 #[derive(Args, Debug)]
-pub struct FindHangingArguments {
+pub(crate) struct FindHangingArguments {
     /// Only these topics, or partitions as TOPIC:PARTITION,PARTITION… [default: all]
     #[arg(value_name = "TOPIC[:PARTITIONS]")]
     topics: Vec<String>,
@@ -83,7 +83,7 @@ pub struct FindHangingArguments {
 }
 
 /// Runs `ottla transactions`.
-pub async fn run(context: &Context, command: TransactionsCommand) -> anyhow::Result<()> {
+pub(crate) async fn run(context: &Context, command: TransactionsCommand) -> anyhow::Result<()> {
     let admin = context.admin().await?;
     let output = context.output;
     match command {
@@ -134,7 +134,7 @@ fn is_open(state: &str) -> bool {
 }
 
 /// The latest transaction of a transactional ID.
-pub async fn described(admin: &Admin, id: &str) -> anyhow::Result<TransactionDescription> {
+pub(crate) async fn described(admin: &Admin, id: &str) -> anyhow::Result<TransactionDescription> {
     admin.describe_transaction(id).await.map_err(|error| match error.code() {
         Some(ErrorCode::TransactionalIdNotFound) => anyhow!(
             "transactional ID {id} does not exist (\"ottla transactions list\" shows those that do)"

@@ -12,7 +12,7 @@ use crate::context::Context;
 use crate::secrets;
 
 #[derive(Debug, Subcommand)]
-pub enum UsersCommand {
+pub(crate) enum UsersCommand {
     /// List users and their mechanisms.
     List,
     /// Create a user, or change a password. Asks for the password unless a flag supplies it.
@@ -26,7 +26,7 @@ pub enum UsersCommand {
 }
 
 #[derive(Args, Debug)]
-pub struct SetArguments {
+pub(crate) struct SetArguments {
     /// The user's name.
     #[arg(value_parser = user_name)]
     name: String,
@@ -46,14 +46,14 @@ fn user_name(text: &str) -> Result<String, String> {
     Principal::parse_user(text).map(|principal| principal.name)
 }
 
-pub fn iterations(text: &str) -> Result<u32, String> {
+pub(crate) fn iterations(text: &str) -> Result<u32, String> {
     let number = text.parse().ok().filter(|number| ITERATIONS.contains(number));
     let (min, max) = (ITERATIONS.start(), ITERATIONS.end());
     number.ok_or_else(|| format!("iterations must be a number from {min} to {max}"))
 }
 
 /// Runs `ottla users`.
-pub async fn run(context: &Context, command: UsersCommand) -> anyhow::Result<()> {
+pub(crate) async fn run(context: &Context, command: UsersCommand) -> anyhow::Result<()> {
     let output = context.output;
     match command {
         UsersCommand::List => {
@@ -101,7 +101,7 @@ async fn set(context: &Context, arguments: &SetArguments) -> anyhow::Result<()> 
 }
 
 /// Sets the credential of one mechanism, with a new salt.
-pub async fn set_password(
+pub(crate) async fn set_password(
     admin: &Admin,
     user: &str,
     mechanism: ScramMechanism,

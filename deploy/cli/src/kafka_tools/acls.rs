@@ -21,7 +21,7 @@ use crate::output::{misuse, printable};
 /// This tool helps to manage acls on kafka.
 #[derive(Debug, Parser)]
 #[command(name = "kafka-acls", version)]
-pub struct Acls {
+pub(crate) struct Acls {
     #[command(flatten)]
     common: CommonArguments,
     /// Add ACLs.
@@ -67,7 +67,7 @@ pub struct Acls {
     cluster_name: Option<String>,
 }
 
-pub fn typed_principal(text: &str) -> Result<Principal, InvalidPrincipal> {
+pub(crate) fn typed_principal(text: &str) -> Result<Principal, InvalidPrincipal> {
     text.trim().parse()
 }
 
@@ -186,7 +186,7 @@ impl Acls {
     }
 }
 
-pub async fn run(flags: &Acls) -> anyhow::Result<()> {
+pub(crate) async fn run(flags: &Acls) -> anyhow::Result<()> {
     match flags.action()? {
         "add" => add(flags).await,
         "remove" => remove(flags).await,

@@ -21,7 +21,7 @@ use crate::output::misuse;
 /// client-metrics or group.
 #[derive(Debug, Parser)]
 #[command(name = "kafka-configs", version)]
-pub struct Configs {
+pub(crate) struct Configs {
     #[command(flatten)]
     common: CommonArguments,
     /// Alter the configuration for the entity.
@@ -191,7 +191,7 @@ impl Entity {
 
 /// Replaces `--entity-default` with an empty `--entity-name`. The names are matched to the types by
 /// their order, which separate flags would lose.
-pub fn with_defaults_named(arguments: Vec<OsString>) -> Vec<OsString> {
+pub(crate) fn with_defaults_named(arguments: Vec<OsString>) -> Vec<OsString> {
     let named = |argument: OsString| match argument.to_str() {
         Some("--entity-default") => "--entity-name=".into(),
         _ => argument,
@@ -225,7 +225,7 @@ fn quota_entities(arguments: &Configs) -> anyhow::Result<Option<Entities>> {
     Entities::new(&types, &names)
 }
 
-pub async fn run(arguments: &Configs) -> anyhow::Result<()> {
+pub(crate) async fn run(arguments: &Configs) -> anyhow::Result<()> {
     if arguments.alter == arguments.describe {
         return Err(misuse("Command must include exactly one action: --describe, --alter"));
     }

@@ -32,7 +32,7 @@ const STATES: [&str; 7] = [
 /// info, or reset consumer group offsets.
 #[derive(Debug, Parser)]
 #[command(name = "kafka-consumer-groups", version)]
-pub struct ConsumerGroups {
+pub(crate) struct ConsumerGroups {
     #[command(flatten)]
     common: CommonArguments,
     /// List all consumer groups.
@@ -147,7 +147,7 @@ fn print_error(message: impl Display) -> anyhow::Result<()> {
     print(format_args!("\nError: {message}"))
 }
 
-pub async fn run(arguments: &ConsumerGroups) -> anyhow::Result<()> {
+pub(crate) async fn run(arguments: &ConsumerGroups) -> anyhow::Result<()> {
     check(arguments)?;
     if let Some(regex) = &arguments.validate_regex {
         return match ottla_common::name_pattern::compile(regex) {

@@ -9,13 +9,17 @@ use crate::commands::users;
 use crate::output::{misuse, printable};
 
 /// Whether a change is about a credential rather than a quota.
-pub fn is_credential(change: &ConfigChange) -> bool {
+pub(crate) fn is_credential(change: &ConfigChange) -> bool {
     ScramMechanism::from_name(&change.name).is_some()
 }
 
 /// Applies changes of credentials, after all of them have been checked. A change without a
 /// value deletes the credential.
-pub async fn alter(admin: &Admin, user: &str, changes: &[ConfigChange]) -> anyhow::Result<()> {
+pub(crate) async fn alter(
+    admin: &Admin,
+    user: &str,
+    changes: &[ConfigChange],
+) -> anyhow::Result<()> {
     let mut parsed = Vec::new();
     for change in changes {
         let Some(mechanism) = ScramMechanism::from_name(&change.name) else {
@@ -55,7 +59,7 @@ fn parse(text: &str) -> anyhow::Result<(Secret, u32)> {
 }
 
 /// Prints the credentials of one user, or of all.
-pub async fn describe(admin: &Admin, user: Option<&str>) -> anyhow::Result<()> {
+pub(crate) async fn describe(admin: &Admin, user: Option<&str>) -> anyhow::Result<()> {
     admin.describe_users(user).await?.iter().try_for_each(|(user, credentials)| {
         let credentials = credentials
             .iter()

@@ -16,7 +16,7 @@ use crate::output::{misuse, printable};
 /// This tool helps to create, renew, expire, or describe delegation tokens.
 #[derive(Debug, Parser)]
 #[command(name = "kafka-delegation-tokens", version, allow_negative_numbers = true)]
-pub struct DelegationTokens {
+pub(crate) struct DelegationTokens {
     #[command(flatten)]
     common: CommonArguments,
     /// Create a new delegation token.
@@ -94,7 +94,7 @@ fn required<T>(flag: &str, value: Option<T>) -> anyhow::Result<T> {
     value.ok_or_else(|| misuse(format!("Missing required argument \"[{flag}]\"")))
 }
 
-pub async fn run(flags: &DelegationTokens) -> anyhow::Result<()> {
+pub(crate) async fn run(flags: &DelegationTokens) -> anyhow::Result<()> {
     match flags.action()? {
         "create" => {
             let new = NewToken {

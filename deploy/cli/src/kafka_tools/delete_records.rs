@@ -17,7 +17,7 @@ use crate::output::misuse;
 /// This tool helps to delete records of the given partitions down to the specified offset.
 #[derive(Debug, Parser)]
 #[command(name = "kafka-delete-records", version)]
-pub struct DeleteRecords {
+pub(crate) struct DeleteRecords {
     #[command(flatten)]
     common: CommonArguments,
     /// The JSON file with offset per partition:
@@ -39,7 +39,7 @@ struct OffsetJson {
 }
 
 /// Like Kafka's tool, succeeds even if partitions fail.
-pub async fn run(arguments: &DeleteRecords) -> anyhow::Result<()> {
+pub(crate) async fn run(arguments: &DeleteRecords) -> anyhow::Result<()> {
     let starts = new_starts(files::json(&arguments.offset_json_file)?)?;
     let admin = Admin::new(arguments.common.cluster().await?);
     print("Executing records delete operation")?;

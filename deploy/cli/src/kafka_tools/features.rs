@@ -23,7 +23,7 @@ const UNSAFE_DOWNGRADE: i8 = 3;
 /// This tool manages feature flags in Kafka.
 #[derive(Debug, Parser)]
 #[command(name = "kafka-features", version)]
-pub struct Features {
+pub(crate) struct Features {
     #[command(flatten)]
     common: CommonArguments,
     #[command(subcommand)]
@@ -92,7 +92,7 @@ fn print(line: impl Display) -> anyhow::Result<()> {
     Output { json: false }.line(line)
 }
 
-pub async fn run(arguments: &Features) -> anyhow::Result<()> {
+pub(crate) async fn run(arguments: &Features) -> anyhow::Result<()> {
     match &arguments.command {
         Command::Describe => describe(&arguments.common.cluster().await?).await,
         Command::Upgrade(change) => {

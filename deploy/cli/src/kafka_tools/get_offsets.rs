@@ -16,7 +16,7 @@ use crate::output::misuse;
 /// An interactive shell for getting topic-partition offsets.
 #[derive(Debug, Parser)]
 #[command(name = "kafka-get-offsets", version)]
-pub struct GetOffsets {
+pub(crate) struct GetOffsets {
     #[command(flatten)]
     common: CommonArguments,
     /// Regular expression of the topics.
@@ -38,7 +38,7 @@ pub struct GetOffsets {
     exclude_internal_topics: bool,
 }
 
-pub async fn run(arguments: &GetOffsets) -> anyhow::Result<()> {
+pub(crate) async fn run(arguments: &GetOffsets) -> anyhow::Result<()> {
     // The special timestamps of ListOffsets.
     let timestamp = match arguments.time.as_str() {
         "latest" => -1,

@@ -9,7 +9,7 @@ use crate::output::{Output, misuse};
 /// This tool helps to list groups of all types.
 #[derive(Debug, Parser)]
 #[command(name = "kafka-groups", version)]
-pub struct Groups {
+pub(crate) struct Groups {
     #[command(flatten)]
     common: CommonArguments,
     /// List the groups.
@@ -48,18 +48,18 @@ impl Groups {
 }
 
 /// Whether the group is a consumer group of either protocol, or one that only commits offsets.
-pub fn is_consumer_group(group: &ListedGroup) -> bool {
+pub(crate) fn is_consumer_group(group: &ListedGroup) -> bool {
     matches!(group.protocol_type.as_str(), "consumer" | "") || group.kind == "consumer"
 }
 
 /// The type with a capital letter, as in the tools' output: `Classic`.
-pub fn kind_text(kind: &str) -> String {
+pub(crate) fn kind_text(kind: &str) -> String {
     let mut letters = kind.chars();
     let first = letters.next().map(|letter| letter.to_ascii_uppercase());
     first.into_iter().chain(letters).collect()
 }
 
-pub async fn run(arguments: &Groups) -> anyhow::Result<()> {
+pub(crate) async fn run(arguments: &Groups) -> anyhow::Result<()> {
     if !arguments.list {
         return Err(misuse("Command must include exactly one action: --list."));
     }

@@ -17,7 +17,7 @@ use crate::output::misuse;
 /// This tool helps to look at a cluster.
 #[derive(Debug, Parser)]
 #[command(name = "kafka-cluster", version)]
-pub struct Cluster {
+pub(crate) struct Cluster {
     #[command(subcommand)]
     command: ClusterCommand,
 }
@@ -39,7 +39,7 @@ enum ClusterCommand {
 /// This tool helps to query log directory usage on the specified brokers.
 #[derive(Debug, Parser)]
 #[command(name = "kafka-log-dirs", version)]
-pub struct LogDirs {
+pub(crate) struct LogDirs {
     #[command(flatten)]
     common: CommonArguments,
     /// Describe the log directories on the specified brokers.
@@ -56,13 +56,13 @@ pub struct LogDirs {
 /// This tool helps to retrieve broker version information.
 #[derive(Debug, Parser)]
 #[command(name = "kafka-broker-api-versions", version)]
-pub struct BrokerApiVersions {
+pub(crate) struct BrokerApiVersions {
     #[command(flatten)]
     common: CommonArguments,
 }
 
 /// Runs `kafka-cluster`.
-pub async fn cluster(arguments: &Cluster) -> anyhow::Result<()> {
+pub(crate) async fn cluster(arguments: &Cluster) -> anyhow::Result<()> {
     match &arguments.command {
         ClusterCommand::ClusterId { common } => {
             let described = Admin::new(common.cluster().await?).describe_cluster(false).await?;
@@ -121,7 +121,7 @@ struct PartitionJson {
 }
 
 /// Runs `kafka-log-dirs`.
-pub async fn log_dirs(arguments: &LogDirs) -> anyhow::Result<()> {
+pub(crate) async fn log_dirs(arguments: &LogDirs) -> anyhow::Result<()> {
     if !arguments.describe {
         return Err(misuse("Missing required argument \"[describe]\""));
     }
@@ -177,7 +177,7 @@ pub async fn log_dirs(arguments: &LogDirs) -> anyhow::Result<()> {
 }
 
 /// Runs `kafka-broker-api-versions`.
-pub async fn broker_api_versions(arguments: &BrokerApiVersions) -> anyhow::Result<()> {
+pub(crate) async fn broker_api_versions(arguments: &BrokerApiVersions) -> anyhow::Result<()> {
     let cluster = arguments.common.cluster().await?;
     let metadata = cluster.refresh_all().await?;
     for (id, node) in &metadata.brokers {

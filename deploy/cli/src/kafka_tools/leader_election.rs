@@ -16,7 +16,7 @@ use crate::output::{Output, misuse};
 /// This tool attempts to elect a new leader for a set of topic partitions.
 #[derive(Debug, Parser)]
 #[command(name = "kafka-leader-election", version)]
-pub struct LeaderElection {
+pub(crate) struct LeaderElection {
     #[command(flatten)]
     common: CommonArguments,
     /// Type of election to attempt.
@@ -62,7 +62,7 @@ struct Partition {
     partition: i32,
 }
 
-pub async fn run(arguments: &LeaderElection) -> anyhow::Result<()> {
+pub(crate) async fn run(arguments: &LeaderElection) -> anyhow::Result<()> {
     let LeaderElection { all_topic_partitions, topic, path_to_json_file, .. } = arguments;
     let chosen = [*all_topic_partitions, topic.is_some(), path_to_json_file.is_some()];
     if chosen.into_iter().filter(|each| *each).count() != 1 {

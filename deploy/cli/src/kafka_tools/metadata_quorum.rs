@@ -20,7 +20,7 @@ use crate::output::{Output, misuse};
 /// This tool describes the quorum that keeps the cluster's metadata.
 #[derive(Debug, Parser)]
 #[command(name = "kafka-metadata-quorum", version)]
-pub struct MetadataQuorum {
+pub(crate) struct MetadataQuorum {
     #[command(flatten)]
     common: CommonArguments,
     #[command(subcommand)]
@@ -50,7 +50,7 @@ fn print(line: impl Display) -> anyhow::Result<()> {
     Output { json: false }.line(line)
 }
 
-pub async fn run(arguments: &MetadataQuorum) -> anyhow::Result<()> {
+pub(crate) async fn run(arguments: &MetadataQuorum) -> anyhow::Result<()> {
     let Command::Describe(wanted) = &arguments.command;
     let only_one = "Only one of --status or --replication should be specified with describe \
                     sub-command";

@@ -16,7 +16,7 @@ const OF_ADDRESSES: [&str; 1] = ["connection_creation_rate"];
 /// The entity types of the command line, each with its name: empty for the default entity, `None`
 /// if no name was given, which `describe` takes as any name.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Entities {
+pub(crate) struct Entities {
     parts: Vec<(QuotaPart, Option<String>)>,
 }
 
@@ -39,7 +39,7 @@ fn type_name(part: QuotaPart) -> &'static str {
 
 impl Entities {
     /// Matches names to types. Returns `None` if the types have no quotas.
-    pub fn new(types: &[String], names: &[String]) -> anyhow::Result<Option<Self>> {
+    pub(crate) fn new(types: &[String], names: &[String]) -> anyhow::Result<Option<Self>> {
         let known: Vec<QuotaPart> = types.iter().filter_map(|name| part(name)).collect();
         if known.is_empty() {
             return Ok(None);
@@ -87,7 +87,11 @@ impl Entities {
     }
 
     /// Changes quotas, or the credentials of a user.
-    pub async fn alter(&self, admin: &Admin, changes: &[ConfigChange]) -> anyhow::Result<()> {
+    pub(crate) async fn alter(
+        &self,
+        admin: &Admin,
+        changes: &[ConfigChange],
+    ) -> anyhow::Result<()> {
         let entity = self.entity()?;
         if changes.iter().any(credentials::is_credential) {
             let Some(user) = self.user().flatten().filter(|name| !name.is_empty()) else {
@@ -154,7 +158,7 @@ impl Entities {
     }
 
     /// Prints the quotas of entities with exactly these parts, and the credentials of users.
-    pub async fn describe(&self, admin: &Admin) -> anyhow::Result<()> {
+    pub(crate) async fn describe(&self, admin: &Admin) -> anyhow::Result<()> {
         let wanted = self.parts.iter().map(|(part, name)| {
             let wanted = match name {
                 Some(name) => QuotaMatch::Exact(Some(name.clone()).filter(|n| !n.is_empty())),

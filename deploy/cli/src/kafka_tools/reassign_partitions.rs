@@ -18,7 +18,7 @@ use crate::output::{Output, id_list, misuse};
 /// This tool helps to move topic partitions between replicas.
 #[derive(Debug, Parser)]
 #[command(name = "kafka-reassign-partitions", version)]
-pub struct ReassignPartitions {
+pub(crate) struct ReassignPartitions {
     #[command(flatten)]
     common: CommonArguments,
     /// Generate a candidate partition reassignment configuration.
@@ -114,7 +114,7 @@ fn check(arguments: &ReassignPartitions) -> anyhow::Result<()> {
     )
 }
 
-pub async fn run(arguments: &ReassignPartitions) -> anyhow::Result<()> {
+pub(crate) async fn run(arguments: &ReassignPartitions) -> anyhow::Result<()> {
     let ReassignPartitions { generate, execute, verify, list, .. } = arguments;
     check(arguments)?;
     let file = || {

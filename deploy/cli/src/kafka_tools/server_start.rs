@@ -69,7 +69,7 @@ struct CoordinatorFlags {
 }
 
 /// Runs `kafka-server-start`.
-pub fn start_broker(arguments: Vec<OsString>) -> anyhow::Result<()> {
+pub(crate) fn start_broker(arguments: Vec<OsString>) -> anyhow::Result<()> {
     let launch = Launch::new(Server::Broker, arguments);
     let Some(BrokerStart { daemon, file, overrides }) = parse(launch.long_flags())? else {
         return Ok(());
@@ -87,7 +87,7 @@ pub fn start_broker(arguments: Vec<OsString>) -> anyhow::Result<()> {
 }
 
 /// Runs `zookeeper-server-start`.
-pub fn start_coordinator(arguments: Vec<OsString>) -> anyhow::Result<()> {
+pub(crate) fn start_coordinator(arguments: Vec<OsString>) -> anyhow::Result<()> {
     let launch = Launch::new(Server::Coordinator, arguments);
     let Some(CoordinatorStart { daemon, file }) = parse(launch.long_flags())? else {
         return Ok(());

@@ -23,16 +23,16 @@ const POLL_PAUSE: Duration = Duration::from_millis(50);
 /// in the environment ends them at once.
 #[derive(Debug, Parser)]
 #[command(name = "kafka-server-stop", version)]
-pub struct BrokerStop {}
+pub(crate) struct BrokerStop {}
 
 /// Stop the coordinator members that were started with zookeeper-server-start.sh of the same
 /// folder. SIGNAL=KILL in the environment ends them at once.
 #[derive(Debug, Parser)]
 #[command(name = "zookeeper-server-stop", version)]
-pub struct CoordinatorStop {}
+pub(crate) struct CoordinatorStop {}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Server {
+pub(crate) enum Server {
     Broker,
     Coordinator,
 }
@@ -47,7 +47,7 @@ impl Server {
     }
 
     /// The file for the output of a background server, as in Kafka's scripts.
-    pub fn output_file(self) -> &'static str {
+    pub(crate) fn output_file(self) -> &'static str {
         match self {
             Self::Broker => "kafkaServer.out",
             Self::Coordinator => "zookeeper.out",
@@ -56,7 +56,7 @@ impl Server {
 }
 
 /// The absolute path of the link by which this program was called.
-pub fn link_path(program: &Path) -> anyhow::Result<PathBuf> {
+pub(crate) fn link_path(program: &Path) -> anyhow::Result<PathBuf> {
     let name = program.file_name().context("the program has no name")?;
     let parent = program.parent().filter(|parent| !parent.as_os_str().is_empty());
     let folder = match parent {
@@ -73,7 +73,7 @@ pub fn link_path(program: &Path) -> anyhow::Result<PathBuf> {
 }
 
 /// Stops the servers and waits until they have ended.
-pub fn stop(server: Server, program: &Path) -> anyhow::Result<()> {
+pub(crate) fn stop(server: Server, program: &Path) -> anyhow::Result<()> {
     let signal = signal(&std::env::var("SIGNAL").unwrap_or_default())?;
     let link = link_path(program)?;
     let folder = link.parent().unwrap_or(Path::new("/"));

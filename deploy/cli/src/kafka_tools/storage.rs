@@ -14,7 +14,7 @@ use crate::output::{Output, misuse};
 /// This tool shows what a broker's log directories hold. They need no formatting.
 #[derive(Debug, Parser)]
 #[command(name = "kafka-storage", version)]
-pub struct Storage {
+pub(crate) struct Storage {
     #[command(subcommand)]
     command: Command,
 }
@@ -65,7 +65,7 @@ struct Format {
 }
 
 /// Runs the tool.
-pub fn run(arguments: &Storage) -> anyhow::Result<()> {
+pub(crate) fn run(arguments: &Storage) -> anyhow::Result<()> {
     match &arguments.command {
         Command::Info { config } => info(config),
         Command::Format(arguments) => format(arguments),

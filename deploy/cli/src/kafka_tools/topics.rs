@@ -27,7 +27,7 @@ const COLLISION_WARNING: &str = "WARNING: Due to limitations in metric names, to
 /// This tool helps to create, delete, describe, or change a topic.
 #[derive(Debug, Parser)]
 #[command(name = "kafka-topics", version)]
-pub struct Topics {
+pub(crate) struct Topics {
     #[command(flatten)]
     common: CommonArguments,
     /// Create a new topic.
@@ -142,7 +142,7 @@ fn check(arguments: &Topics) -> anyhow::Result<()> {
     Ok(())
 }
 
-pub async fn run(arguments: &Topics) -> anyhow::Result<()> {
+pub(crate) async fn run(arguments: &Topics) -> anyhow::Result<()> {
     let Topics { create, list, describe, alter, .. } = arguments;
     check(arguments)?;
     let admin = Admin::new(arguments.common.cluster().await?);

@@ -20,7 +20,7 @@ use super::{AlreadyPrinted, message_of, print_table};
 /// to detect and recover from hanging transactions.
 #[derive(Debug, Parser)]
 #[command(name = "kafka-transactions", version)]
-pub struct Transactions {
+pub(crate) struct Transactions {
     #[command(flatten)]
     common: CommonArguments,
     #[command(subcommand)]
@@ -130,7 +130,7 @@ fn or_none(value: Option<i64>) -> String {
 }
 
 /// Runs the tool.
-pub async fn run(arguments: &Transactions) -> anyhow::Result<()> {
+pub(crate) async fn run(arguments: &Transactions) -> anyhow::Result<()> {
     let admin = Admin::new(arguments.common.cluster().await?);
     match &arguments.command {
         Command::List(filter) => list(&admin, filter).await,

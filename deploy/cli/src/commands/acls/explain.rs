@@ -20,7 +20,7 @@ use crate::context::Context;
 use crate::output::misuse;
 
 #[derive(Args, Debug)]
-pub struct ExplainArguments {
+pub(crate) struct ExplainArguments {
     /// The user: alice, or User:alice.
     #[arg(value_parser = Principal::parse_user)]
     user: Principal,
@@ -34,7 +34,7 @@ pub struct ExplainArguments {
     host: Option<IpAddr>,
 }
 
-pub async fn run(context: &Context, arguments: &ExplainArguments) -> anyhow::Result<()> {
+pub(crate) async fn run(context: &Context, arguments: &ExplainArguments) -> anyhow::Result<()> {
     let ExplainArguments { user, operation, resource, host } = arguments;
     let (resource_type, name) = parse_resource(resource)?;
     if *operation == AclOperation::All {

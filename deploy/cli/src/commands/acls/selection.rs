@@ -7,7 +7,7 @@ use ottla_common::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 use crate::output::misuse;
 
 #[derive(Args, Debug, Default)]
-pub struct ResourceArguments {
+pub(crate) struct ResourceArguments {
     /// A topic, or * for all; can be repeated.
     #[arg(long, value_name = "NAME")]
     pub topic: Vec<String>,
@@ -28,10 +28,10 @@ pub struct ResourceArguments {
     pub user_principal: Vec<String>,
 }
 
-pub type Resource<'a> = (ResourceType, &'a str);
+pub(crate) type Resource<'a> = (ResourceType, &'a str);
 
 impl ResourceArguments {
-    pub fn named(&self) -> Vec<Resource<'_>> {
+    pub(crate) fn named(&self) -> Vec<Resource<'_>> {
         let lists = [
             (ResourceType::Topic, &self.topic),
             (ResourceType::Group, &self.group),
@@ -46,7 +46,7 @@ impl ResourceArguments {
 }
 
 #[derive(Args, Debug, Default)]
-pub struct OperationArguments {
+pub(crate) struct OperationArguments {
     /// Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs, ClusterAction,
     /// IdempotentWrite, CreateTokens, DescribeTokens, TwoPhaseCommit or All; can be repeated.
     #[arg(long, value_delimiter = ',', conflicts_with_all = ["producer", "consumer"])]
@@ -61,12 +61,12 @@ pub struct OperationArguments {
 }
 
 impl OperationArguments {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.operation.is_empty() && !self.producer && !self.consumer
     }
 
     /// What --producer and --consumer need on a resource of this type.
-    pub fn of_roles(&self, resource_type: ResourceType) -> Vec<AclOperation> {
+    pub(crate) fn of_roles(&self, resource_type: ResourceType) -> Vec<AclOperation> {
         use AclOperation::{Create, Describe, Read, Write};
         let (of_producer, of_consumer): (&[_], &[_]) = match resource_type {
             ResourceType::Topic => (&[Write, Describe, Create], &[Read, Describe]),
@@ -82,7 +82,7 @@ impl OperationArguments {
     ///
     /// # Errors
     /// If an ACL for the resource would have no effect.
-    pub fn on(&self, resource_type: ResourceType) -> anyhow::Result<Vec<AclOperation>> {
+    pub(crate) fn on(&self, resource_type: ResourceType) -> anyhow::Result<Vec<AclOperation>> {
         let mut operations = self.operation.clone();
         operations.extend(self.of_roles(resource_type));
         operations.sort();
@@ -99,7 +99,10 @@ impl OperationArguments {
     }
 }
 
-pub fn check_operation(operation: AclOperation, resource_type: ResourceType) -> anyhow::Result<()> {
+pub(crate) fn check_operation(
+    operation: AclOperation,
+    resource_type: ResourceType,
+) -> anyhow::Result<()> {
     let known = resource_type.operations();
     if operation == AclOperation::All || known.contains(&operation) {
         return Ok(());

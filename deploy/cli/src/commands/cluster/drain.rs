@@ -12,7 +12,7 @@ use crate::context::Context;
 use crate::output::{Output, count_of};
 
 /// Moves all replicas off a broker, and keeps new ones away.
-pub async fn drain(context: &Context, broker: BrokerId, waits: bool) -> anyhow::Result<()> {
+pub(crate) async fn drain(context: &Context, broker: BrokerId, waits: bool) -> anyhow::Result<()> {
     let admin = context.admin().await?;
     ensure_known(context, &admin, broker).await?;
     move_replicas(context.output, &admin, broker, waits).await
@@ -48,7 +48,7 @@ async fn move_replicas(
 }
 
 /// Allows new replicas on a broker again.
-pub async fn undrain(context: &Context, broker: BrokerId) -> anyhow::Result<()> {
+pub(crate) async fn undrain(context: &Context, broker: BrokerId) -> anyhow::Result<()> {
     let admin = context.admin().await?;
     ensure_known(context, &admin, broker).await?;
     drain::undo(&admin, broker).await?;
@@ -56,7 +56,7 @@ pub async fn undrain(context: &Context, broker: BrokerId) -> anyhow::Result<()> 
 }
 
 /// Drains a broker and, once it is stopped, removes its registration and its configs.
-pub async fn remove(context: &Context, broker: BrokerId) -> anyhow::Result<()> {
+pub(crate) async fn remove(context: &Context, broker: BrokerId) -> anyhow::Result<()> {
     let admin = context.admin().await?;
     move_replicas(context.output, &admin, broker, true).await?;
     let print_state = |state: &str, message: String| match context.output.json {

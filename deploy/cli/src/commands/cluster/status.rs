@@ -11,7 +11,7 @@ use crate::output::{Output, size_text};
 /// How many under-replicated and offline partitions are named one by one.
 const NAMED_MAX: usize = 20;
 
-pub async fn print(output: Output, admin: &Admin) -> anyhow::Result<()> {
+pub(crate) async fn print(output: Output, admin: &Admin) -> anyhow::Result<()> {
     let ClusterStatus { cluster_id, metadata_age, brokers, topics, health, moving, warnings } =
         ClusterStatus::read(admin).await?;
     for warning in warnings {

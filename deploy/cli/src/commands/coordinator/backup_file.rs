@@ -22,13 +22,13 @@ use tokio::sync::mpsc;
 const WAITING_MAX: usize = 256;
 
 #[derive(Debug)]
-pub struct BackupFile {
+pub(crate) struct BackupFile {
     path: PathBuf,
     cluster_id: Option<Uuid>,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct BackupSummary {
+pub(crate) struct BackupSummary {
     pub zxid: Zxid,
     pub nodes: u64,
     /// In bytes.
@@ -36,14 +36,14 @@ pub struct BackupSummary {
 }
 
 impl BackupFile {
-    pub fn new(path: &Path, cluster_id: Option<Uuid>) -> Self {
+    pub(crate) fn new(path: &Path, cluster_id: Option<Uuid>) -> Self {
         // The writer flushes the parent folder, which a relative path may not name.
         let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         Self { path, cluster_id }
     }
 
     /// Fetches the backup from a member. If this fails, an existing file stays as it was.
-    pub async fn write(self, member: &mut AdminClient) -> anyhow::Result<BackupSummary> {
+    pub(crate) async fn write(self, member: &mut AdminClient) -> anyhow::Result<BackupSummary> {
         let mut piece = member.backup_piece().await.map_err(explain)?;
         let (zxid, term) = (piece.zxid, piece.term);
         let membership = Membership { cluster_id: self.cluster_id, ..Membership::default() };

@@ -23,7 +23,7 @@ const VERIFY_ROUNDS: usize = 10;
 const VERIFY_PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(Args, Debug)]
-pub struct AuthArguments {
+pub(crate) struct AuthArguments {
     /// The credentials of super.digest.
     #[arg(
         long,
@@ -36,7 +36,7 @@ pub struct AuthArguments {
 
 /// Flags of `ottla coordinator add`.
 #[derive(Args, Debug)]
-pub struct AddArguments {
+pub(crate) struct AddArguments {
     /// The member's ID.
     #[arg(value_parser = clap::value_parser!(u64).range(1..=255))]
     id: u64,
@@ -55,7 +55,7 @@ pub struct AddArguments {
 
 /// Flags of `ottla coordinator remove`.
 #[derive(Args, Debug)]
-pub struct RemoveArguments {
+pub(crate) struct RemoveArguments {
     /// The member's ID.
     id: u64,
     #[command(flatten)]
@@ -64,7 +64,7 @@ pub struct RemoveArguments {
 
 /// Flags of `ottla coordinator transfer-leader`.
 #[derive(Args, Debug)]
-pub struct TransferArguments {
+pub(crate) struct TransferArguments {
     /// The new leader [default: a member that is up to date]
     #[arg(long, value_name = "ID")]
     to: Option<u64>,
@@ -74,7 +74,7 @@ pub struct TransferArguments {
 
 /// Flags of `ottla coordinator snapshot`.
 #[derive(Args, Debug)]
-pub struct SnapshotArguments {
+pub(crate) struct SnapshotArguments {
     /// Only this member; all by default.
     #[arg(long, value_name = "ID")]
     member: Option<u64>,
@@ -84,7 +84,7 @@ pub struct SnapshotArguments {
 
 /// Flags of `ottla coordinator top`.
 #[derive(Args, Debug)]
-pub struct TopArguments {
+pub(crate) struct TopArguments {
     /// The interval in milliseconds.
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(100..))]
     interval_ms: u64,
@@ -95,12 +95,12 @@ pub struct TopArguments {
 
 impl AuthArguments {
     /// Connects to the members and authenticates.
-    pub async fn open(&self, context: &Context) -> anyhow::Result<EnsembleClient> {
+    pub(crate) async fn open(&self, context: &Context) -> anyhow::Result<EnsembleClient> {
         EnsembleClient::open_as(context, self.auth.as_deref()).await
     }
 }
 
-pub async fn status(context: &Context) -> anyhow::Result<()> {
+pub(crate) async fn status(context: &Context) -> anyhow::Result<()> {
     let mut ensemble = EnsembleClient::open(context).await?;
     let statuses = ensemble.statuses().await;
     print_statuses(context.output, &statuses)?;
@@ -177,7 +177,7 @@ fn print_missing(ensemble: &EnsembleClient) {
     }
 }
 
-pub async fn members(context: &Context) -> anyhow::Result<()> {
+pub(crate) async fn members(context: &Context) -> anyhow::Result<()> {
     let mut ensemble = EnsembleClient::open(context).await?;
     // The leader knows how far the others are.
     let leader_id = ensemble.known.leader_id;
@@ -216,7 +216,7 @@ fn some(text: &str) -> Value {
     if text.is_empty() { Value::Null } else { text.into() }
 }
 
-pub async fn add(context: &Context, arguments: AddArguments) -> anyhow::Result<()> {
+pub(crate) async fn add(context: &Context, arguments: AddArguments) -> anyhow::Result<()> {
     let id = MemberId(arguments.id);
     let member = MemberInfo {
         is_learner: arguments.learner,
@@ -229,14 +229,14 @@ pub async fn add(context: &Context, arguments: AddArguments) -> anyhow::Result<(
     context.output.done(format_args!("Added member {id}"))
 }
 
-pub async fn remove(context: &Context, arguments: RemoveArguments) -> anyhow::Result<()> {
+pub(crate) async fn remove(context: &Context, arguments: RemoveArguments) -> anyhow::Result<()> {
     let id = MemberId(arguments.id);
     let mut ensemble = arguments.auth.open(context).await?;
     ensemble.send_to_leader(AdminRequest::RemoveMember { id }).await?;
     context.output.done(format_args!("Removed member {id}"))
 }
 
-pub async fn transfer_leader(
+pub(crate) async fn transfer_leader(
     context: &Context,
     arguments: TransferArguments,
 ) -> anyhow::Result<()> {
@@ -253,7 +253,10 @@ pub async fn transfer_leader(
     }
 }
 
-pub async fn snapshot(context: &Context, arguments: SnapshotArguments) -> anyhow::Result<()> {
+pub(crate) async fn snapshot(
+    context: &Context,
+    arguments: SnapshotArguments,
+) -> anyhow::Result<()> {
     let mut ensemble = arguments.auth.open(context).await?;
     let ids = match arguments.member {
         Some(id) => vec![MemberId(id)],
@@ -268,7 +271,7 @@ pub async fn snapshot(context: &Context, arguments: SnapshotArguments) -> anyhow
 }
 
 /// Compares the digests of all members at a zxid that all have applied.
-pub async fn verify(context: &Context) -> anyhow::Result<()> {
+pub(crate) async fn verify(context: &Context) -> anyhow::Result<()> {
     let mut ensemble = EnsembleClient::open(context).await?;
     for round in 0..VERIFY_ROUNDS {
         if round > 0 {
@@ -331,7 +334,7 @@ struct Sample {
     at: Instant,
 }
 
-pub async fn top(context: &Context, arguments: &TopArguments) -> anyhow::Result<()> {
+pub(crate) async fn top(context: &Context, arguments: &TopArguments) -> anyhow::Result<()> {
     let output = context.output;
     let clears = !output.json && std::io::stdout().is_terminal();
     let mut ticks = tokio::time::interval(Duration::from_millis(arguments.interval_ms));

@@ -28,7 +28,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 /// The members that answer, and those that do not.
 #[derive(Debug)]
-pub struct EnsembleClient {
+pub(crate) struct EnsembleClient {
     members: BTreeMap<MemberId, AdminClient>,
     /// The members that do not answer, with the reasons. Each is named by its address, or as
     /// `member ID` if it failed after connecting. A request for the leader tries them again.
@@ -40,12 +40,15 @@ pub struct EnsembleClient {
 
 impl EnsembleClient {
     /// Connects to the members of --coordinators, and to the other members that they know.
-    pub async fn open(context: &Context) -> anyhow::Result<Self> {
+    pub(crate) async fn open(context: &Context) -> anyhow::Result<Self> {
         Self::open_as(context, None).await
     }
 
     /// Likewise, as `user:password` in place of the user in the client properties.
-    pub async fn open_as(context: &Context, credentials: Option<&str>) -> anyhow::Result<Self> {
+    pub(crate) async fn open_as(
+        context: &Context,
+        credentials: Option<&str>,
+    ) -> anyhow::Result<Self> {
         let mut login = super::login(context)?;
         login.digest = credentials.map(|text| DigestCredential(text.to_owned())).or(login.digest);
         let (members, missing, known) = (BTreeMap::new(), Vec::new(), Members::default());
@@ -94,12 +97,12 @@ impl EnsembleClient {
         self.connect(&addresses, &self.login.clone()).await;
     }
 
-    pub fn reaches(&self, id: MemberId) -> bool {
+    pub(crate) fn reaches(&self, id: MemberId) -> bool {
         self.members.contains_key(&id)
     }
 
     /// The state of all members that answer. The others become `missing`.
-    pub async fn statuses(&mut self) -> Vec<MemberStatus> {
+    pub(crate) async fn statuses(&mut self) -> Vec<MemberStatus> {
         let asking = self.members.iter_mut().map(|(id, client)| async {
             let status = client.status().await;
             (*id, status)
@@ -109,12 +112,12 @@ impl EnsembleClient {
     }
 
     /// The members of the ensemble according to one of them.
-    pub async fn members_at(&mut self, id: Option<MemberId>) -> Option<Members> {
+    pub(crate) async fn members_at(&mut self, id: Option<MemberId>) -> Option<Members> {
         self.members.get_mut(&id?)?.members().await.ok()
     }
 
     /// Each member's hashes of its state at recent zxids. They differ only if states have diverged.
-    pub async fn digests(&mut self) -> BTreeMap<MemberId, Vec<StateDigest>> {
+    pub(crate) async fn digests(&mut self) -> BTreeMap<MemberId, Vec<StateDigest>> {
         let asking = self.members.iter_mut().map(|(id, client)| async {
             let digests = client.digests().await;
             (*id, digests)
@@ -145,7 +148,10 @@ impl EnsembleClient {
 
     /// Sends a request to the leader, and waits for one if there is none or it is not ready yet.
     /// Returns the leader that answered.
-    pub async fn send_to_leader(&mut self, request: AdminRequest) -> anyhow::Result<MemberId> {
+    pub(crate) async fn send_to_leader(
+        &mut self,
+        request: AdminRequest,
+    ) -> anyhow::Result<MemberId> {
         let began = Instant::now();
         let mut may_be_done = false;
         loop {
@@ -201,7 +207,7 @@ impl EnsembleClient {
     }
 
     /// Sends a request to a member.
-    pub async fn send(&mut self, id: MemberId, request: AdminRequest) -> anyhow::Result<()> {
+    pub(crate) async fn send(&mut self, id: MemberId, request: AdminRequest) -> anyhow::Result<()> {
         let Some(client) = self.members.get_mut(&id) else {
             bail!("member {id} does not answer; name its address with --coordinators")
         };
@@ -214,12 +220,12 @@ impl EnsembleClient {
         }
     }
 
-    pub fn client(&mut self, id: MemberId) -> anyhow::Result<&mut AdminClient> {
+    pub(crate) fn client(&mut self, id: MemberId) -> anyhow::Result<&mut AdminClient> {
         let client = self.members.get_mut(&id);
         client.ok_or_else(|| anyhow!("lost the connection to member {id}"))
     }
 
-    pub fn ids(&self) -> Vec<MemberId> {
+    pub(crate) fn ids(&self) -> Vec<MemberId> {
         self.members.keys().copied().collect()
     }
 }

@@ -54,7 +54,7 @@ has localSessionsEnabled=true in its zoo.cfg.
 
 Exit codes: 0 if the copy equals the source, 1 if it does not or an error occurred, 2 if the flags \
 are wrong.")]
-pub struct ImportArguments {
+pub(crate) struct ImportArguments {
     /// The ZooKeeper to copy from: HOST:PORT,HOST:PORT…
     #[arg(long, value_name = "ADDRESSES")]
     zookeeper: String,
@@ -89,7 +89,7 @@ pub struct ImportArguments {
 }
 
 /// Copies a tree.
-pub async fn run(context: &Context, arguments: ImportArguments) -> anyhow::Result<()> {
+pub(crate) async fn run(context: &Context, arguments: ImportArguments) -> anyhow::Result<()> {
     let top = match arguments.path.trim_end_matches('/') {
         "" => "/",
         top if !top.starts_with('/') => return Err(misuse("--path must start with a slash")),

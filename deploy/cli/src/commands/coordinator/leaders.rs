@@ -12,7 +12,7 @@ use super::REQUEST_TIMEOUT;
 use crate::output::{Output, misuse};
 
 /// Prints the partitions of `topics`, or of all topics if it is empty.
-pub async fn run(output: Output, client: &Client, topics: &[String]) -> anyhow::Result<()> {
+pub(crate) async fn run(output: Output, client: &Client, topics: &[String]) -> anyhow::Result<()> {
     // A subscription begins with a snapshot of the whole subtree, at one zxid.
     let mut subscription = Subscription::open(client, TopicAssignment::PARENT);
     let first = tokio::time::timeout(REQUEST_TIMEOUT, subscription.next()).await;

@@ -17,7 +17,7 @@ use crate::output::{confirm, misuse, size_text};
 
 /// Flags of `ottla coordinator new-ensemble`.
 #[derive(Args, Debug)]
-pub struct NewEnsembleArguments {
+pub(crate) struct NewEnsembleArguments {
     /// The data folder of a surviving member, which must be stopped.
     #[arg(long, value_name = "FOLDER")]
     dir: PathBuf,
@@ -31,7 +31,7 @@ pub struct NewEnsembleArguments {
 
 /// Flags of `ottla coordinator backup`.
 #[derive(Args, Debug)]
-pub struct BackupArguments {
+pub(crate) struct BackupArguments {
     /// The file to write; replaced if it exists.
     file: PathBuf,
     #[command(flatten)]
@@ -40,7 +40,7 @@ pub struct BackupArguments {
 
 /// Flags of `ottla coordinator restore`.
 #[derive(Args, Debug)]
-pub struct RestoreArguments {
+pub(crate) struct RestoreArguments {
     /// The backup.
     file: PathBuf,
     /// The data folder of the new ensemble's first member, without any member's data.
@@ -62,7 +62,7 @@ fn now_ms() -> i64 {
 }
 
 /// Creates a new ensemble from the data of one member.
-pub async fn new_ensemble(
+pub(crate) async fn new_ensemble(
     context: &Context,
     arguments: NewEnsembleArguments,
 ) -> anyhow::Result<()> {
@@ -159,7 +159,7 @@ fn print_created(
 }
 
 /// Writes the tree of a running ensemble to a file.
-pub async fn backup(context: &Context, arguments: BackupArguments) -> anyhow::Result<()> {
+pub(crate) async fn backup(context: &Context, arguments: BackupArguments) -> anyhow::Result<()> {
     let BackupArguments { file, auth } = arguments;
     let mut ensemble = auth.open(context).await?;
     let statuses = ensemble.statuses().await;
@@ -184,7 +184,7 @@ pub async fn backup(context: &Context, arguments: BackupArguments) -> anyhow::Re
 }
 
 /// Creates a new ensemble from a backup.
-pub async fn restore(context: &Context, arguments: RestoreArguments) -> anyhow::Result<()> {
+pub(crate) async fn restore(context: &Context, arguments: RestoreArguments) -> anyhow::Result<()> {
     let RestoreArguments { file, dir, id, peer, client } = arguments;
     let member = Member { peer_address: peer, client_address: client, ..Member::default() };
     let (id, folder) = (MemberId(id), dir.clone());

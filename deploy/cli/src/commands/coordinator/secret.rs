@@ -7,7 +7,7 @@ use ottla_common::coordination::client::Client;
 
 use crate::output::Output;
 
-pub async fn rotate(output: Output, client: &Client) -> anyhow::Result<()> {
+pub(crate) async fn rotate(output: Output, client: &Client) -> anyhow::Result<()> {
     let path = InterBrokerSecret::PATH;
     let found = client.get(path).await.with_context(|| format!("cannot read {path}"))?;
     let (data, stat) = found

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::output::Output;
 
 #[derive(Debug, Subcommand)]
-pub enum ZnodeCommand {
+pub(crate) enum ZnodeCommand {
     /// List the children of a znode.
     Ls {
         /// The znode's path.
@@ -72,7 +72,7 @@ pub enum ZnodeCommand {
 
 /// Flags of `ottla coordinator create`.
 #[derive(Args, Debug)]
-pub struct CreateZnodeArguments {
+pub(crate) struct CreateZnodeArguments {
     /// The znode's path.
     path: String,
     /// Its data; `-` reads standard input.
@@ -92,7 +92,11 @@ pub struct CreateZnodeArguments {
     ttl_ms: Option<u64>,
 }
 
-pub async fn run(output: Output, client: &Client, command: ZnodeCommand) -> anyhow::Result<()> {
+pub(crate) async fn run(
+    output: Output,
+    client: &Client,
+    command: ZnodeCommand,
+) -> anyhow::Result<()> {
     match command {
         ZnodeCommand::Ls { path, recursive } => list(output, client, &path, recursive).await,
         ZnodeCommand::Get { path } => get(output, client, &path).await,

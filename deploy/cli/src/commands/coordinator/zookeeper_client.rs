@@ -27,7 +27,7 @@ const ANSWER_SIZE_MAX: usize = 64 * 1024 * 1024;
 
 /// A session with a ZooKeeper.
 #[derive(Debug)]
-pub struct ZooKeeperClient {
+pub(crate) struct ZooKeeperClient {
     stream: Stream,
     read: BytesMut,
     next_xid: i32,
@@ -39,7 +39,10 @@ pub struct ZooKeeperClient {
 
 impl ZooKeeperClient {
     /// Opens a session with the first server that grants one, preferably one with a majority.
-    pub async fn connect(addresses: &[String], login: &CoordinatorLogin) -> anyhow::Result<Self> {
+    pub(crate) async fn connect(
+        addresses: &[String],
+        login: &CoordinatorLogin,
+    ) -> anyhow::Result<Self> {
         let (mut reasons, mut survivor) = (Vec::new(), None);
         for address in addresses {
             match tokio::time::timeout(RESPONSE_TIMEOUT, Self::open(address, login)).await {
@@ -98,7 +101,7 @@ impl ZooKeeperClient {
     }
 
     /// Authenticates with the scheme `digest` as `user:password`.
-    pub async fn authenticate(&mut self, credentials: &str) -> anyhow::Result<()> {
+    pub(crate) async fn authenticate(&mut self, credentials: &str) -> anyhow::Result<()> {
         let packet = AuthPacket {
             kind: 0,
             scheme: "digest".to_owned(),
@@ -118,7 +121,7 @@ impl ZooKeeperClient {
 
     /// Sends all requests and returns the responses, or ZooKeeper's error codes, in the same order.
     /// The requests must be short: no response is read while they are written.
-    pub async fn ask(
+    pub(crate) async fn ask(
         &mut self,
         requests: &[Request],
     ) -> anyhow::Result<Vec<Result<Response, i32>>> {

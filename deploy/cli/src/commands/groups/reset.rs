@@ -19,7 +19,7 @@ use crate::partitions::selected_partitions;
 
 /// Flags of `ottla groups reset`.
 #[derive(Args, Debug)]
-pub struct ResetArguments {
+pub(crate) struct ResetArguments {
     /// The group, which must have no members.
     group: String,
     /// Only these topics, or partitions as TOPIC:PARTITION,PARTITION… [default: all with committed
@@ -64,7 +64,11 @@ fn parse_target(text: &str) -> Result<Target, String> {
     }
 }
 
-pub async fn run(output: Output, admin: &Admin, arguments: &ResetArguments) -> anyhow::Result<()> {
+pub(crate) async fn run(
+    output: Output,
+    admin: &Admin,
+    arguments: &ResetArguments,
+) -> anyhow::Result<()> {
     let committed = committed_offsets(admin, &arguments.group).await?;
     let new = match (&arguments.from_file, arguments.to) {
         (Some(file), _) => {

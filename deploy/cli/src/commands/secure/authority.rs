@@ -22,7 +22,7 @@ const CERTIFICATE_LABEL: &str = "CERTIFICATE";
 
 /// The holder of a certificate.
 #[derive(Clone, Copy, Debug)]
-pub enum Holder<'a> {
+pub(crate) enum Holder<'a> {
     /// A server with these names and IP addresses; the first is its common name. Servers connect to
     /// each other, so the certificate is good for clients too.
     Server(&'a [String]),
@@ -30,36 +30,36 @@ pub enum Holder<'a> {
     Client(&'a str),
 }
 
-pub struct Issued {
+pub(crate) struct Issued {
     /// The private key, followed by the certificate: Kafka's PEM key store.
     pub key_store: String,
     pub expires: Date,
 }
 
-pub struct Authority {
+pub(crate) struct Authority {
     key: KeyPair,
 }
 
 impl Authority {
-    pub fn generate() -> anyhow::Result<Self> {
+    pub(crate) fn generate() -> anyhow::Result<Self> {
         Ok(Self { key: KeyPair::generate()? })
     }
 
     /// Reads the text of [`key_pem`](Self::key_pem).
-    pub fn from_key_pem(text: &str) -> anyhow::Result<Self> {
+    pub(crate) fn from_key_pem(text: &str) -> anyhow::Result<Self> {
         let body = text.lines().map(str::trim).filter(|line| !line.starts_with("-----"));
         let der = STANDARD.decode(body.collect::<String>()).ok();
         let key = der.and_then(|der| KeyPair::try_from(der).ok());
         Ok(Self { key: key.context("not an unencrypted PKCS8 key in PEM format")? })
     }
 
-    pub fn key_pem(&self) -> String {
+    pub(crate) fn key_pem(&self) -> String {
         pem(KEY_LABEL, self.key.serialized_der())
     }
 
     /// Checks that those who trust the certificates in `pem` accept what this authority issues. The
     /// error stands between the names of the key's file and of theirs.
-    pub fn check_certificate(&self, pem: &str) -> Result<(), &'static str> {
+    pub(crate) fn check_certificate(&self, pem: &str) -> Result<(), &'static str> {
         let blocks: Vec<Pem> =
             Pem::iter_from_buffer(pem.as_bytes()).map_while(Result::ok).collect();
         let mut own: Vec<_> = blocks.iter().filter_map(|block| block.parse_x509().ok()).collect();
@@ -79,14 +79,14 @@ impl Authority {
     }
 
     /// A new self-signed certificate of the authority.
-    pub fn certificate_pem(&self) -> anyhow::Result<String> {
+    pub(crate) fn certificate_pem(&self) -> anyhow::Result<String> {
         let mut params = authority_params();
         set_validity(&mut params, AUTHORITY_DAYS)?;
         Ok(pem(CERTIFICATE_LABEL, params.self_signed(&self.key)?.der()))
     }
 
     /// Issues a certificate for a new key.
-    pub fn issue(&self, holder: Holder<'_>, days: u16) -> anyhow::Result<Issued> {
+    pub(crate) fn issue(&self, holder: Holder<'_>, days: u16) -> anyhow::Result<Issued> {
         let (common_name, names) = match holder {
             Holder::Server(names) => (names.first().map_or("", String::as_str), names),
             Holder::Client(name) => (name, [].as_slice()),

@@ -17,53 +17,53 @@ use anyhow::{Context, anyhow};
 use super::authority::Authority;
 use crate::files;
 
-pub const CA_CERTIFICATE: &str = "ca.pem";
-pub const CA_KEY: &str = "ca.key";
-pub const SERVER_KEY_STORE: &str = "server.pem";
-pub const CLIENT_PROPERTIES: &str = "client.properties";
-pub const KCAT_PROPERTIES: &str = "kcat.properties";
+pub(crate) const CA_CERTIFICATE: &str = "ca.pem";
+pub(crate) const CA_KEY: &str = "ca.key";
+pub(crate) const SERVER_KEY_STORE: &str = "server.pem";
+pub(crate) const CLIENT_PROPERTIES: &str = "client.properties";
+pub(crate) const KCAT_PROPERTIES: &str = "kcat.properties";
 
 const GROUP_READ: u32 = 0o040;
 
 #[derive(Debug)]
-pub struct SecureFolder {
+pub(crate) struct SecureFolder {
     /// Absolute, because the config files name other files by it.
     root: PathBuf,
 }
 
 impl SecureFolder {
-    pub fn new(root: &Path) -> anyhow::Result<Self> {
+    pub(crate) fn new(root: &Path) -> anyhow::Result<Self> {
         Ok(Self { root: std::path::absolute(root)? })
     }
 
-    pub fn root(&self) -> &Path {
+    pub(crate) fn root(&self) -> &Path {
         &self.root
     }
 
-    pub fn file(&self, name: &str) -> PathBuf {
+    pub(crate) fn file(&self, name: &str) -> PathBuf {
         self.root.join(name)
     }
 
-    pub fn servers(&self) -> PathBuf {
+    pub(crate) fn servers(&self) -> PathBuf {
         self.root.join("servers")
     }
 
-    pub fn server(&self, host: &str) -> PathBuf {
+    pub(crate) fn server(&self, host: &str) -> PathBuf {
         self.servers().join(host)
     }
 
-    pub fn client(&self, name: &str) -> PathBuf {
+    pub(crate) fn client(&self, name: &str) -> PathBuf {
         self.root.join("clients").join(format!("{name}.pem"))
     }
 
-    pub fn create_authority(&self) -> anyhow::Result<Authority> {
+    pub(crate) fn create_authority(&self) -> anyhow::Result<Authority> {
         let authority = Authority::generate()?;
         create(&self.file(CA_KEY), &authority.key_pem())?;
         create_public(&self.file(CA_CERTIFICATE), &authority.certificate_pem()?)?;
         Ok(authority)
     }
 
-    pub fn authority(&self) -> anyhow::Result<Authority> {
+    pub(crate) fn authority(&self) -> anyhow::Result<Authority> {
         let path = self.file(CA_KEY);
         let text = files::text(&path).context("--dir must be a folder of \"ottla secure init\"")?;
         let authority =
@@ -77,17 +77,17 @@ impl SecureFolder {
 }
 
 /// Creates a file that only its owner can read. Fails if it exists.
-pub fn create(path: &Path, text: &str) -> anyhow::Result<()> {
+pub(crate) fn create(path: &Path, text: &str) -> anyhow::Result<()> {
     write_new(path, text, 0o600)
 }
 
-pub fn create_public(path: &Path, text: &str) -> anyhow::Result<()> {
+pub(crate) fn create_public(path: &Path, text: &str) -> anyhow::Result<()> {
     write_new(path, text, 0o644)
 }
 
 /// Like [`create`], but replaces an existing file in one step, because a server may be reading it.
 /// The file keeps its owner, and a group that may read it: either may be the server's.
-pub fn replace(path: &Path, text: &str) -> anyhow::Result<()> {
+pub(crate) fn replace(path: &Path, text: &str) -> anyhow::Result<()> {
     let temporary = path.with_extension(format!("{:08x}.tmp", fastrand::u32(..)));
     create(&temporary, text)?;
     let renamed = || {

@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 /// Contains only the characters of DNS names and IP addresses, so it is safe as a file name.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Host(String);
+pub(crate) struct Host(String);
 
 impl FromStr for Host {
     type Err = String;
@@ -32,18 +32,18 @@ impl FromStr for Host {
 }
 
 impl Host {
-    pub fn as_str(&self) -> &str {
+    pub(crate) fn as_str(&self) -> &str {
         &self.0
     }
 
     /// The address to which others connect.
-    pub fn address(&self, port: u16) -> String {
+    pub(crate) fn address(&self, port: u16) -> String {
         if self.0.contains(':') { format!("[{self}]:{port}") } else { format!("{self}:{port}") }
     }
 
     /// The address to bind: all interfaces, since a name may belong to a load balancer or resolve
     /// to loopback on the machine itself. Loopback hosts stay on loopback.
-    pub fn listen_address(&self, port: u16) -> String {
+    pub(crate) fn listen_address(&self, port: u16) -> String {
         match self.0.parse::<IpAddr>() {
             Ok(address) if address.is_loopback() => self.address(port),
             Ok(IpAddr::V6(_)) => format!("[::]:{port}"),

@@ -24,7 +24,7 @@ const COORDINATOR_FILE: &str = "coordinator.properties";
 const SECRETS_EXTENSION: &str = "secrets";
 
 #[derive(Args, Debug)]
-pub struct InitArguments {
+pub(crate) struct InitArguments {
     #[command(flatten)]
     common: CommonFlags,
     /// The servers, by the names or IP addresses that clients use. Each runs a broker.
@@ -68,7 +68,7 @@ struct Plan<'a> {
     secrets: ClusterSecrets,
 }
 
-pub fn run(output: Output, arguments: &InitArguments) -> anyhow::Result<()> {
+pub(crate) fn run(output: Output, arguments: &InitArguments) -> anyhow::Result<()> {
     let plan = Plan::new(arguments)?;
     let expires = plan.write()?;
     if output.json {
@@ -255,7 +255,7 @@ impl<'a> Plan<'a> {
 
 /// Commands to paste. They name the files that hold the password, to keep it out of logs and the
 /// shell's history.
-pub fn first_steps(folder: &SecureFolder) -> String {
+pub(crate) fn first_steps(folder: &SecureFolder) -> String {
     format!(
         "Use the cluster as \"{ADMIN}\", whose password is in these files:\n  \
          export OTTLA_COMMAND_CONFIG={}\n  \

@@ -17,19 +17,19 @@ const FOLDER: &str = "secure";
 const SECRETS_FILE: &str = "secrets.properties";
 
 #[derive(Debug)]
-pub struct LocalSecurity {
+pub(crate) struct LocalSecurity {
     folder: SecureFolder,
     secrets: ClusterSecrets,
 }
 
 impl LocalSecurity {
     /// Whether the cluster in this data folder has been started with `--secure`.
-    pub fn exists(data_dir: &Path) -> bool {
+    pub(crate) fn exists(data_dir: &Path) -> bool {
         data_dir.join(FOLDER).join(SECRETS_FILE).exists()
     }
 
     /// Creates the authority and the secrets on first use, and a new certificate each time.
-    pub fn open(data_dir: &Path) -> anyhow::Result<Self> {
+    pub(crate) fn open(data_dir: &Path) -> anyhow::Result<Self> {
         let folder = SecureFolder::new(&data_dir.join(FOLDER))?;
         let authority = match folder.file(CA_CERTIFICATE).exists() {
             true => folder.authority()?,
@@ -46,23 +46,23 @@ impl LocalSecurity {
         Ok(Self { folder, secrets: ClusterSecrets::from_settings(&settings)? })
     }
 
-    pub fn coordinator_properties(&self) -> anyhow::Result<String> {
+    pub(crate) fn coordinator_properties(&self) -> anyhow::Result<String> {
         self.secrets.coordinator(self.folder.root())
     }
 
-    pub fn broker_properties(&self) -> anyhow::Result<String> {
+    pub(crate) fn broker_properties(&self) -> anyhow::Result<String> {
         self.secrets.broker(self.folder.root())
     }
 
     /// Writes the administrator's files, and returns the one for `--command-config`.
-    pub fn write_client_files(&self, addresses: &Addresses) -> anyhow::Result<PathBuf> {
+    pub(crate) fn write_client_files(&self, addresses: &Addresses) -> anyhow::Result<PathBuf> {
         let Self { folder, secrets } = self;
         replace(&folder.file(KCAT_PROPERTIES), &secrets.kcat(folder.root(), addresses)?)?;
         replace(&folder.file(CLIENT_PROPERTIES), &secrets.client(folder.root(), addresses)?)?;
         Ok(folder.file(CLIENT_PROPERTIES))
     }
 
-    pub fn first_steps(&self) -> String {
+    pub(crate) fn first_steps(&self) -> String {
         let secrets = self.folder.file(SECRETS_FILE);
         let steps = init::first_steps(&self.folder);
         format!("{steps}\nMetrics need the bearer token in {}.", secrets.display())

@@ -19,20 +19,20 @@ const SECRET_KEYS: [&str; 7] = [
 ];
 
 /// The texts of two properties files.
-pub struct Separated {
+pub(crate) struct Separated {
     pub config: String,
     pub secrets: String,
 }
 
 /// A path as part of a variable, which has no escapes.
-pub fn variable_path(path: &Path) -> anyhow::Result<String> {
+pub(crate) fn variable_path(path: &Path) -> anyhow::Result<String> {
     let text = path_value(path)?;
     ensure!(!text.contains([':', '}']), "{text:?} contains : or }}; choose another folder");
     Ok(text)
 }
 
 /// `secrets_file` is where the server will find the secrets.
-pub fn separate(text: &str, secrets_file: &Path) -> anyhow::Result<Separated> {
+pub(crate) fn separate(text: &str, secrets_file: &Path) -> anyhow::Result<Separated> {
     let file = variable_path(secrets_file)?;
     let (mut config, mut secrets) = (String::new(), String::new());
     for line in text.split_inclusive('\n') {

@@ -14,13 +14,13 @@ use ottla_coordinator::tree::acl::digest_identity;
 use super::folder::{CA_CERTIFICATE, SERVER_KEY_STORE};
 use crate::secrets::generate;
 
-pub const ADMIN: &str = "admin";
+pub(crate) const ADMIN: &str = "admin";
 
 /// The brokers' user on the coordinators.
 const BROKER: &str = "broker";
 
 #[derive(Debug)]
-pub struct ClusterSecrets {
+pub(crate) struct ClusterSecrets {
     pub admin_password: Secret,
     /// Differs from `admin_password`: coordinators store only a fast hash of it.
     coordinator_admin_password: Secret,
@@ -31,12 +31,12 @@ pub struct ClusterSecrets {
 }
 
 impl ClusterSecrets {
-    pub fn generate() -> anyhow::Result<Self> {
+    pub(crate) fn generate() -> anyhow::Result<Self> {
         Self::from_each(|_| Ok(generate()?))
     }
 
     /// Reads the text of [`to_properties`](Self::to_properties).
-    pub fn from_settings(settings: &Settings) -> anyhow::Result<Self> {
+    pub(crate) fn from_settings(settings: &Settings) -> anyhow::Result<Self> {
         Self::from_each(|key| Ok(Secret::new(settings.required(key)?)))
     }
 
@@ -51,7 +51,7 @@ impl ClusterSecrets {
         })
     }
 
-    pub fn to_properties(&self) -> String {
+    pub(crate) fn to_properties(&self) -> String {
         let secrets = [
             ("admin.password", &self.admin_password),
             ("coordinator.admin.password", &self.coordinator_admin_password),
@@ -64,7 +64,7 @@ impl ClusterSecrets {
     }
 
     /// For a coordinator whose certificates are in `dir`.
-    pub fn coordinator(&self, dir: &Path) -> anyhow::Result<String> {
+    pub(crate) fn coordinator(&self, dir: &Path) -> anyhow::Result<String> {
         let dir = path_value(dir)?;
         let digest = |user: &str, password: &Secret| {
             let identity = digest_identity(format!("{user}:{}", password.expose()).as_bytes());
@@ -92,7 +92,7 @@ impl ClusterSecrets {
     }
 
     /// For a broker with a listener `SASL_SSL` whose certificates are in `dir`.
-    pub fn broker(&self, dir: &Path) -> anyhow::Result<String> {
+    pub(crate) fn broker(&self, dir: &Path) -> anyhow::Result<String> {
         let dir = path_value(dir)?;
         // Creates the administrator, without whom nobody could log in to a new cluster. The file
         // gets a salted credential for each mechanism, not the password.
@@ -130,7 +130,7 @@ impl ClusterSecrets {
     }
 
     /// For `ottla` and Java clients, as the administrator. `dir` holds the CA certificate.
-    pub fn client(&self, dir: &Path, addresses: &Addresses) -> anyhow::Result<String> {
+    pub(crate) fn client(&self, dir: &Path, addresses: &Addresses) -> anyhow::Result<String> {
         let dir = path_value(dir)?;
         Ok(format!(
             "# The administrator's login, for ottla, Kafka's tools and Java clients.\n\
@@ -151,7 +151,7 @@ impl ClusterSecrets {
     }
 
     /// Like [`client`](Self::client), for librdkafka.
-    pub fn kcat(&self, dir: &Path, addresses: &Addresses) -> anyhow::Result<String> {
+    pub(crate) fn kcat(&self, dir: &Path, addresses: &Addresses) -> anyhow::Result<String> {
         Ok(format!(
             "# The administrator's login, for kcat and other clients built on librdkafka.\n\
              bootstrap.servers={}\n\
@@ -169,7 +169,7 @@ impl ClusterSecrets {
 
 /// Lists of `host:port`.
 #[derive(Debug)]
-pub struct Addresses {
+pub(crate) struct Addresses {
     pub brokers: String,
     pub coordinators: String,
 }
@@ -186,7 +186,7 @@ fn coordinator_login(dir: &str, user: &str, password: &Secret) -> String {
 
 /// A path as the value of a property. Java and librdkafka escape differently, and lists are
 /// separated by commas, so paths that need an escape are refused.
-pub fn path_value(path: &Path) -> anyhow::Result<String> {
+pub(crate) fn path_value(path: &Path) -> anyhow::Result<String> {
     let text = path.to_str().with_context(|| format!("{} is not UTF-8", path.display()))?;
     ensure!(
         !text.contains(|c: char| c.is_control() || matches!(c, '\\' | ',')),
@@ -196,7 +196,7 @@ pub fn path_value(path: &Path) -> anyhow::Result<String> {
 }
 
 /// A path as one word of a shell's command line.
-pub fn shell_word(path: &Path) -> String {
+pub(crate) fn shell_word(path: &Path) -> String {
     let text = path.display().to_string();
     match text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-:+".contains(c)) {
         true => text,

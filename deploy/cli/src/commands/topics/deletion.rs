@@ -16,7 +16,7 @@ use crate::output::{Output, confirm, count_of, size_text};
 
 /// Flags of `ottla topics delete`.
 #[derive(Args, Debug)]
-pub struct DeleteTopicsArguments {
+pub(crate) struct DeleteTopicsArguments {
     /// The topics.
     #[arg(required = true)]
     topics: Vec<String>,
@@ -33,7 +33,7 @@ pub struct DeleteTopicsArguments {
 
 /// Flags of `ottla topics restore`.
 #[derive(Args, Debug)]
-pub struct RestoreTopicArguments {
+pub(crate) struct RestoreTopicArguments {
     /// The topic.
     topic: String,
     /// Which of several deleted topics of this name [default: the one that was deleted last]
@@ -52,7 +52,7 @@ fn topic_id(text: &str) -> Result<TopicId, String> {
 }
 
 /// Warns of what the cluster loses with an internal topic, and asks if somebody is there to answer.
-pub fn check_internal(names: &[&str], is_confirmed: bool) -> anyhow::Result<()> {
+pub(crate) fn check_internal(names: &[&str], is_confirmed: bool) -> anyhow::Result<()> {
     let mut is_dangerous = false;
     for name in names {
         let loss = match *name {
@@ -71,7 +71,7 @@ pub fn check_internal(names: &[&str], is_confirmed: bool) -> anyhow::Result<()> 
     Ok(())
 }
 
-pub async fn delete(
+pub(crate) async fn delete(
     output: Output,
     admin: &Admin,
     arguments: &DeleteTopicsArguments,
@@ -111,7 +111,7 @@ async fn purge_deleted(output: Output, admin: &Admin, name: &str) -> anyhow::Res
     Ok(!deleted.is_empty())
 }
 
-pub async fn list(output: Output, admin: &Admin) -> anyhow::Result<()> {
+pub(crate) async fn list(output: Output, admin: &Admin) -> anyhow::Result<()> {
     let row = |topic: TopicInTrash| -> [Value; 7] {
         let size = match output.json {
             true => topic.size_bytes.into(),
@@ -138,7 +138,7 @@ fn time(time_ms: i64) -> Value {
     Timestamp::from_second(time_ms / 1000).ok().map(|time| time.to_string()).into()
 }
 
-pub async fn restore(
+pub(crate) async fn restore(
     output: Output,
     admin: &Admin,
     arguments: &RestoreTopicArguments,

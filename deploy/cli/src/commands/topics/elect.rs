@@ -10,7 +10,7 @@ use crate::output::{Output, misuse};
 
 /// Flags of `ottla topics elect`.
 #[derive(Args, Debug)]
-pub struct ElectArguments {
+pub(crate) struct ElectArguments {
     /// Topics, or partitions as TOPIC:PARTITION; all by default.
     partitions: Vec<String>,
     /// Elect any live replica where a partition has no leader. Records may be lost.
@@ -19,7 +19,11 @@ pub struct ElectArguments {
 }
 
 /// Runs `ottla topics elect`.
-pub async fn run(output: Output, admin: &Admin, arguments: &ElectArguments) -> anyhow::Result<()> {
+pub(crate) async fn run(
+    output: Output,
+    admin: &Admin,
+    arguments: &ElectArguments,
+) -> anyhow::Result<()> {
     if arguments.unclean && arguments.partitions.is_empty() {
         return Err(misuse("--unclean can lose records: name the topics or partitions"));
     }

@@ -15,7 +15,7 @@ use crate::output::{Output, count_of, id_list, misuse, printable};
 
 /// Flags of `ottla topics reassign`.
 #[derive(Args, Debug)]
-pub struct ReassignArguments {
+pub(crate) struct ReassignArguments {
     /// Propose an assignment of these topics to the brokers of --brokers, and print it in the
     /// format of FILE.
     #[arg(long, group = "action", num_args = 1.., value_name = "TOPIC")]
@@ -49,7 +49,7 @@ pub struct ReassignArguments {
 }
 
 /// Runs `ottla topics reassign`.
-pub async fn run(
+pub(crate) async fn run(
     output: Output,
     admin: &Admin,
     arguments: &ReassignArguments,

@@ -16,7 +16,7 @@ use crate::output::{Output, confirm, count_of, misuse};
 
 /// Flags of `ottla transactions abort`.
 #[derive(Args, Debug)]
-pub struct AbortArguments {
+pub(crate) struct AbortArguments {
     /// Abort the open transaction of this ID. Its producer is fenced and must start again.
     #[arg(required_unless_present = "partition", conflicts_with = "partition")]
     transactional_id: Option<String>,
@@ -47,7 +47,11 @@ fn partition_of(text: &str) -> Result<TopicPartition, String> {
 }
 
 /// Aborts a transaction, after it has said which one.
-pub async fn run(output: Output, admin: &Admin, arguments: &AbortArguments) -> anyhow::Result<()> {
+pub(crate) async fn run(
+    output: Output,
+    admin: &Admin,
+    arguments: &AbortArguments,
+) -> anyhow::Result<()> {
     let AbortArguments { transactional_id, partition, start_offset, yes } = arguments;
     match (transactional_id, partition, start_offset) {
         (Some(id), _, _) => abort_open(output, admin, id, *yes).await,

@@ -11,7 +11,7 @@ use ottla_common::types::TopicPartition;
 
 use super::{ConsumerGroups, print, print_error};
 
-pub async fn run(
+pub(crate) async fn run(
     arguments: &ConsumerGroups,
     admin: &Admin,
     groups: &[String],

@@ -18,7 +18,7 @@ use crate::partitions::selected_partitions;
 /// The longest text without quotes in the CSV output, as in Jackson's CSV writer.
 const UNQUOTED_MAX: usize = 24;
 
-pub async fn run(
+pub(crate) async fn run(
     arguments: &ConsumerGroups,
     admin: &Admin,
     groups: &[String],

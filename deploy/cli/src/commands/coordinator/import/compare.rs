@@ -14,11 +14,11 @@ use super::nodes::{self, Found, Node, OWN, parent_of};
 use super::record::ImportRecord;
 
 /// How many znodes are read at once.
-pub const BATCH: usize = 64;
+pub(crate) const BATCH: usize = 64;
 
 /// A znode that differs.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Difference {
+pub(crate) struct Difference {
     pub path: String,
     pub change: Change,
     /// The change that a client made on the copy, and that would be lost.
@@ -27,7 +27,7 @@ pub struct Difference {
 
 /// The change that makes the copy equal to the source.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Change {
+pub(crate) enum Change {
     Create,
     /// Replaces the znode that was last changed at this zxid. If `is_count_only`, only the number
     /// of the next sequential child differs.
@@ -45,7 +45,7 @@ pub enum Change {
 }
 
 impl Change {
-    pub fn name(&self) -> &'static str {
+    pub(crate) fn name(&self) -> &'static str {
         match self {
             Self::Create => "create",
             Self::Replace { .. } => "replace",
@@ -56,13 +56,13 @@ impl Change {
 
 /// A path and a reason.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Named {
+pub(crate) struct Named {
     pub path: String,
     pub what: String,
 }
 
 #[derive(Debug, Default)]
-pub struct Comparison {
+pub(crate) struct Comparison {
     /// Parents before their children.
     pub differences: Vec<Difference>,
     pub equal: u64,
@@ -75,7 +75,7 @@ pub struct Comparison {
     own_ephemerals: Vec<String>,
 }
 
-pub struct Trees<'a> {
+pub(crate) struct Trees<'a> {
     pub source: &'a mut ZooKeeperClient,
     pub copy: &'a mut ZooKeeperClient,
     pub record: &'a ImportRecord,
@@ -91,7 +91,7 @@ struct Visit {
 
 impl Trees<'_> {
     /// Compares a znode and its descendants, and checks that its ancestors exist on the copy.
-    pub async fn compare(&mut self, top: &str) -> anyhow::Result<Comparison> {
+    pub(crate) async fn compare(&mut self, top: &str) -> anyhow::Result<Comparison> {
         let mut comparison = Comparison::default();
         for (at, _) in top.match_indices('/').filter(|(at, _)| *at > 0) {
             let above = vec![top.get(..at).unwrap_or_default().to_owned()];
@@ -190,7 +190,7 @@ impl Trees<'_> {
 
 impl Comparison {
     /// Whether both sides are empty.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         let Self { differences, equal, ephemerals, only_on_copy, unreadable, .. } = self;
         let is_none = [ephemerals, only_on_copy].iter().all(|paths| paths.is_empty());
         is_none && *equal == 0 && differences.is_empty() && unreadable.is_empty()
@@ -232,7 +232,7 @@ impl Comparison {
     }
 
     /// The znodes that would lose changes made on the copy.
-    pub fn conflicts(&self) -> impl Iterator<Item = &Difference> {
+    pub(crate) fn conflicts(&self) -> impl Iterator<Item = &Difference> {
         self.differences.iter().filter(|difference| difference.conflict.is_some())
     }
 }

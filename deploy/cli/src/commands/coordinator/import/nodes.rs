@@ -11,10 +11,10 @@ use ottla_coordinator::frontends::zookeeper::messages::{
 use super::super::zookeeper_client::ZooKeeperClient;
 
 /// The parent of ZooKeeper's own znodes.
-pub const OWN: &str = "/zookeeper";
+pub(crate) const OWN: &str = "/zookeeper";
 
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Node {
+pub(crate) struct Node {
     pub path: String,
     /// `None` is null data, which clients can distinguish from empty data.
     pub data: Option<Vec<u8>>,
@@ -24,13 +24,13 @@ pub struct Node {
 }
 
 #[derive(Debug, PartialEq)]
-pub enum Found {
+pub(crate) enum Found {
     Node(Box<Node>),
     Nothing,
     Unreadable(String),
 }
 
-pub fn parent_of(path: &str) -> &str {
+pub(crate) fn parent_of(path: &str) -> &str {
     match path.rsplit_once('/') {
         Some((parent, _)) if !parent.is_empty() => parent,
         _ => "/",
@@ -38,7 +38,10 @@ pub fn parent_of(path: &str) -> &str {
 }
 
 /// Reads znodes, in the order of the paths.
-pub async fn read(client: &mut ZooKeeperClient, paths: &[String]) -> anyhow::Result<Vec<Found>> {
+pub(crate) async fn read(
+    client: &mut ZooKeeperClient,
+    paths: &[String],
+) -> anyhow::Result<Vec<Found>> {
     let requests = paths.iter().flat_map(|path| {
         let watched = WatchedPath { path: path.clone(), watch: false };
         [
@@ -108,7 +111,7 @@ impl Node {
     /// The mode of the znode; `None` if it is ephemeral. Servers encode containers and TTLs in
     /// `ephemeral_owner`, but ZooKeeper and the coordinator send clients 0 instead, so such znodes
     /// read from them count as persistent.
-    pub fn mode(&self) -> Option<CreateMode> {
+    pub(crate) fn mode(&self) -> Option<CreateMode> {
         match self.stat.ephemeral_owner {
             0 => Some(CreateMode::Persistent),
             i64::MIN => Some(CreateMode::Container),
@@ -122,18 +125,18 @@ impl Node {
 
     /// How many children were ever created, which numbers the next sequential one. `cversion`
     /// counts creations and deletions, and wraps.
-    pub fn children_created(&self) -> i32 {
+    pub(crate) fn children_created(&self) -> i32 {
         // (created + deleted) + (created - deleted)
         let doubled = self.stat.cversion.wrapping_add(self.stat.num_children).cast_unsigned();
         (doubled >> 1).cast_signed()
     }
 
-    pub fn has_content_of(&self, other: &Self) -> bool {
+    pub(crate) fn has_content_of(&self, other: &Self) -> bool {
         self.data == other.data && self.has_acl_of(other)
     }
 
     /// Compares the ACLs, ignoring order and duplicates: neither changes who has access.
-    pub fn has_acl_of(&self, other: &Self) -> bool {
+    pub(crate) fn has_acl_of(&self, other: &Self) -> bool {
         let sorted = |node: &Self| {
             let mut acl = node.acl.clone();
             acl.sort();
@@ -144,13 +147,13 @@ impl Node {
     }
 
     /// Compares the data and ACL versions and the times, which the import preserves.
-    pub fn has_stat_of(&self, source: &Self) -> bool {
+    pub(crate) fn has_stat_of(&self, source: &Self) -> bool {
         let compared = |stat: &Stat| (stat.version, stat.aversion, stat.ctime, stat.mtime);
         compared(&self.stat) == compared(&source.stat)
     }
 
     /// Whether new sequential children get no number that the source has used.
-    pub fn has_sequence_of(&self, source: &Self) -> bool {
+    pub(crate) fn has_sequence_of(&self, source: &Self) -> bool {
         source.children_created().wrapping_sub(self.children_created()) <= 0
     }
 }

@@ -14,14 +14,14 @@ use serde::{Deserialize, Serialize};
 use super::nodes::Node;
 
 /// The znode of the record, below ZooKeeper's own, where no application looks.
-pub const RECORD: &str = "/zookeeper/import";
+pub(crate) const RECORD: &str = "/zookeeper/import";
 
 /// How many znodes that it could not copy a run records. A run with more is not recorded.
 const MISSING_MAX: usize = 1_000;
 
 /// The record, with the version of its znode.
 #[derive(Clone, Debug, Default)]
-pub struct ImportRecord {
+pub(crate) struct ImportRecord {
     content: Content,
     version: i32,
 }
@@ -38,7 +38,7 @@ struct Content {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Run {
+pub(crate) struct Run {
     /// The root of the copied subtree.
     pub path: String,
     /// The source's zxid when the run started.
@@ -50,7 +50,7 @@ pub struct Run {
 impl ImportRecord {
     /// Reads the record. If there is none, returns an empty one, and creates its znode unless this
     /// is a dry run.
-    pub async fn load(copy: &Client, is_dry: bool) -> anyhow::Result<Self> {
+    pub(crate) async fn load(copy: &Client, is_dry: bool) -> anyhow::Result<Self> {
         if let Some((data, stat)) = copy.get(RECORD).await? {
             let content =
                 serde_json::from_slice(&data).context("cannot read the record of imports")?;
@@ -70,14 +70,14 @@ impl ImportRecord {
     }
 
     /// Whether the change with this zxid is an import's, or part of the initial tree (zxid 0).
-    pub fn holds(&self, zxid: i64) -> bool {
+    pub(crate) fn holds(&self, zxid: i64) -> bool {
         let before = self.content.zxids.partition_point(|(_, to)| *to < zxid);
         zxid == 0 || self.content.zxids.get(before).is_some_and(|(from, _)| *from <= zxid)
     }
 
     /// Whether an earlier run copied this znode of the source: it existed when a run that includes
     /// its path started, and that run did not miss it.
-    pub fn covers(&self, node: &Node) -> bool {
+    pub(crate) fn covers(&self, node: &Node) -> bool {
         let is_within = |top: &str| is_within(&node.path, top);
         self.content.runs.iter().any(|run| {
             is_within(&run.path)
@@ -87,7 +87,7 @@ impl ImportRecord {
     }
 
     /// Records a complete run.
-    pub fn add_run(&mut self, run: Run) {
+    pub(crate) fn add_run(&mut self, run: Run) {
         if run.missing.len() <= MISSING_MAX {
             self.content.runs.retain(|known| !is_within(&known.path, &run.path));
             self.content.runs.push(run);
@@ -95,7 +95,7 @@ impl ImportRecord {
     }
 
     /// Carries out operations and records them, in one transaction. Fails if another import runs.
-    pub async fn write(
+    pub(crate) async fn write(
         &mut self,
         copy: &Client,
         ops: &[Op],
@@ -144,7 +144,7 @@ impl ImportRecord {
 }
 
 /// Whether a path is `top` or lies below it.
-pub fn is_within(path: &str, top: &str) -> bool {
+pub(crate) fn is_within(path: &str, top: &str) -> bool {
     let top = top.trim_end_matches('/');
     path.strip_prefix(top).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }

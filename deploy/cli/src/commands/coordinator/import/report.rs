@@ -11,7 +11,7 @@ use crate::output::Output;
 const PATHS_SHOWN: usize = 20;
 
 /// Prints what an import would change, for `--dry-run`.
-pub fn print_differences(output: Output, comparison: &Comparison) -> anyhow::Result<()> {
+pub(crate) fn print_differences(output: Output, comparison: &Comparison) -> anyhow::Result<()> {
     if output.json {
         let differences = comparison.differences.iter().map(difference_json);
         return output.value(&json!({
@@ -34,7 +34,7 @@ pub fn print_differences(output: Output, comparison: &Comparison) -> anyhow::Res
     print_what_stays(output, comparison)
 }
 
-pub fn print_written(
+pub(crate) fn print_written(
     output: Output,
     comparison: &Comparison,
     written: &Written,
@@ -67,7 +67,7 @@ pub fn print_written(
 }
 
 /// Names the znodes that were changed on the copy.
-pub fn print_conflicts(comparison: &Comparison) {
+pub(crate) fn print_conflicts(comparison: &Comparison) {
     for Difference { path, conflict, .. } in comparison.conflicts().take(PATHS_SHOWN) {
         eprintln!("{} on the copy: {path}", conflict.unwrap_or_default());
     }

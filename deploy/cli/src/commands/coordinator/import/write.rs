@@ -19,14 +19,14 @@ const OPS_MAX: usize = 1_000;
 const BYTES_MAX: usize = 2 * 1024 * 1024;
 
 #[derive(Debug, Default)]
-pub struct Written {
+pub(crate) struct Written {
     pub created: u64,
     pub replaced: u64,
     pub deleted: u64,
     pub failed: Vec<Named>,
 }
 
-pub struct Writer<'a> {
+pub(crate) struct Writer<'a> {
     pub source: &'a mut ZooKeeperClient,
     pub copy: &'a Client,
     pub record: &'a mut ImportRecord,
@@ -39,7 +39,7 @@ pub struct Writer<'a> {
 impl Writer<'_> {
     /// Deletes first, children before parents, so that paths can be reused; then writes, parents
     /// before children.
-    pub async fn write(&mut self, differences: &[Difference]) -> anyhow::Result<()> {
+    pub(crate) async fn write(&mut self, differences: &[Difference]) -> anyhow::Result<()> {
         let (mut doomed, mut wanted) = (Vec::new(), Vec::new());
         for difference in differences {
             let path = difference.path.clone();
