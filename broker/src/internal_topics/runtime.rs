@@ -249,10 +249,11 @@ impl<M: StateMachine> Runtime<M> {
         let shards: Vec<_> = self.shards.read().values().cloned().collect();
         for shard in shards {
             // A shard that is still loading starts with the newest image.
+            let was_active = shard.is_active();
             let notified = shard.turn(&self.turn_context(), |machine, turn| {
                 machine.topics_changed(changes, turn);
             });
-            if notified.is_err() && shard.is_active() {
+            if was_active && notified.is_err() && shard.is_active() {
                 let partition = shard.partition.topic_partition();
                 error!(%partition, "cannot append the consequences of changed topics");
             }
