@@ -140,7 +140,8 @@ fn load(options: &AcceptorOptions) -> Result<Loaded, TlsError> {
     let is_trusted = options.reload_checks.keeps_trust
         && options.trust_store.is_some()
         && try_as_trusted(options, &key).is_ok();
-    let revocations = options.trust_store.as_ref().map(Revocations::of).transpose()?;
+    let revocations = options.trust_store.as_ref().map(|store| Revocations::of(store, &[]));
+    let revocations = revocations.transpose()?;
     let next_revocations_s = revocations.and_then(|revocations| revocations.next_update_s);
     Ok(Loaded { config, key, is_trusted, next_revocations_s })
 }

@@ -5,7 +5,10 @@ use std::net::IpAddr;
 
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::{CertificateError, Error};
-use x509_parser::prelude::{FromDer, GeneralName, X509Certificate, X509Name};
+use x509_parser::asn1_rs::Tag;
+use x509_parser::prelude::{
+    AttributeTypeAndValue, FromDer, GeneralName, X509Certificate, X509Name,
+};
 use x509_parser::public_key::PublicKey;
 
 use super::curves::ALGORITHMS;
@@ -31,12 +34,12 @@ impl CanonicalName {
     pub(crate) fn of(name: &X509Name<'_>) -> Self {
         let parts = name.iter_rdn().map(|part| {
             let attributes = part.iter().map(|attribute| {
-                let value = match attribute.as_str() {
-                    Ok(text) => {
+                let value = match text_of(attribute) {
+                    Some(text) => {
                         let words: Vec<&str> = text.split_whitespace().collect();
                         words.join(" ").to_lowercase().into_bytes()
                     }
-                    Err(_) => attribute.as_slice().to_ascii_lowercase(),
+                    None => attribute.as_slice().to_vec(),
                 };
                 [attribute.attr_type().as_bytes().to_vec(), value]
             });
@@ -53,14 +56,35 @@ impl CanonicalName {
     }
 }
 
+/// The value of an attribute, in whichever type of string it is. A name constraint could otherwise
+/// be evaded by the choice of a type.
+fn text_of(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
+    let bytes = attribute.as_slice();
+    match attribute.attr_value().tag() {
+        Tag::BmpString => {
+            let (units, []) = bytes.as_chunks::<2>() else { return None };
+            let units = units.iter().map(|unit| u16::from_be_bytes(*unit));
+            char::decode_utf16(units).map(Result::ok).collect()
+        }
+        Tag::UniversalString => {
+            let (units, []) = bytes.as_chunks::<4>() else { return None };
+            units.iter().map(|unit| char::from_u32(u32::from_be_bytes(*unit))).collect()
+        }
+        _ => Some(match str::from_utf8(bytes) {
+            Ok(text) => text.to_owned(),
+            Err(_) => bytes.iter().copied().map(char::from).collect(),
+        }),
+    }
+}
+
 /// Whether an authority has issued the certificate to itself, as when it changes its key.
 pub(crate) fn is_self_issued(certificate: &X509Certificate<'_>) -> bool {
     CanonicalName::of(certificate.subject()) == CanonicalName::of(certificate.issuer())
 }
 
 /// The most specific common name.
-pub(crate) fn common_name<'a>(certificate: &'a X509Certificate<'_>) -> Option<&'a str> {
-    certificate.subject().iter_common_name().last()?.as_str().ok()
+pub(super) fn common_name(certificate: &X509Certificate<'_>) -> Option<String> {
+    text_of(certificate.subject().iter_common_name().last()?)
 }
 
 /// Checks that signatures of the certificate's key can be verified, so that a refusal says why.
@@ -99,11 +123,12 @@ pub(crate) fn check_name(
     name: &ServerName<'_>,
 ) -> Result<(), Error> {
     let read = read(certificate)?;
+    let common = common_name(&read).filter(|common| !common.contains('*'));
     let mut names = alternative_names(&read);
     if read.subject_alternative_name().is_ok()
         && !names.iter().any(|own| matches!(own, GeneralName::DNSName(_)))
     {
-        names.extend(common_name(&read).filter(|cn| !cn.contains('*')).map(GeneralName::DNSName));
+        names.extend(common.as_deref().map(GeneralName::DNSName));
     }
     let is_named = |own: &GeneralName<'_>| match (own, name) {
         (GeneralName::DNSName(own), ServerName::DnsName(host)) => covers(own, host.as_ref()),
@@ -158,5 +183,26 @@ mod tests {
         ] {
             assert!(!covers(pattern, host), "{pattern} for {host}");
         }
+    }
+
+    #[test]
+    fn a_name_is_the_same_in_every_type_of_string() {
+        let organization = |tag: u8, value: &[u8]| {
+            let wrap = |tag: u8, body: &[u8]| {
+                [[tag, u8::try_from(body.len()).unwrap()].as_slice(), body].concat()
+            };
+            let attribute = [wrap(6, &[0x55, 4, 10]), wrap(tag, value)].concat();
+            let der = wrap(SEQUENCE, &wrap(0x31, &wrap(SEQUENCE, &attribute)));
+            CanonicalName::of(&X509Name::from_der(&der).unwrap().1)
+        };
+        let (text, expected) = ("\u{d6}L  Team", organization(0x0c, "\u{f6}l team".as_bytes()));
+        let bmp: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
+        let universal: Vec<u8> = text.chars().flat_map(|c| u32::from(c).to_be_bytes()).collect();
+        // TeletexString with UTF-8 and with Latin-1, BMPString, and UniversalString.
+        assert_eq!(organization(0x14, text.as_bytes()), expected);
+        assert_eq!(organization(0x14, b"\xd6L  Team"), expected);
+        assert_eq!(organization(0x1e, &bmp), expected);
+        assert_eq!(organization(0x1c, &universal), expected);
+        assert_ne!(organization(0x14, b"other"), expected);
     }
 }

@@ -7,18 +7,15 @@
 //! A certificate that is in the trust store itself needs only to be valid now. If it does not
 //! belong to an authority, what it has signed is not accepted.
 
-use tokio_rustls::rustls::pki_types::{CertificateDer, SubjectPublicKeyInfoDer, UnixTime};
+use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 use tokio_rustls::rustls::{CertificateError, DistinguishedName, Error};
-use webpki::RawPublicKeyEntity;
 use x509_parser::prelude::{X509Certificate, X509Version};
 
 use super::certificate::{CanonicalName, read};
-use super::curves::ALGORITHMS;
-use super::der::{SEQUENCE, element};
 use super::error::refusal;
 use super::extensions::{self, Role};
-use super::name_constraints;
 use super::revocation::Revocations;
+use super::{name_constraints, signature};
 
 /// The most certificates between a peer's and the trust store.
 const INTERMEDIATES_MAX: usize = 8;
@@ -190,13 +187,11 @@ fn verify_signature(
     issuer: &X509Certificate<'_>,
     issued: &X509Certificate<'_>,
 ) -> Result<bool, Error> {
-    let algorithm = signature_algorithm(issued.as_raw()).ok_or(CertificateError::BadEncoding)?;
     if issued.signature_algorithm != issued.tbs_certificate.signature {
         return Err(CertificateError::BadEncoding.into());
     }
-    let known = ALGORITHMS.all.iter();
-    let mut known = known.filter(|one| one.signature_alg_id().as_ref() == algorithm).peekable();
-    if known.peek().is_none() {
+    let algorithms = signature::algorithms_of(issued.as_raw());
+    if algorithms.is_empty() {
         let oid = issued.signature_algorithm.algorithm.to_id_string();
         let reason = format!(
             "is signed with an algorithm that is not supported ({oid}); use RSA or ECDSA with \
@@ -204,17 +199,8 @@ fn verify_signature(
         );
         return Err(refusal(issued, &reason));
     }
-    super::certificate::check_key(issuer)?;
-    let key = SubjectPublicKeyInfoDer::from(issuer.public_key().raw);
-    let key = RawPublicKeyEntity::try_from(&key).map_err(|_| CertificateError::BadEncoding)?;
-    let (signed, signature) = (issued.tbs_certificate.as_ref(), &issued.signature_value.data);
-    Ok(known.any(|one| key.verify_signature(*one, signed, signature).is_ok()))
-}
-
-/// The content of the identifier that follows the signed part of a certificate.
-fn signature_algorithm(certificate: &[u8]) -> Option<&[u8]> {
-    let (_signed, rest) = element(element(certificate, SEQUENCE)?.0, SEQUENCE)?;
-    Some(element(rest, SEQUENCE)?.0)
+    let signed = issued.tbs_certificate.as_ref();
+    signature::is_by(issuer, &algorithms, signed, &issued.signature_value.data)
 }
 
 fn check_validity(certificate: &X509Certificate<'_>, now_s: i64) -> Result<(), Error> {

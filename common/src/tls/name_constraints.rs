@@ -44,7 +44,7 @@ pub(crate) fn check(
         });
         let mut implied = match &address {
             Some(address) => vec![GeneralName::IPAddress(address)],
-            None if is_host_name(common) => vec![GeneralName::DNSName(common)],
+            None if is_host_name(&common) => vec![GeneralName::DNSName(&common)],
             None => Vec::new(),
         };
         let mails = certificate.subject().iter_email().filter_map(|mail| mail.as_str().ok());

@@ -15,6 +15,7 @@ use super::error::TlsError;
 use super::revocation::Revocations;
 use super::store_source::{Store, StoreSource};
 use super::{certificate, jks, pem};
+use crate::text;
 
 /// Where operating systems keep their roots.
 const SYSTEM_ROOTS: [&str; 4] = [
@@ -78,7 +79,8 @@ pub(crate) fn trust(store: &Store) -> Result<Trust, TlsError> {
                       has marked as trusted; a PEM file needs no mark)";
         return Err(TlsError::store(store, reason));
     }
-    Trust::new(certificates, Revocations::of(store)?).map_err(|why| TlsError::store(store, why))
+    let revocations = Revocations::of(store, &certificates)?;
+    Trust::new(certificates, revocations).map_err(|why| TlsError::store(store, why))
 }
 
 /// The file that `SSL_CERT_FILE` names, or else the operating system's.
@@ -101,7 +103,7 @@ pub(crate) fn read(store: &Store, key_password: Option<&str>) -> Result<Contents
         StoreSource::File(path) => read_file(path)?,
         StoreSource::KeyAndChain { key, chain } if key == chain => read_file(key)?,
         StoreSource::KeyAndChain { key, chain } => {
-            [read_file(key)?, read_file(chain)?].join(&b'\n')
+            [text::decode(read_file(key)?), text::decode(read_file(chain)?)].join("\n").into_bytes()
         }
         StoreSource::Inline { pem, .. } => pem.expose().as_bytes().to_vec(),
     };
@@ -159,7 +161,7 @@ fn of_pkcs12(bytes: &[u8], password: &str) -> Result<Contents, String> {
 
 fn of_pem(bytes: &[u8], key_password: Option<&str>) -> Result<Contents, String> {
     let pem::PemContents { key, certificates } =
-        pem::read(&String::from_utf8_lossy(bytes), key_password)?;
+        pem::read(&text::decode(bytes.to_vec()), key_password)?;
     match key {
         Some(key) => Ok(Contents { keys: vec![(key, certificates)], certificates: Vec::new() }),
         None if certificates.is_empty() => {

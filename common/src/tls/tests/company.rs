@@ -169,3 +169,37 @@ fn es512_is_verified() {
     assert!(curves::verify_es512(point, b"text", &signature.to_bytes()));
     assert!(!curves::verify_es512(point, b"other", &signature.to_bytes()));
 }
+
+#[test]
+fn a_damaged_revocation_list_is_refused() {
+    let text = std::fs::read_to_string(fixture("company/middle-revoked-outdated.crl")).unwrap();
+    let mut list = crate::tls::pem::revocation_lists(&text).unwrap().remove(0);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let store = Store { revocation_lists: Some(file.path().to_owned()), ..company("root") };
+    std::fs::write(file.path(), &list).unwrap();
+    stores::trust(&store).unwrap();
+    // The serial number 2, and the tag of the time that follows it.
+    let serial = list.windows(4).position(|bytes| bytes == [2, 1, 2, 0x17]).unwrap() + 2;
+    list[serial] ^= 0x40;
+    std::fs::write(file.path(), &list).unwrap();
+    let error = stores::trust(&store).unwrap_err().to_string();
+    assert!(error.contains("CN=root is damaged"), "{error}");
+}
+
+#[test]
+fn pem_files_may_be_saved_as_on_windows() {
+    let folder = tempfile::tempdir().unwrap();
+    let saved = |name: &str| {
+        let text = std::fs::read_to_string(fixture(&format!("company/{name}"))).unwrap();
+        let text = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+        let bytes: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        std::fs::write(folder.path().join(name), bytes).unwrap();
+        folder.path().join(name)
+    };
+    let revocation_lists = Some(saved("ordinary-revoked.crl"));
+    let trust = stores::trust(&Store { revocation_lists, ..Store::file(saved("root.pem")) });
+    let key = stores::certified_key(&Store::file(saved("ordinary.pem"))).unwrap();
+    let verified =
+        trust.unwrap().verify(&key.cert[0], &key.cert[1..], Role::Client, UnixTime::now());
+    assert!(crate::tls::error::explain(&verified.unwrap_err()).contains("revoked"));
+}
