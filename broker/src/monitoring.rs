@@ -119,6 +119,7 @@ impl Pages for BrokerPages {
         full.chain(logs)
             .chain(silence)
             .chain(problems)
+            .chain(self.parts.audit.as_ref().and_then(ottla_common::audit::AuditLog::problem))
             .chain(self.protected_mode.warning())
             .collect()
     }

@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::json;
 use tokio::sync::oneshot;
@@ -21,6 +22,7 @@ use tracing::error;
 
 use crate::clock::wall_time_ms;
 use crate::log_throttle::LogThrottle;
+use crate::text::printable_json;
 
 /// Bytes of lines that may wait for the disk: about four requests that create 10,000 ACLs each.
 const QUEUE_SIZE_MAX: usize = 16 * 1024 * 1024;
@@ -91,6 +93,8 @@ struct Shared {
     /// Bytes that were queued and are not written yet.
     queued: AtomicUsize,
     dropped: AtomicU64,
+    /// Why the last write has failed, if it has.
+    failure: Mutex<Option<String>>,
 }
 
 #[derive(Debug)]
@@ -129,7 +133,7 @@ impl AuditLog {
     fn new(config: AuditConfig) -> (Self, Writer) {
         let (sender, messages) = channel();
         let (queued, dropped) = (AtomicUsize::new(0), AtomicU64::new(0));
-        let shared = Arc::new(Shared { config, queued, dropped });
+        let shared = Arc::new(Shared { config, queued, dropped, failure: Mutex::default() });
         (Self { messages: sender, shared: shared.clone() }, Writer { messages, shared })
     }
 
@@ -140,7 +144,9 @@ impl AuditLog {
             return;
         }
         let line = Line { time_ms: wall_time_ms(), event: kind.name(), fields: fields() };
-        if serde_json::to_vec(&line).ok().and_then(|line| self.enqueue(kind, line)).is_none() {
+        let line =
+            serde_json::to_string(&line).map(|line| printable_json(&line).as_bytes().to_vec());
+        if line.ok().and_then(|line| self.enqueue(kind, line)).is_none() {
             self.shared.dropped.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -158,6 +164,12 @@ impl AuditLog {
     /// The lines that the file lacks, because the queue was full or a write failed.
     pub fn dropped_lines(&self) -> u64 {
         self.shared.dropped.load(Ordering::Relaxed)
+    }
+
+    /// A warning for `/health`, from a failed write until the next that succeeds.
+    pub fn problem(&self) -> Option<String> {
+        let (path, failure) = (self.shared.config.file.display(), self.shared.failure.lock());
+        failure.as_ref().map(|error| format!("the audit log {path} has lost lines: {error}"))
     }
 
     /// Waits until the queued lines are on disk. A server calls it when it has stopped serving.
@@ -200,7 +212,7 @@ struct Writer {
 
 impl Writer {
     fn run(self) {
-        let Shared { config, queued, dropped } = &*self.shared;
+        let Shared { config, queued, dropped, failure } = &*self.shared;
         let errors = LogThrottle::new(ERROR_LOG_INTERVAL);
         let mut reported = 0;
         while let Ok(first) = self.messages.recv() {
@@ -221,7 +233,9 @@ impl Writer {
                 let gap = json!({"time_ms": wall_time_ms(), "event": "dropped", "lines": lines});
                 batch.extend(format!("{gap}\n").bytes());
             }
-            match append(&config.file, batch, !flushes.is_empty()) {
+            let appended = append(&config.file, batch, !flushes.is_empty());
+            *failure.lock() = appended.as_ref().err().map(ToString::to_string);
+            match appended {
                 Ok(()) => reported = missing,
                 Err(error) => {
                     dropped.fetch_add(count, Ordering::Relaxed);
@@ -293,5 +307,33 @@ mod tests {
         assert_eq!(lines.next().unwrap()["lines"], 3);
         assert_eq!(lines.next().unwrap()["event"], "change");
         assert_eq!(lines.next().unwrap()["resource"], fields["resource"]);
+    }
+
+    #[tokio::test]
+    async fn a_failed_write_is_a_problem_until_one_succeeds() {
+        let folder = tempfile::tempdir().unwrap();
+        let config = config(&folder);
+        let log = AuditLog::start(&config).unwrap();
+        std::fs::remove_file(&config.file).unwrap();
+        std::fs::create_dir(&config.file).unwrap();
+        log.record(AuditKind::Change, || json!({}));
+        log.flush().await;
+        assert!(log.problem().unwrap().contains("has lost lines"));
+        std::fs::remove_dir(&config.file).unwrap();
+        log.flush().await;
+        assert_eq!(log.problem(), None);
+        assert!(std::fs::read_to_string(&config.file).unwrap().contains("\"lines\":1"));
+    }
+
+    #[tokio::test]
+    async fn a_clients_text_cannot_command_the_terminal() {
+        let folder = tempfile::tempdir().unwrap();
+        let log = AuditLog::start(&config(&folder)).unwrap();
+        let user = "a\u{1b}[2J\u{9b}2J\u{7f}\u{2028}\u{202e}";
+        log.record(AuditKind::Denial, || json!({"user": user}));
+        log.flush().await;
+        let text = std::fs::read_to_string(config(&folder).file).unwrap();
+        assert!(!text.trim_end().contains(crate::text::is_unprintable), "{text:?}");
+        assert_eq!(serde_json::from_str::<Value>(&text).unwrap()["user"], user);
     }
 }

@@ -59,7 +59,12 @@ pub fn file_path(url: &str) -> Option<&str> {
 pub fn shown_url(url: &str) -> String {
     let Some((scheme, rest)) = url.split_once("://") else { return url.to_owned() };
     // The last `@`, since a password may contain any character by mistake.
-    let rest = rest.rsplit_once('@').filter(|_| scheme != "file").map_or(rest, |(_, rest)| rest);
+    let rest = match rest.rsplit_once('@').filter(|_| scheme != "file") {
+        // The `@` may as well be in the query.
+        Some((before, _)) if before.contains(['?', '#']) => "…",
+        Some((_, after)) => after,
+        None => rest,
+    };
     format!("{scheme}://{}", rest.split(['?', '#']).next().unwrap_or_default())
 }
 
@@ -148,6 +153,7 @@ mod tests {
     #[test]
     fn a_shown_url_has_no_password_and_no_query() {
         assert_eq!(shown_url("https://u:hu/sh@a.example:1/k?key=hush"), "https://a.example:1/k");
+        assert_eq!(shown_url("https://a.example/k?user=a@b.example&key=hush"), "https://…");
         assert_eq!(shown_url("file:///a@b/keys"), "file:///a@b/keys");
     }
 }

@@ -187,6 +187,20 @@ pub fn printable(text: &str) -> Cow<'_, str> {
     text.chars().map(escaped).collect()
 }
 
+/// Does for JSON what [`printable`] does for text: JSON itself escapes only the characters below
+/// the blank.
+pub(crate) fn printable_json(json: &str) -> Cow<'_, str> {
+    let needs_escape = |c: char| c > ' ' && is_unprintable(c);
+    if !json.contains(needs_escape) {
+        return json.into();
+    }
+    let escaped = |c: char| match needs_escape(c) {
+        true => format!("\\u{:04x}", u32::from(c)),
+        false => c.into(),
+    };
+    json.chars().map(escaped).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -85,6 +85,10 @@ impl LoginLog {
         self.0.audit.as_ref().map_or(0, AuditLog::dropped_lines)
     }
 
+    pub(crate) fn audit_problem(&self) -> Option<String> {
+        self.0.audit.as_ref().and_then(AuditLog::problem)
+    }
+
     /// Waits until the audit log has all its lines.
     pub(crate) async fn flush(&self) {
         if let Some(log) = &self.0.audit {

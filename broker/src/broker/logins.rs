@@ -23,7 +23,7 @@ const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) async fn start(parts: &Arc<Parts>, background: &Shutdown) -> Result<(), Error> {
     for provider in parts.logins.authenticator.providers() {
         provider.load().await.map_err(Error::Config)?;
-        background.spawn(provider.clone().keep_fresh(background.clone()));
+        background.spawn(provider.clone().keep_fresh(parts.problems.clone(), background.clone()));
     }
     warn_of_open_tree(parts);
     exposed_secrets(&parts.config).iter().for_each(|warning| warn!("{warning}"));

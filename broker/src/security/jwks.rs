@@ -2,14 +2,17 @@
 //! `sasl.oauthbearer.jwks.endpoint.url`: `file:`, `http:` or `https:`.
 //!
 //! The keys are loaded at startup, then periodically, and when a token names an unknown key. If a
-//! refresh fails, the last keys stay. A set without usable keys is no failure: it withdraws them.
+//! refresh fails, the last keys stay, and `/health` says so. A set without usable keys is no
+//! failure: it withdraws them.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use ottla_common::http_client::{self, FetchError};
+use ottla_common::problems::Problems;
 use ottla_common::shutdown::Shutdown;
+use ottla_common::text;
 use ottla_common::tls::properties::SslProperties;
 use ottla_metadata::config::OauthConfig;
 use tokio::sync::Notify;
@@ -92,16 +95,22 @@ impl ProviderKeys {
         }
     }
 
-    pub(crate) async fn keep_fresh(self: Arc<Self>, shutdown: Shutdown) {
+    pub(crate) async fn keep_fresh(self: Arc<Self>, problems: Problems, shutdown: Shutdown) {
+        let key = format!("oauth/{}", http_client::shown_url(&self.config.jwks_url));
         let period = Duration::from_millis(self.config.refresh_ms).max(Duration::from_secs(1));
         let pause = REFRESH_PAUSE.min(period);
         let refreshing = async {
             loop {
                 let _ = timeout(period - pause, self.wanted.notified()).await;
-                if let Err(error) = self.refresh().await {
-                    warn!("{error}; the keys loaded before stay in use");
-                } else if let Some(lack) = self.lack_of_keys() {
-                    warn!("{lack}");
+                let problem = match self.refresh().await {
+                    Ok(()) => self.lack_of_keys(),
+                    Err(error) => Some(format!("{error}; the keys loaded before stay in use")),
+                };
+                if let Some(problem) = problem {
+                    warn!("{problem}");
+                    problems.set(&key, problem);
+                } else {
+                    problems.clear(&key);
                 }
                 sleep(pause).await;
             }
@@ -115,7 +124,8 @@ impl ProviderKeys {
     async fn fetch(&self) -> Result<KeySet, FetchError> {
         let url = &self.config.jwks_url;
         if let Some(path) = http_client::file_path(url) {
-            return Ok(KeySet::parse(&tokio::fs::read(path).await?)?);
+            let json = text::decode(tokio::fs::read(path).await?);
+            return Ok(KeySet::parse(json.as_bytes())?);
         }
         let option = |key: &str| Some(self.config.jwks_options.get(key)?.expose().to_owned());
         let tls = SslProperties(&option).connector_options()?;

@@ -63,7 +63,7 @@ impl BearerSource {
     async fn token(&self, id: &str, secret: &Secret) -> Result<Secret, FetchError> {
         // Read for each login, since whoever writes the file replaces it before the token expires.
         if let Some(path) = http_client::file_path(&self.endpoint.url) {
-            return checked(&tokio::fs::read_to_string(path).await?);
+            return checked(&crate::text::decode(tokio::fs::read(path).await?));
         }
         let mut cached = self.cached.lock().await;
         if let Some((token, _)) = cached.as_ref().filter(|(_, until)| Instant::now() < *until) {
@@ -98,7 +98,7 @@ impl BearerSource {
 }
 
 fn checked(text: &str) -> Result<Secret, FetchError> {
-    let token = text.trim_start_matches('\u{feff}').trim();
+    let token = text.trim();
     if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err("expected one token, without white space in it".into());
     }

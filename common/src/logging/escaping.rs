@@ -6,7 +6,7 @@ use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 use tracing_subscriber::fmt::{FormatFields, MakeWriter};
 
-use crate::text::{is_unprintable, printable};
+use crate::text::{printable, printable_json};
 
 /// Formats the message and the fields of events and spans as text.
 pub(crate) struct EscapedFields;
@@ -19,7 +19,7 @@ impl<'a> FormatFields<'a> for EscapedFields {
     }
 }
 
-/// Wraps the output of JSON lines. JSON itself escapes only the characters below the blank.
+/// Wraps the output of JSON lines.
 pub(crate) struct EscapedJson<W>(pub W);
 
 impl<'a, W: MakeWriter<'a>> MakeWriter<'a> for EscapedJson<W> {
@@ -33,14 +33,8 @@ impl<'a, W: MakeWriter<'a>> MakeWriter<'a> for EscapedJson<W> {
 impl<W: io::Write> io::Write for EscapedJson<W> {
     /// Receives a whole line at once.
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let mut line = String::with_capacity(bytes.len());
-        for c in String::from_utf8_lossy(bytes).chars() {
-            match c > ' ' && is_unprintable(c) {
-                true => line.push_str(&format!("\\u{:04x}", u32::from(c))),
-                false => line.push(c),
-            }
-        }
-        self.0.write_all(line.as_bytes()).map(|()| bytes.len())
+        let line = String::from_utf8_lossy(bytes);
+        self.0.write_all(printable_json(&line).as_bytes()).map(|()| bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {

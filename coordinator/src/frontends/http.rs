@@ -35,7 +35,8 @@ impl Pages for MemberPages {
     fn warnings(&self) -> Vec<String> {
         let options = self.front_ends.service().options();
         let (problems, open) = (options.metrics.problems.sentences(), &options.protected_mode);
-        self.disk.warning().into_iter().chain(problems).chain(open.warning()).collect()
+        let audit = options.login_log.audit_problem();
+        self.disk.warning().into_iter().chain(problems).chain(audit).chain(open.warning()).collect()
     }
 
     fn readiness(&self) -> BoxFuture<'_, Result<(), String>> {

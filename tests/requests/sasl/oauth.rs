@@ -119,3 +119,23 @@ async fn our_client_logs_in_until_the_provider_withdraws_its_last_key() {
     assert_eq!(brokers.broker(1).parts().metrics.failed_logins.get(), 1);
     brokers.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_that_cannot_be_refreshed_stay_in_use_and_are_a_problem() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let as_on_windows = format!("\u{feff}{KEYS}\r\n");
+    std::fs::write(file.path(), &as_on_windows).unwrap();
+    let brokers = start_with_keys(&format!("file:{}", file.path().display())).await.unwrap();
+    let problems = brokers.broker(1).parts().problems.clone();
+    for (text, is_problem) in [("{", true), (as_on_windows.as_str(), false)] {
+        std::fs::write(file.path(), text).unwrap();
+        let reported = async {
+            while problems.sentences().concat().contains("OAuth provider's keys") != is_problem {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(20), reported).await.unwrap();
+        assert!(logs_in(&brokers).await);
+    }
+    brokers.stop().await;
+}

@@ -241,6 +241,7 @@ impl BrokerConfig {
         ConfigError::all(errors)?;
         no_effect.add_all(&settings, &config.listeners);
         warnings.extend(no_effect.into_warnings());
+        warnings.extend(config.authorization.warnings());
         Ok(Self { warnings, ..config })
     }
 

@@ -42,6 +42,16 @@ impl AuthorizationConfig {
             audit_log_events: events,
         }
     }
+
+    /// A warning for each super user that is probably not who was meant.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let flaws = self.policy.super_users.iter().filter_map(|user| {
+            let is_list = user.name.split(',').skip(1).any(|part| part.trim().starts_with("User:"));
+            let of_list = || format!("{:?} is one user; semicolons separate several", user.name);
+            user.flaw().or_else(|| is_list.then(of_list))
+        });
+        flaws.map(|flaw| format!("super.users: {flaw}")).collect()
+    }
 }
 
 /// Refuses the optional events where they would never be written.
@@ -69,5 +79,29 @@ fn is_enabled(read: &Read<'_>) -> Result<bool, Problem> {
             Err(Problem::new(key, reason))
         }
         class => Ok(class.is_some()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::BrokerConfig;
+
+    #[test]
+    fn a_super_user_that_no_client_can_be_draws_a_warning() {
+        for (users, advice) in [
+            ("team:bob", Some("User:team:bob")),
+            ("User:a, User:b", Some("semicolons")),
+            ("User:CN=a,O=b;User:team:bob", None),
+        ] {
+            let config = BrokerConfig::from_properties([
+                ("node.id", "1"),
+                ("log.dirs", "/data"),
+                ("authorizer.class.name", "kafka.security.authorizer.AclAuthorizer"),
+                ("super.users", users),
+            ]);
+            let warnings = config.unwrap().warnings.concat();
+            assert_eq!(warnings.contains("super.users: "), advice.is_some(), "{warnings}");
+            assert!(warnings.contains(advice.unwrap_or_default()), "{warnings}");
+        }
     }
 }
