@@ -63,7 +63,7 @@ const COMMON: Order = &[
     ("verification", &[]),
     ("trash_requests", &["types"]),
     ("acl", &["principal"]),
-    ("audit", &["clock", "log_throttle"]),
+    ("audit", &["clock", "log_throttle", "text"]),
     ("config", &["text"]),
     ("jaas", &["config"]),
     ("net", &["log_throttle"]),
@@ -154,10 +154,11 @@ const CLI_BASE: Order = &[
 ];
 
 const CLI: Order = &[
+    ("acl_flags", &[]),
     ("files", &[]),
     ("partitions", &[]),
     ("secrets", &[]),
-    ("commands", &["files", "partitions", "secrets"]),
+    ("commands", &["acl_flags", "files", "partitions", "secrets"]),
     ("kafka_tools", &["commands"]),
 ];
 

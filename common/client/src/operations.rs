@@ -1,6 +1,7 @@
 //! The tasks of operators, each made of several admin requests. They return data and print nothing,
 //! so that `ottla`'s commands and Kafka's tools share them.
 
+pub mod acls;
 pub mod configs;
 pub mod drain;
 mod error;
@@ -12,5 +13,6 @@ pub mod rates;
 pub mod reassignment;
 pub mod status;
 pub mod topics;
+pub mod users;
 
 pub use error::OperationError;

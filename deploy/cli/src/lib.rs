@@ -7,6 +7,7 @@
 //! in `ottla_cli_base`, and the servers of `ottla dev` start in `ottla_cli_dev`. A command builds
 //! its own runtime ([`context::block_on`]), because the servers have theirs.
 
+mod acl_flags;
 mod commands;
 mod files;
 mod kafka_tools;

@@ -39,6 +39,8 @@ pub enum OperationError {
          command again"
     )]
     DrainCancelled { broker: BrokerId, replicas: usize },
+    #[error("cannot make a random salt: {0}")]
+    NoSalt(String),
     #[error("cannot delete {path}: {error}")]
     ConfigsNotDeleted { path: String, error: CoordinationClientError },
 }

@@ -2,11 +2,24 @@
 
 use crate::output::misuse;
 
-/// Splits `key=value` flags.
+/// Splits `key=value` flags. An error gives only the position: the text may be a secret with the
+/// wrong separator.
 pub fn pairs(flag: &str, texts: &[String]) -> anyhow::Result<Vec<(String, String)>> {
-    let split = texts.iter().map(|text| match text.split_once('=') {
+    let split = texts.iter().zip(1_usize..).map(|(text, number)| match text.split_once('=') {
         Some((key, value)) => Ok((key.trim().to_owned(), value.trim().to_owned())),
-        None => Err(misuse(format!("{flag}: expected KEY=VALUE, not {text:?}"))),
+        None => Err(misuse(format!("{flag}: expected KEY=VALUE, but number {number} has no ="))),
     });
     split.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_quotes_no_secret() {
+        let texts = ["a=1", "ssl.key.password:hush"].map(str::to_owned);
+        let error = pairs("configs", &texts).unwrap_err().to_string();
+        assert_eq!(error, "configs: expected KEY=VALUE, but number 2 has no =");
+    }
 }

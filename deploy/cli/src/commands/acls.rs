@@ -1,16 +1,16 @@
 //! `ottla acls`: lists, adds and removes ACLs, and explains decisions.
 
 mod explain;
-pub(crate) mod selection;
 
 use clap::{Args, Subcommand};
+use ottla_client::operations::acls::matching;
 use ottla_common::acl::{
     AclBinding, AclEntry, AclFilter, HostPattern, PatternFilter, PatternType, Permission,
     ResourcePattern,
 };
 use ottla_common::principal::Principal;
 
-use self::selection::{OperationArguments, ResourceArguments};
+use crate::acl_flags::{OperationArguments, ResourceArguments, or_all};
 use crate::context::Context;
 use crate::output::{Output, confirm, count_of, misuse};
 
@@ -161,12 +161,6 @@ fn for_user(filters: &[AclFilter], user: &str) -> Vec<AclFilter> {
     all
 }
 
-/// The values for filters: each item, or one `None` if there are no items.
-pub(crate) fn or_all<T>(items: impl IntoIterator<Item = T>) -> Vec<Option<T>> {
-    let items: Vec<Option<T>> = items.into_iter().map(Some).collect();
-    if items.is_empty() { vec![None] } else { items }
-}
-
 /// Runs `ottla acls`.
 pub(crate) async fn run(context: &Context, command: AclsCommand) -> anyhow::Result<()> {
     let output = context.output;
@@ -209,20 +203,6 @@ pub(crate) async fn run(context: &Context, command: AclsCommand) -> anyhow::Resu
         }
         AclsCommand::Explain(arguments) => explain::run(context, &arguments).await,
     }
-}
-
-/// The ACLs that any of the filters selects, sorted by resource.
-pub(crate) async fn matching(
-    admin: &ottla_client::admin::Admin,
-    filters: &[AclFilter],
-) -> anyhow::Result<Vec<AclBinding>> {
-    let mut acls = Vec::new();
-    for filter in filters {
-        acls.extend(admin.describe_acls(filter).await?);
-    }
-    acls.sort();
-    acls.dedup();
-    Ok(acls)
 }
 
 fn print(output: Output, acls: &[AclBinding]) -> anyhow::Result<()> {

@@ -4,6 +4,7 @@ use clap::{Args, Subcommand};
 use ottla_client::admin::{ClientQuotaEntity, ClientQuotas, QuotaPart};
 use ottla_client::operations::quotas::{describe, values};
 
+use super::users::user_name;
 use crate::context::Context;
 use crate::key_values::pairs;
 use crate::output::{Output, count_of, misuse};
@@ -39,7 +40,7 @@ pub(crate) enum QuotasCommand {
 #[derive(Args, Debug, Default)]
 pub(crate) struct EntityArguments {
     /// The user.
-    #[arg(long, value_name = "NAME", conflicts_with = "user_default")]
+    #[arg(long, value_name = "NAME", conflicts_with = "user_default", value_parser = user_name)]
     user: Option<String>,
     /// The default for users without quotas.
     #[arg(long)]
@@ -180,5 +181,13 @@ mod tests {
         assert_eq!(rate("k", "fast").unwrap_err().to_string(), "k=fast: expected a number");
         assert_eq!(number(1024.0).to_string(), "1024");
         assert_eq!(number(2.5).to_string(), "2.5");
+    }
+
+    #[test]
+    fn a_user_is_named_as_in_acls() {
+        use clap::FromArgMatches as _;
+        let command = EntityArguments::augment_args(clap::Command::new("quotas"));
+        let matches = command.try_get_matches_from(["quotas", "--user", "User:alice"]).unwrap();
+        assert_eq!(EntityArguments::from_arg_matches(&matches).unwrap().user.unwrap(), "alice");
     }
 }

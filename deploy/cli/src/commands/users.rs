@@ -2,10 +2,10 @@
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
-use ottla_client::admin::{Admin, NewCredential};
+use ottla_client::operations::users::{parse_iterations, set_password};
 use ottla_common::config::Secret;
 use ottla_common::principal::Principal;
-use ottla_common::scram::{ITERATIONS, ITERATIONS_DEFAULT, ScramMechanism, random_salt};
+use ottla_common::scram::{ITERATIONS_DEFAULT, ScramMechanism};
 use serde_json::json;
 
 use crate::context::Context;
@@ -37,19 +37,13 @@ pub(crate) struct SetArguments {
     #[arg(long)]
     password_stdin: bool,
     /// The iterations of the password's hash, from 4096 to 16384.
-    #[arg(long, default_value_t = ITERATIONS_DEFAULT, value_parser = iterations)]
+    #[arg(long, default_value_t = ITERATIONS_DEFAULT, value_parser = parse_iterations)]
     iterations: u32,
 }
 
 /// Takes `User:alice` too, which would otherwise become the principal `User:User:alice`.
-fn user_name(text: &str) -> Result<String, String> {
+pub(super) fn user_name(text: &str) -> Result<String, String> {
     Principal::parse_user(text).map(|principal| principal.name)
-}
-
-pub(crate) fn iterations(text: &str) -> Result<u32, String> {
-    let number = text.parse().ok().filter(|number| ITERATIONS.contains(number));
-    let (min, max) = (ITERATIONS.start(), ITERATIONS.end());
-    number.ok_or_else(|| format!("iterations must be a number from {min} to {max}"))
 }
 
 /// Runs `ottla users`.
@@ -100,18 +94,6 @@ async fn set(context: &Context, arguments: &SetArguments) -> anyhow::Result<()> 
     }
 }
 
-/// Sets the credential of one mechanism, with a new salt.
-pub(crate) async fn set_password(
-    admin: &Admin,
-    user: &str,
-    mechanism: ScramMechanism,
-    password: &Secret,
-    iterations: u32,
-) -> anyhow::Result<()> {
-    let (password, salt) = (password.expose(), &random_salt()?);
-    Ok(admin.set_credential(user, NewCredential { mechanism, password, salt, iterations }).await?)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -122,6 +104,6 @@ mod tests {
             assert_eq!(user_name(text).unwrap(), "alice");
         }
         assert_eq!(user_name("team:bob").unwrap(), "team:bob");
-        assert!(user_name("User:").is_err() && iterations("100").is_err());
+        assert!(user_name("User:").is_err() && parse_iterations("100").is_err());
     }
 }

@@ -6,6 +6,7 @@ use std::io::{self, BufRead, IsTerminal};
 
 use clap::Parser;
 use ottla_client::admin::Admin;
+use ottla_client::operations::acls::matching;
 use ottla_common::acl::{
     AclBinding, AclEntry, AclFilter, AclOperation, CLUSTER_NAME, HostPattern, PatternFilter,
     PatternType, Permission, ResourcePattern, ResourceType,
@@ -14,8 +15,7 @@ use ottla_common::principal::{InvalidPrincipal, Principal};
 
 use super::client_options::CommonArguments;
 use super::{check_options, print};
-use crate::commands::acls::selection::{OperationArguments, Resource, ResourceArguments};
-use crate::commands::acls::{matching, or_all};
+use crate::acl_flags::{OperationArguments, Resource, ResourceArguments, or_all};
 use crate::output::{misuse, printable};
 
 /// This tool helps to manage acls on kafka.

@@ -335,7 +335,10 @@ fn changes(arguments: &Configs) -> anyhow::Result<Vec<ConfigChange>> {
     }
     for text in arguments.add_config.iter().flat_map(|text| split_outside_brackets(text)) {
         let Some((key, value)) = text.split_once('=') else {
-            return Err(misuse(format!("Invalid entity config: {text:?} is not key=value")));
+            // The text is left out: it may be what follows a comma in a password.
+            return Err(misuse(
+                "Invalid entity config: each must be key=value, or key=[value] if it has commas",
+            ));
         };
         let value = value.trim();
         let grouped = value.strip_prefix('[').and_then(|value| value.strip_suffix(']'));
@@ -447,5 +450,13 @@ mod tests {
             "  cleanup.policy=compact sensitive=false synonyms={DYNAMIC_TOPIC_CONFIG:\
              cleanup.policy=compact, DEFAULT_CONFIG:log.cleanup.policy=delete}"
         );
+    }
+
+    #[test]
+    fn an_error_does_not_quote_a_part_of_a_password() {
+        let line = "kafka-configs --bootstrap-server 127.0.0.1:0 --alter --user u --add-config \
+                    SCRAM-SHA-512=password=a,hush";
+        let Err(error) = changes(&Configs::parse_from(line.split(' '))) else { panic!("accepted") };
+        assert!(error.to_string().contains("key=[value]") && !error.to_string().contains("hush"));
     }
 }

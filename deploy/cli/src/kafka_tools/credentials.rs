@@ -1,11 +1,11 @@
 //! `kafka-configs` for the SCRAM credentials of users.
 
 use ottla_client::admin::{Admin, ConfigChange};
+use ottla_client::operations::users;
 use ottla_common::config::Secret;
 use ottla_common::scram::{ITERATIONS, ScramMechanism};
 
 use super::print;
-use crate::commands::users;
 use crate::output::{misuse, printable};
 
 /// Whether a change is about a credential rather than a quota.
@@ -47,7 +47,7 @@ fn parse(text: &str) -> anyhow::Result<(Secret, u32)> {
     // The minimum applies if `iterations` is -1 or omitted.
     let (iterations, rest) = match split {
         Some(("-1", rest)) => (*ITERATIONS.start(), rest),
-        Some((number, rest)) => (users::iterations(number).map_err(misuse)?, rest),
+        Some((number, rest)) => (users::parse_iterations(number).map_err(misuse)?, rest),
         None => (*ITERATIONS.start(), text),
     };
     match rest.strip_prefix("password=") {

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use anyhow::Context as _;
 use clap::Args;
 use ottla_client::admin::{Admin, ConfigResource};
+use ottla_client::operations::acls::matching;
 use ottla_client::operations::configs;
 use ottla_common::acl::{
     Access, AclBinding, AclFilter, AclOperation, AclPolicy, AclSet, CLUSTER_NAME, PatternFilter,
@@ -14,8 +15,8 @@ use ottla_common::acl::{
 use ottla_common::principal::Principal;
 use serde_json::json;
 
-use super::selection::check_operation;
-use super::{matching, spellings, warn_of_flaws};
+use super::{spellings, warn_of_flaws};
+use crate::acl_flags::check_operation;
 use crate::context::Context;
 use crate::output::misuse;
 

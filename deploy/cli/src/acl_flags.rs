@@ -113,3 +113,9 @@ pub(crate) fn check_operation(
         known.join(", ")
     )))
 }
+
+/// The values for filters: each item, or one `None` if there are no items.
+pub(crate) fn or_all<T>(items: impl IntoIterator<Item = T>) -> Vec<Option<T>> {
+    let items: Vec<Option<T>> = items.into_iter().map(Some).collect();
+    if items.is_empty() { vec![None] } else { items }
+}
