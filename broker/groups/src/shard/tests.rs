@@ -1,6 +1,8 @@
 //! Offsets in transactions: who may commit them, when they take effect, and what they keep alive.
 //! There is no log: the records of a turn are replayed as if they had been appended.
 
+use ottla_common::cluster_tree::TopicAssignment;
+use ottla_common::coordination::protocol::{Change, ChangeKind, Stat};
 use ottla_common::types::{Uuid, Zxid};
 use ottla_metadata::image::{MetadataImage, PartitionImage, TopicImage};
 use ottla_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
@@ -334,6 +336,25 @@ fn the_later_record_wins_after_a_restart_too() {
     assert_eq!((world.fetch("t", true), world.fetch("u", true)), expected);
     world.restart();
     assert_eq!((world.fetch("t", true), world.fetch("u", true)), expected);
+}
+
+#[test]
+fn offsets_outlast_a_wrong_znode_of_their_topic() {
+    let mut world = World::new();
+    world.commit(NOBODY, "t", 5);
+    let sound = world.image.clone();
+    let (path, data) = (TopicAssignment::path("t"), b"oops".to_vec());
+    let garbage = Change { kind: ChangeKind::DataSet, path, data, stat: Stat::default() };
+    world.image = sound.next(Zxid(2), &[garbage]).0;
+    world.expire();
+    world.image = sound.clone();
+    let mistyped = Arc::make_mut(world.image.topics.get_mut("t").unwrap());
+    (mistyped.id, mistyped.node_version) = (Uuid([99; 16]), 1);
+    world.turn(|shard, turn| shard.due(GroupTimer::DeletedTopics, turn));
+    world.image = sound;
+    assert_eq!(world.fetch("t", false), Ok(Some(5)));
+    world.expire();
+    assert_eq!(world.fetch("t", false), Ok(None));
 }
 
 #[test]
