@@ -52,7 +52,8 @@ impl CommittedOffset {
     /// before the shard has removed the offset.
     pub fn is_hidden(&self, topic: &str, image: &MetadataImage) -> bool {
         match image.topic(topic) {
-            Some(present) => self.is_of_another(present.id),
+            // The ID of a topic that counts as missing may be mistyped.
+            Some(present) => self.is_of_another(present.id) && !image.is_topic_missing(topic),
             None => image.trash.contains_key(&self.topic_id),
         }
     }

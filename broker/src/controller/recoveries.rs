@@ -50,9 +50,10 @@ impl Recoveries {
             let partition = topic.partition(election.partition)?;
             let is_state_flawed = image.flaws.affect(&topic.name)
                 && (partition.state_mzxid.0 == 0
+                    || names_only_strangers(partition)
                     || image.flaws.concern(&PartitionState::path(&topic.name, election.partition)));
             if is_state_flawed {
-                // The write would fail, or replace a state that we do not know.
+                // The write would fail, or replace a state that an operator has to mend.
                 return None;
             }
             if !is_in_doubt(image, partition, &election) {
@@ -88,6 +89,12 @@ impl Recoveries {
         };
         elections.into_iter().filter_map(review).collect()
     }
+}
+
+/// Whether the ISR and the ELR have members, none of which is a replica.
+fn names_only_strangers(partition: &PartitionImage) -> bool {
+    let mut members = partition.isr.iter().chain(&partition.elr).peekable();
+    members.peek().is_some() && members.all(|member| !partition.replicas.contains(member))
 }
 
 /// Whether the election gives the partition to a replica that was not in sync until just now.

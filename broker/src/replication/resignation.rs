@@ -304,6 +304,7 @@ impl Resignation {
         let incomplete = those(&|promise| promise.found == Found::Incomplete);
         self.leave(incomplete, LastMember::GivesWay).await?;
         self.refetch_missing(kept, image).await?;
+        self.refetch_compacted(kept, &outdated, image).await?;
         Ok(kept.describe(image, self.broker_id, history))
     }
 
@@ -402,6 +403,35 @@ impl Resignation {
             let refetch = tokio::task::spawn_blocking(move || log.refetch_missing()).await;
             if let Ok(Err(error)) = refetch {
                 error!(partition = %name, %error, "the log lacks records and could not be cut");
+            }
+        }
+        Ok(())
+    }
+
+    /// Empties the compacted logs of outdated directories if other replicas have the records. Those
+    /// may have dropped tombstones that the old copy never received.
+    async fn refetch_compacted(
+        &self,
+        kept: &KeptLogs,
+        outdated: &BTreeSet<Uuid>,
+        image: &MetadataImage,
+    ) -> Result<(), CoordinationClientError> {
+        for (name, found) in kept.logs.iter().filter(|(name, _)| kept.is_in(name, outdated)) {
+            let log = found.log.clone();
+            let owner = ownership(image, self.broker_id, name, found.topic_id);
+            if owner != Ownership::Assigned || log.is_closed() || !log.config().cleanup_compact {
+                continue;
+            }
+            let state = self.client.get(&PartitionState::path(&name.topic, name.partition)).await?;
+            let state = state.and_then(|(data, _)| PartitionState::decode(&data).ok());
+            let members = state.map(|state| [state.isr, state.elr].concat()).unwrap_or_default();
+            if members.is_empty() || members.contains(&self.broker_id) {
+                continue;
+            }
+            warn!(partition = %name, "this old copy may hold deleted keys: fetching the log again");
+            let empty = move || log.truncate_fully_and_start_at(log.offsets().start);
+            if let Ok(Err(error)) = tokio::task::spawn_blocking(empty).await {
+                error!(partition = %name, %error, "cannot empty an outdated log");
             }
         }
         Ok(())
