@@ -70,7 +70,7 @@ impl<'a> Discard<'a> {
             match file_system.move_records(path, to) {
                 // The log's folder is a link to another disk.
                 Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
-                    copy_out(file_system, file, 0..bytes, to)
+                    copy_out(file_system, file, 0..bytes, to, true)
                 }
                 moved => moved.inspect(|()| is_moved = true),
             }
@@ -126,8 +126,9 @@ impl<'a> Discard<'a> {
         let is_invalid = matches!(self.reason, Reason::Repair { .. });
         let suffix = if is_invalid { DAMAGED_SUFFIX } else { KEPT_SUFFIX };
         let (file_system, bytes) = (self.trash.file_system(), range.end - range.start);
-        let kept =
-            self.keep(offsets.start, suffix, bytes, |to| copy_out(file_system, file, range, to))?;
+        let sync = !self.reason.is_urgent();
+        let put = |to: &Path| copy_out(file_system, file, range, to, sync);
+        let kept = self.keep(offsets.start, suffix, bytes, put)?;
         cut().map_err(StorageError::io("truncate", file.path()))?;
         self.report(&offsets, bytes, kept.as_deref());
         Ok(())
@@ -162,8 +163,11 @@ impl<'a> Discard<'a> {
             let to = folder.join(format!("{offset:020}{suffix}"));
             put(&to)?;
             trash.add_bytes(&entry, bytes);
-            file_system.sync_folder(&folder)?;
-            file_system.sync_folder(&entry)?;
+            if !self.reason.is_urgent() {
+                file_system.sync_folder(&folder)?;
+                file_system.sync_folder(&entry)?;
+                trash.sync_entries()?;
+            }
             Ok(to)
         };
         without_room(keep().map_err(StorageError::io("write to", trash.path())))
@@ -301,9 +305,11 @@ fn copy_out(
     file: &DataFile,
     range: Range<u64>,
     to: &Path,
+    sync: bool,
 ) -> io::Result<()> {
     let kept = file_system.open(to)?;
-    let copied = copy(file, range, &kept, 0).and_then(|()| kept.sync_data());
+    let copied =
+        copy(file, range, &kept, 0).and_then(|()| if sync { kept.sync_data() } else { Ok(()) });
     // The space is needed elsewhere. If this fails too, the file expires with its entry.
     copied.inspect_err(|_| drop(file_system.remove(to)))
 }

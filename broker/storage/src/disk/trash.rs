@@ -138,7 +138,6 @@ impl Trash {
         self.now_ms.store(now_ms, Ordering::Relaxed);
     }
 
-    /// Creates the folder of an entry. Its name is on disk then.
     fn create_entry(&self, label: &str, topic_id: Option<TopicId>) -> io::Result<PathBuf> {
         let number = {
             let mut state = self.state.lock();
@@ -148,9 +147,13 @@ impl Trash {
         let (at_ms, topic_id) = (self.now_ms.load(Ordering::Relaxed), topic_id.unwrap_or_default());
         let folder = self.path.join(format!("{at_ms}.{label}.{topic_id}.{number}"));
         self.file_system.create_folder(&folder)?;
-        self.file_system.sync_folder(&self.path)?;
-        self.file_system.sync_folder(&self.dir)?;
         Ok(folder)
+    }
+
+    /// Brings the names of new entries to disk.
+    pub(super) fn sync_entries(&self) -> io::Result<()> {
+        self.file_system.sync_folder(&self.path)?;
+        self.file_system.sync_folder(&self.dir)
     }
 
     fn register(&self, folder: &Path, complete: impl FnOnce(Entry) -> Entry) {
@@ -183,6 +186,7 @@ impl Trash {
         logs: &[TrashedLog],
     ) -> io::Result<PathBuf> {
         let folder = self.create_entry(label, topic_id)?;
+        self.sync_entries()?;
         let written = self.file_system.open(&folder.join(UNSETTLED_FILE)).and_then(|_| {
             let text = manifest::encode(logs);
             self.file_system.write_atomically(&folder.join(MANIFEST_FILE), text.as_bytes())

@@ -213,3 +213,14 @@ fn records_that_are_committed_while_a_deletion_waits_are_synced_before_the_start
         assert!(!log.segments().active().file().has_unsynced_writes(), "at offset {end}");
     }
 }
+
+#[test]
+fn a_truncation_does_not_wait_for_the_trash_to_be_on_disk() {
+    let (fixture, faults) = Fixture::with_faults(LogConfig::default());
+    let log = fixture.open();
+    (0..2).for_each(|_| _ = append(&log, plain(1, NOW_MS)).unwrap());
+    log.truncate_to(1).unwrap();
+    assert!(fixture.trashed(&format!("{:020}.log.kept", 1)).is_file());
+    assert_eq!(faults.count(FileOperation::SyncData, ".log.kept"), 0);
+    assert_eq!(faults.count(FileOperation::SyncFolder, "-delete"), 0);
+}

@@ -115,6 +115,12 @@ impl Reason {
         }
     }
 
+    /// Whether the copy in the trash goes unsynced, because producers wait: after a failover, an
+    /// in-sync follower may have to truncate thousands of logs before it fetches.
+    pub(super) fn is_urgent(&self) -> bool {
+        matches!(self, Self::Truncation { .. })
+    }
+
     /// Whether an accident lies behind it.
     pub(super) fn is_accident(&self) -> bool {
         matches!(self, Self::Repair { .. } | Self::Stray { .. } | Self::Duplicate { .. })
