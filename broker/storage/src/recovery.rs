@@ -74,7 +74,7 @@ pub(super) fn open_in(
         file_system.create_folder(&folder).map_err(StorageError::io("create", &folder))?;
     }
     dir.note_folder(&folder);
-    let stored_id = read_topic_id(file_system, &folder)?;
+    let stored_id = read_topic_id(file_system, &folder, &topic_partition)?;
     let expected = dir.inventory().known(&topic_partition).map(|known| {
         let topic_id = if let Content::Found(id) = stored_id { Some(id) } else { None };
         Expected::new(known, dir.inventory().is_exact(), topic_id, &options)
@@ -279,7 +279,7 @@ impl Recovery<'_> {
             (Content::Found(topic_id), _) => Ok(Some(*topic_id)),
             (_, Some(topic_id)) => {
                 warn!(file = %path.display(), %topic_id, "restoring the topic ID");
-                write_topic_id(&self.file_system, self.folder, topic_id)?;
+                write_topic_id(&self.file_system, self.folder, self.name, topic_id)?;
                 let synced = self.file_system.open(&path).and_then(|file| file.sync_data());
                 synced.map_err(StorageError::io("flush", &path))?;
                 Ok(Some(topic_id))

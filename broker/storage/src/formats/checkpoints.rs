@@ -5,7 +5,7 @@
 //! one with the number of entries, and a line `topic partition offset` for each. In a log's folder,
 //! `leader-epoch-checkpoint` has lines `epoch start_offset`, `missing-offsets` has lines `first
 //! next` for records that the log has lost, and `partition.metadata` has `version: 0` and
-//! `topic_id: <id>`.
+//! `topic_id: <id>`. A further line of it names the partition, which shows a misplaced folder.
 //!
 //! One wrong digit could delete records, so all but the epochs, which the inventory covers, get a
 //! CRC-32C where Kafka does not look. `partition.metadata` has it in a third line. The others allow
@@ -34,6 +34,9 @@ pub(crate) const PARTITION_METADATA_FILE: &str = "partition.metadata";
 
 /// Begins the third line of `partition.metadata`.
 pub(crate) const TOPIC_ID_CHECKSUM_KEY: &str = "ottla_checksum";
+
+/// Begins the fourth line, which has the partition's name and a checksum of that.
+const PARTITION_KEY: &str = "ottla_partition";
 
 /// Kafka ignores this file.
 pub(crate) const MISSING_OFFSETS_FILE: &str = "missing-offsets";
@@ -220,37 +223,57 @@ pub(crate) fn write_missing_offsets(
 pub(crate) fn read_topic_id(
     file_system: &FileSystem,
     folder: &Path,
+    name: &TopicPartition,
 ) -> Result<Content<TopicId>, StorageError> {
-    read(file_system, &folder.join(PARTITION_METADATA_FILE), |content| {
+    let mut owner = None;
+    let topic_id = read(file_system, &folder.join(PARTITION_METADATA_FILE), |content| {
         let text = std::str::from_utf8(content).map_err(|_| "it is not text".to_owned())?;
         let value = |key: &str| {
             text.lines()
                 .find_map(|line| Some(line.split_once(':').filter(|l| l.0 == key)?.1.trim()))
         };
+        let named = value(PARTITION_KEY).and_then(|line| line.split_once(' '));
+        let named = named.filter(|(owner, stored)| *stored == checksum_of(owner.as_bytes()));
+        owner = named.map(|(owner, _)| owner.to_owned());
         if value("version") != Some("0") {
             return Err("its version is not 0".to_owned());
         }
         let id = value("topic_id").ok_or("it names no topic id")?;
         let id: TopicId = id.parse().map_err(|_| format!("{id:?} is no topic id"))?;
-        if value(TOPIC_ID_CHECKSUM_KEY).is_some_and(|stored| stored != checksum_of(id)) {
+        if value(TOPIC_ID_CHECKSUM_KEY).is_some_and(|stored| stored != checksum_of(&id.0)) {
             return Err("its checksum is wrong".to_owned());
         }
         if id.is_zero() { Err("its topic id is zero".to_owned()) } else { Ok(id) }
-    })
+    })?;
+    match owner.filter(|owner| *owner != name.to_string()) {
+        None => Ok(topic_id),
+        Some(owner) => Err(StorageError::WrongDirectory {
+            path: folder.to_owned(),
+            what: format!(
+                "this is the folder of {owner}, as its {PARTITION_METADATA_FILE} says. Give it \
+                 that name again, or move it away"
+            ),
+        }),
+    }
 }
 
-fn checksum_of(topic_id: TopicId) -> String {
-    format!("{:08x}", crc32c::checksum(&topic_id.0))
+fn checksum_of(bytes: &[u8]) -> String {
+    format!("{:08x}", crc32c::checksum(bytes))
 }
 
 /// Does not sync the file. The first flush of the log does: many partitions are created at once.
 pub(crate) fn write_topic_id(
     file_system: &FileSystem,
     folder: &Path,
+    name: &TopicPartition,
     topic_id: TopicId,
 ) -> Result<(), StorageError> {
-    let checksum = checksum_of(topic_id);
-    let text = format!("version: 0\ntopic_id: {topic_id}\n{TOPIC_ID_CHECKSUM_KEY}: {checksum}\n");
+    let text = format!(
+        "version: 0\ntopic_id: {topic_id}\n{TOPIC_ID_CHECKSUM_KEY}: {}\n\
+         {PARTITION_KEY}: {name} {}\n",
+        checksum_of(&topic_id.0),
+        checksum_of(name.to_string().as_bytes())
+    );
     let path = folder.join(PARTITION_METADATA_FILE);
     let aside = folder.join(format!("{PARTITION_METADATA_FILE}.tmp"));
     let write = || {
@@ -304,9 +327,15 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let files = FileSystem::real();
         let id = TopicId::random().unwrap();
-        write_topic_id(&files, folder.path(), id).unwrap();
-        assert_eq!(read_topic_id(&files, folder.path()).unwrap(), Content::Found(id));
+        let name = TopicPartition::new("t", 0);
+        let read = || read_topic_id(&files, folder.path(), &name).unwrap();
+        write_topic_id(&files, folder.path(), &name, id).unwrap();
+        assert_eq!(read(), Content::Found(id));
+        let path = folder.path().join(PARTITION_METADATA_FILE);
+        let flipped = std::fs::read_to_string(&path).unwrap().replace(" t-0 ", " t-1 ");
+        std::fs::write(&path, flipped).unwrap();
+        assert_eq!(read(), Content::Found(id), "a damaged name accuses nobody");
         std::fs::write(folder.path().join(PARTITION_METADATA_FILE), "version: 0\n").unwrap();
-        assert!(matches!(read_topic_id(&files, folder.path()).unwrap(), Content::Damaged(_)));
+        assert!(matches!(read(), Content::Damaged(_)));
     }
 }

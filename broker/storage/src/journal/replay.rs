@@ -193,7 +193,7 @@ impl Replay<'_> {
         {
             return;
         }
-        match self.write(place, batches) {
+        match self.write(&name, place, batches) {
             Ok(true) => {
                 let end = self.outcome.ends.entry(name).or_default();
                 *end = place.end_offset.max(*end);
@@ -204,11 +204,16 @@ impl Replay<'_> {
     }
 
     /// Returns whether the batches belong to the log.
-    fn write(&mut self, place: &EntryPlace<'_>, batches: &[u8]) -> Result<bool, StorageError> {
+    fn write(
+        &mut self,
+        name: &TopicPartition,
+        place: &EntryPlace<'_>,
+        batches: &[u8],
+    ) -> Result<bool, StorageError> {
         let folder = self.journal.dir.join(place.folder_name);
         let path = segment_file(&folder, place.base_offset, ".log");
         if !self.segments.contains_key(&path) {
-            let opened = ReplayedSegment::open(self.journal, &folder, &path)?;
+            let opened = ReplayedSegment::open(self.journal, name, &folder, &path)?;
             self.segments.insert(path.clone(), opened);
         }
         let Some(segment) = self.segments.get_mut(&path) else { return Ok(false) };
@@ -217,7 +222,12 @@ impl Replay<'_> {
 }
 
 impl ReplayedSegment {
-    fn open(journal: &Journal, folder: &Path, path: &Path) -> Result<Self, StorageError> {
+    fn open(
+        journal: &Journal,
+        name: &TopicPartition,
+        folder: &Path,
+        path: &Path,
+    ) -> Result<Self, StorageError> {
         let file_system = &journal.file_system;
         let file = match file_system.is_file(path).map_err(StorageError::io("find", path))? {
             true => Some(file_system.open(path).map_err(StorageError::io("open", path))?),
@@ -230,7 +240,7 @@ impl ReplayedSegment {
         if let Some(volume) = &journal.volume {
             volume.note_folder(folder);
         }
-        let topic_id = match read_topic_id(file_system, folder)? {
+        let topic_id = match read_topic_id(file_system, folder, name)? {
             Content::Found(topic_id) => topic_id,
             Content::Missing | Content::Damaged(_) => Uuid::ZERO,
         };

@@ -85,7 +85,7 @@ impl LogFolder {
     }
 
     pub(crate) fn set_topic_id(&self, topic_id: TopicId) -> Result<(), StorageError> {
-        write_topic_id(self.file_system(), &self.path, topic_id)?;
+        write_topic_id(self.file_system(), &self.path, &self.topic_partition, topic_id)?;
         *self.topic_id.lock() = Some(topic_id);
         self.unsynced.topic_id.store(true, Ordering::Release);
         self.note_changed_names();

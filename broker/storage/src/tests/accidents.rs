@@ -226,3 +226,37 @@ fn a_linked_folder_is_a_log_and_a_link_to_nowhere_is_not_a_lost_one() {
     std::fs::rename(unmounted, target).unwrap();
     assert_eq!(seen(&open(dir.path()).log(&name()).unwrap()), before);
 }
+
+#[test]
+fn swapped_folders_are_not_served_and_stay_as_they_are() {
+    for is_clean in [true, false] {
+        let (dir, names) = (folder(), [name(), TopicPartition::new("t", 1)]);
+        let manager = open(dir.path());
+        manager.advance_generations(&BTreeMap::new());
+        for (name, count) in names.iter().zip([1, 3]) {
+            let log = manager.get_or_create(name, TOPIC_ID, Arc::default(), NOW_MS).unwrap();
+            append(&log, plain(count, NOW_MS)).unwrap();
+            log.flush().unwrap();
+        }
+        if is_clean {
+            manager.close(5);
+        }
+        drop(manager);
+        let swap = || {
+            for (from, to) in [("t-0", "aside"), ("t-1", "t-0"), ("aside", "t-1")] {
+                std::fs::rename(dir.path().join(from), dir.path().join(to)).unwrap();
+            }
+        };
+        swap();
+        let manager = open(dir.path());
+        let problems = manager.problems();
+        assert!(manager.logs().is_empty(), "clean: {is_clean}");
+        assert!(problems[0].contains("this is the folder of t-1"), "{problems:?}");
+        manager.close(6);
+        drop(manager);
+        swap();
+        let manager = open(dir.path());
+        let offsets = names.map(|name| offsets_of(&manager.log(&name).unwrap()));
+        assert_eq!((offsets, manager.problems()), ([vec![0], vec![0, 1, 2]], Vec::new()));
+    }
+}

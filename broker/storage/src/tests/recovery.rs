@@ -255,7 +255,7 @@ fn the_topic_id_is_never_guessed() {
     let fixture = fixture();
     filled(&fixture);
     let id = TopicId::random().unwrap();
-    write_topic_id(&FileSystem::real(), &fixture.path(""), id).unwrap();
+    write_topic_id(&FileSystem::real(), &fixture.path(""), &fixture.topic_partition(), id).unwrap();
     assert_eq!(fixture.open().topic_id(), Some(id));
     std::fs::write(fixture.path(PARTITION_METADATA_FILE), "nonsense").unwrap();
     assert!(matches!(fixture.try_open(crashed(0)), Err(StorageError::Corrupt { .. })));
