@@ -150,13 +150,8 @@ impl Partition {
     pub(crate) fn append_fetched(&self, fetched: Fetched) -> Result<(), FollowError> {
         let Fetched { leader_epoch, records, high_watermark, log_start_offset } = fetched;
         self.following(leader_epoch, || {
-            let records = new_records(records, self.log().log_end_offset(), leader_epoch)?;
-            if !records.is_empty() {
-                let info = self.log().append_as_follower(records, wall_time_ms())?;
-                if self.needs_disk() || info.flush_due {
-                    self.request_flush();
-                }
-            }
+            // The offsets count even if this fails: on a full disk, only the new start makes room.
+            let appended = self.append_new(records, leader_epoch);
             let known = self.log().high_watermark();
             let high_watermark = self.log().set_high_watermark(high_watermark);
             if high_watermark > known {
@@ -165,8 +160,19 @@ impl Partition {
             // A log start beyond this replica's high watermark is ignored; a later response repeats
             // it. The fetcher brings the starts of all its partitions to disk together.
             self.log().move_start(log_start_offset)?;
-            Ok(())
+            Ok(appended?)
         })
+    }
+
+    fn append_new(&self, records: Bytes, leader_epoch: i32) -> Result<(), AppendError> {
+        let records = new_records(records, self.log().log_end_offset(), leader_epoch)?;
+        if !records.is_empty() {
+            let info = self.log().append_as_follower(records, wall_time_ms())?;
+            if self.needs_disk() || info.flush_due {
+                self.request_flush();
+            }
+        }
+        Ok(())
     }
 
     /// Truncates the records that the leader does not have. Fails if the role has changed, if

@@ -76,3 +76,22 @@ async fn a_retry_after_a_timeout_with_a_paused_follower_is_appended_once() {
     let (committed, ()) = tokio::join!(committed, goes_on);
     assert_eq!((committed, partition.log_end_offset()), (Ok(()), 1));
 }
+
+#[test]
+fn a_follower_that_cannot_append_still_deletes_what_its_leader_has_deleted() {
+    let folder = tempfile::tempdir().unwrap();
+    let partition = followed(&folder);
+    partition.apply(&PartitionImage { leader: Some(OTHER), ..both_in_sync() }, Some(0)).unwrap();
+    let fetched = |records, offset| Fetched {
+        leader_epoch: 0,
+        records,
+        high_watermark: offset,
+        log_start_offset: offset,
+    };
+    partition.append_fetched(fetched(batch(0), 0)).unwrap();
+    let mut refused = batch(1).to_vec();
+    refused[7] = 1;
+    *refused.last_mut().unwrap() ^= 1;
+    assert!(partition.append_fetched(fetched(refused.into(), 1)).is_err());
+    assert_eq!((partition.log_start_offset(), partition.log_end_offset()), (1, 1));
+}
