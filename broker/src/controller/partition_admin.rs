@@ -17,6 +17,7 @@ use ottla_common::cluster_tree::{PartitionAssignment, PartitionState};
 use ottla_common::coordination::protocol::Op;
 use ottla_common::types::BrokerId;
 use ottla_metadata::image::{MetadataImage, PartitionImage, TopicImage};
+use ottla_metadata::most_complete::compare_logs;
 use ottla_protocol::error_code::ErrorCode;
 use tracing::{info, warn};
 
@@ -27,6 +28,7 @@ use super::reassignment::{
     NoneInSync, assignment_op, cancelled, is_reassigning, reassigned_state, reassigned_to,
     state_op, target,
 };
+use super::recoveries::with_winners;
 use super::writes::{TreeChange, broker_epoch_check, topic_check, write};
 
 /// Attempts per request; each lost race costs one.
@@ -99,7 +101,16 @@ impl ClusterAdmin {
             ElectionType::Unclean => {
                 let rules =
                     ElectionRules { unclean_allowed: true, ..rules_of(&self.config, image, name) };
-                election.decide(rules).ok_or(ErrorCode::EligibleLeadersNotAvailable)
+                // This ends the wait for the other logs; the best of those that are back leads.
+                let compared = compare_logs(image, topic, number);
+                let choose = |decided: ElectionDecision| match compared {
+                    Some(found) if !found.winners.is_empty() => {
+                        let state = with_winners(decided.state, partition, found, rules);
+                        ElectionDecision { state, ..decided }
+                    }
+                    _ => decided,
+                };
+                election.decide(rules).map(choose).ok_or(ErrorCode::EligibleLeadersNotAvailable)
             }
         };
         let ElectionDecision { state, kind } = decision.map_err(refused)?;

@@ -83,7 +83,10 @@ impl Recoveries {
                 );
             }
             Some(match has_winner {
-                true => with_winners(election, partition, comparison, rules),
+                true => {
+                    let state = with_winners(election.state, partition, comparison, rules);
+                    Election { state, kind: ElectionKind::MostComplete, ..election }
+                }
                 false => election,
             })
         };
@@ -114,16 +117,16 @@ fn without_leader(election: Election, partition: &PartitionImage) -> Election {
     Election { state, kind: ElectionKind::Nobody, ..election }
 }
 
-fn with_winners(
-    election: Election,
+/// `decided`, with the leader and the ISR that the comparison has found.
+pub(super) fn with_winners(
+    decided: PartitionState,
     partition: &PartitionImage,
     comparison: LogComparison,
     rules: ElectionRules,
-) -> Election {
+) -> PartitionState {
     let LogComparison { winners: isr, unfit, .. } = comparison;
     let old = InSyncAndEligible { isr: &partition.isr, elr: &partition.elr };
     let mut elr = eligible_after(old, &isr, rules.min_insync_replicas, &partition.replicas);
     elr.retain(|broker| !unfit.contains(broker));
-    let state = PartitionState { leader: isr.first().copied(), isr, elr, ..election.state };
-    Election { state, kind: ElectionKind::MostComplete, ..election }
+    PartitionState { leader: isr.first().copied(), isr, elr, ..decided }
 }

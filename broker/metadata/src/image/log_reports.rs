@@ -27,7 +27,7 @@ impl LogReports {
 
 impl MetadataImage {
     /// What a live broker has reported about a replica since it registered.
-    pub(crate) fn reported_log(
+    pub fn reported_log(
         &self,
         broker: BrokerId,
         topic: TopicId,

@@ -1,7 +1,8 @@
 //! The most complete log leads after a stop of all brokers, whatever came back older: a replica, a
 //! log directory or the coordinator's tree.
 
-use ottla_common::types::TopicPartition;
+use ottla_client::admin::ElectionType;
+use ottla_common::types::{BrokerId, TopicPartition};
 
 use super::*;
 
@@ -131,5 +132,49 @@ async fn counters_continue_after_a_restore_of_the_tree_while_the_brokers_were_st
     }
     produce(&brokers, 2).await;
     assert_eq!([1, 2, 3].map(|id| end_offset(&brokers, id)), [8; 3]);
+    brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operator_who_ends_the_wait_for_a_dead_broker_gets_the_most_complete_log() {
+    let mut brokers = start(3, "1").await;
+    let replicas = brokers.broker(1).parts().image.load().topics[TOPIC].partitions[0].clone();
+    let [behind, newest, dead] = [0, 1, 2].map(|index| replicas.replicas[index].0);
+    let backup = tempfile::tempdir().unwrap();
+    let save = |tree: &Path| {
+        copy(tree, backup.path());
+        Ok(())
+    };
+    brokers.restart_coordinator(save).await.unwrap();
+    brokers.stop_broker(newest).await.unwrap();
+    brokers.start_broker(newest).await.unwrap();
+    until(|| in_sync(&brokers, newest) == 3, "all are in sync").await;
+    for id in [behind, newest, dead] {
+        if id != dead {
+            produce(&brokers, 2).await;
+        }
+        brokers.stop_broker(id).await.unwrap();
+    }
+    let restore = |tree: &Path| {
+        replace(tree, backup.path());
+        Ok(())
+    };
+    brokers.restart_coordinator(restore).await.unwrap();
+    for id in [newest, behind] {
+        brokers.start_broker(id).await.unwrap();
+    }
+    let has_reports = |id| {
+        let image = brokers.broker(id).parts().image.load();
+        let topic = &image.topics[TOPIC];
+        let epoch = |id| image.reported_log(BrokerId(id), topic.id, 0).map(|log| log.leader_epoch);
+        [newest, behind].map(epoch) == [Some(topic.partitions[0].leader_epoch); 2]
+            && !image.brokers.contains_key(&BrokerId(dead))
+    };
+    until(|| has_reports(newest) && has_reports(behind), "both have reported").await;
+    let (admin, names) = (Admin::new(connect(&brokers).await), [TopicPartition::new(TOPIC, 0)]);
+    let mut elected = admin.elect_leaders(ElectionType::Unclean, Some(&names)).await.unwrap();
+    elected.remove(0).1.unwrap();
+    until(|| in_sync(&brokers, newest) == 2, "both are in sync").await;
+    assert_eq!([newest, behind].map(|id| end_offset(&brokers, id)), [4; 2]);
     brokers.stop().await;
 }
