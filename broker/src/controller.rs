@@ -20,7 +20,7 @@ pub(crate) mod config_markers;
 pub mod configs;
 mod controlled_shutdown;
 pub(crate) mod credentials;
-mod deletion;
+pub(crate) mod deletion;
 pub mod election;
 mod features;
 pub mod internal_topics;

@@ -23,6 +23,7 @@ use ottla_storage::cleaner::CleanerConfig;
 use parking_lot::Mutex;
 use tracing::warn;
 
+use crate::controller::deletion::trash_retention_ms;
 use crate::network::accept_rate::CreationRate;
 use crate::network::unread_replies::UnreadReplies;
 use crate::quotas::Quotas;
@@ -134,7 +135,7 @@ impl LiveConfig {
         self.limit_connections(&config.network);
         let logs = self.replicas.logs();
         logs.set_cleaner_config(cleaner_config(&config.logs));
-        logs.set_trash_retention_ms(config.logs.log_trash_retention_ms);
+        logs.set_trash_retention_ms(trash_retention_ms(&config.logs, image));
         logs.set_producer_id_expiration_ms(config.logs.producer_id_expiration_ms);
         let fetchers = usize::try_from(config.replication.num_replica_fetchers).unwrap_or(1);
         self.replicas.set_fetchers_per_leader(fetchers);

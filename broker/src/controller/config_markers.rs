@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_util::{StreamExt as _, stream};
 use ottla_common::cluster_tree::{ConfigKind, ConfigOverrides};
 use ottla_common::coordination::client::{Client, CoordinationClientError};
+use ottla_common::coordination::protocol::Op;
 use ottla_common::shutdown::Shutdown;
 use ottla_common::types::BrokerId;
 use ottla_metadata::image::MetadataImage;
@@ -62,7 +63,9 @@ async fn mark(
     kind: ConfigKind,
     name: &str,
 ) -> Result<(), CoordinationClientError> {
-    let mut ops = Vec::new();
+    // The configs may have been removed on purpose since.
+    let path = ConfigOverrides::path(kind, name);
+    let mut ops = vec![Op::Check { path, version: None, czxid: None }];
     match kind {
         // A later topic of the name may have no configs.
         ConfigKind::Topics => ops.extend(image.topic(name).map(|topic| topic_check(topic))),

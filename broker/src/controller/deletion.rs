@@ -16,6 +16,7 @@ use ottla_common::cluster_tree::{
 use ottla_common::coordination::client::CoordinationClientError;
 use ottla_common::coordination::protocol::{CoordinationError, NODE_DATA_SIZE_MAX, Op};
 use ottla_common::types::{BrokerId, TopicId};
+use ottla_metadata::config::broker::LogsConfig;
 use ottla_metadata::image::{MetadataImage, PartitionImage, TopicImage};
 use ottla_protocol::error_code::ErrorCode;
 use tracing::{info, warn};
@@ -36,10 +37,17 @@ const NEWER_IMAGE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long running brokers may take to discard the logs of a topic.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// `log.trash.retention.ms`, but without a limit while a longer time may have been lost with the
+/// configs, or a restored tree may take a topic for deleted that is in use again.
+pub(crate) fn trash_retention_ms(config: &LogsConfig, image: &MetadataImage) -> i64 {
+    if image.flaws.affect_all() { i64::MAX } else { config.log_trash_retention_ms }
+}
+
 impl ClusterAdmin {
-    /// `log.trash.retention.ms`.
+    /// See [`trash_retention_ms`].
     pub(crate) fn trash_retention_ms(&self) -> i64 {
-        self.dynamic.at(&self.image.load()).config.logs.log_trash_retention_ms
+        let image = self.image.load();
+        trash_retention_ms(&self.dynamic.at(&image).config.logs, &image)
     }
 
     /// Deletes a topic into the trash.

@@ -61,8 +61,12 @@ pub struct Flaws {
 impl Flaws {
     /// Whether the records of a topic must not be deleted.
     pub fn affect(&self, topic: &str) -> bool {
-        !self.found.is_empty()
-            && (self.any(Scope::AllTopics) || self.any(Scope::Topic(topic.to_owned())))
+        !self.found.is_empty() && (self.affect_all() || self.any(Scope::Topic(topic.to_owned())))
+    }
+
+    /// Whether the configs of brokers are in doubt, or the whole tree.
+    pub fn affect_all(&self) -> bool {
+        self.any(Scope::AllTopics)
     }
 
     /// Whether the node at this path is unreadable, missing or contradicted.
@@ -134,7 +138,10 @@ impl MetadataImage {
         let is_unreadable =
             self.flaws.found.contains_key(&(scope.clone(), path.clone(), Origin::Node));
         let is_lost = has_owner && is_marked && !exists && !is_unreadable;
-        let what = is_lost.then(|| "is missing (put it back, or set the configs again)".to_owned());
+        let what = is_lost.then(|| {
+            let marker = ConfigOverrides::marker_path(kind, name);
+            format!("is missing (put it back, or delete {marker} to go on without it)")
+        });
         self.flaws.set(scope, &path, Origin::Comparison, what);
         if has_owner && exists && !is_marked {
             self.flaws.unmarked.insert(key);

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_common::cluster_tree::{ConfigKind, ConfigOverrides};
 use ottla_common::coordination::client::{Client, CoordinationClientError};
-use ottla_common::coordination::protocol::CoordinationError;
+use ottla_common::coordination::protocol::{CoordinationError, Op};
 use ottla_common::kafka_client::ClientError;
 use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_protocol::ErrorCode;
@@ -66,13 +66,31 @@ pub async fn remove(
         Err(error) => return Err(error.into()),
     };
     let path = configs_path(broker);
-    match coordinator.delete(&path, None).await {
+    match delete_configs(coordinator, broker).await {
         Ok(()) => Ok(()),
-        Err(CoordinationClientError::Refused(CoordinationError::NoNode { .. })) => {
-            if was_registered { Ok(()) } else { Err(OperationError::UnknownBroker(broker)) }
+        Err(error)
+            if matches!(error.refusal_in_multi(), Some(CoordinationError::NoNode { .. })) =>
+        {
+            if was_registered {
+                Ok(())
+            } else {
+                Err(OperationError::UnknownBroker(broker))
+            }
         }
         Err(error) => Err(OperationError::ConfigsNotDeleted { path, error }),
     }
+}
+
+/// Deletes their marker too. With it, the configs would count as lost, which suspends retention.
+async fn delete_configs(
+    coordinator: &Client,
+    broker: BrokerId,
+) -> Result<(), CoordinationClientError> {
+    let marker = ConfigOverrides::marker_path(ConfigKind::Brokers, &broker.to_string());
+    let marker = coordinator.exists(&marker).await?.map(|_| marker);
+    let paths = [configs_path(broker)].into_iter().chain(marker);
+    let ops = paths.map(|path| Op::Delete { path, version: None }).collect();
+    coordinator.multi(ops).await.map(drop)
 }
 
 pub async fn is_up(admin: &Admin, broker: BrokerId) -> Result<bool, ClientError> {

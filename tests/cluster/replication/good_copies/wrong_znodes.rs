@@ -87,3 +87,22 @@ async fn a_topic_whose_znode_was_removed_is_not_created_on_demand() {
     tree.close().await;
     brokers.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_trash_keeps_everything_while_the_configs_of_brokers_are_unreadable() {
+    let brokers = Brokers::start(1, &[("log.trash.retention.ms", "0")]).await.unwrap();
+    let (admin, tree) = (Admin::new(connect(&brokers).await), tree(&brokers).await);
+    admin.create_topic(&NewTopic::new(TOPIC, 1, 1)).await.unwrap();
+    produce(&brokers, 1).await;
+    let path = ConfigOverrides::path(ConfigKind::Brokers, "1");
+    tree.create(&path, b"oops".to_vec(), CreateMode::Persistent).await.unwrap();
+    until_warned(&brokers, 1, "/config/brokers/1 is unreadable").await;
+    admin.delete_topics(&[TOPIC]).await.unwrap().remove(0).1.unwrap();
+    assert!(admin.deleted_topics(None).await.unwrap()[0].size_bytes > 0);
+    tree.delete(&path, None).await.unwrap();
+    let parts = brokers.broker(1).parts();
+    let kept = || parts.replicas.logs().dirs()[0].trash().size_bytes();
+    until(|| kept() == 0 && parts.image.load().trash.is_empty(), "the trash is empty").await;
+    tree.close().await;
+    brokers.stop().await;
+}
