@@ -323,5 +323,5 @@ fn read_region(region: &FileRegion) -> io::Result<bytes::Bytes> {
     let mut bytes = vec![0; region.length.min(limits::FILE_COPY_SIZE)];
     let read = region.file.read_at(&mut bytes, region.position)?;
     bytes.truncate(read);
-    Ok(Bytes::from(bytes))
+    Ok(bytes.into())
 }

@@ -24,10 +24,9 @@ pub(super) fn update(
         "nothing that depends on these znodes is deleted or compacted until they are mended";
     report(problems, "metadata/flaws", flaws, image.flaws.sentences());
     let unserved = inputs.replicas.unserved_topics();
-    let unknown = "logs of these topics are kept but not served, because /brokers/topics \
-        lacks them \
-                   or gives them another ID. Put the znodes back, or stop the broker and remove \
-                   the folders";
+    let unknown = "logs of these topics are kept but not served, because /brokers/topics lacks \
+                   them or gives them another ID. Put the znodes back, or stop the broker and \
+                   remove the folders";
     report(problems, "metadata/unknown", unknown, unserved.unknown.iter().map(ToString::to_string));
     let unassigned = "logs of these topics are no longer assigned to this broker, and are kept \
                       until all assigned replicas are in sync";
