@@ -22,7 +22,7 @@ pub enum Error {
     Listen(#[source] std::io::Error),
     #[error("not an address: {0}")]
     Address(#[from] AddrParseError),
-    #[error("the system gives no random bytes: {0}")]
+    #[error("cannot get random bytes from the system: {0}")]
     Random(String),
 }
 

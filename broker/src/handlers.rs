@@ -88,7 +88,7 @@ use crate::network::request_queue::RequestQueue;
 use crate::network::{Close, ConnectionInfo, Dispatch, Reply};
 use crate::security::mechanism::LoginFailure;
 use crate::security::sessions::{CERTIFICATE, LoginAttempt, SharedSession};
-use shared::charging::{Charge, working};
+use shared::charging::{QuotaUsage, working};
 use shared::context::{Context, Parts};
 
 pub struct Api {
@@ -306,7 +306,7 @@ impl Handlers {
         connection: &Arc<ConnectionInfo>,
         header: RequestHeader,
         image: Arc<MetadataImage>,
-        charge: Option<&Arc<Charge>>,
+        charge: Option<&Arc<QuotaUsage>>,
     ) -> Context {
         Context {
             parts: Arc::clone(&self.parts),
@@ -323,7 +323,7 @@ impl Handlers {
         connection: &Arc<ConnectionInfo>,
         header: RequestHeader,
         image: Arc<MetadataImage>,
-        charge: Option<&Arc<Charge>>,
+        charge: Option<&Arc<QuotaUsage>>,
         body: Reader,
     ) -> Served {
         // An unknown version of ApiVersions gets a response, so that the client can retry with a
@@ -373,7 +373,7 @@ impl Dispatch for Handlers {
         }
         let began = Instant::now();
         let Parts { quotas, metrics, .. } = &*self.parts;
-        let charge = Charge::of(quotas, metrics, connection, header.client_id.as_deref());
+        let charge = QuotaUsage::of(quotas, metrics, connection, header.client_id.as_deref());
         if let Some(charge) = charge.as_ref().filter(|_| key == ApiKey::Produce) {
             charge.produced(body.remaining() as u64);
         }
@@ -393,7 +393,7 @@ impl Dispatch for Handlers {
                 took.observe_micros(micros);
             }
         };
-        let finish = |charge: Option<&Charge>| charge.into_iter().for_each(Charge::finish);
+        let finish = |charge: Option<&QuotaUsage>| charge.into_iter().for_each(QuotaUsage::finish);
         let is_parked = matches!(reply, Reply::Parked(_));
         let (Reply::Later(waiting) | Reply::Parked(waiting)) = reply else {
             finish(charge.as_deref());

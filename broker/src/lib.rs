@@ -1,11 +1,11 @@
 //! The Ottla broker: a Kafka-compatible message broker as a library. The `ottla` command line
 //! starts it through [`serve`].
 //!
-//! A module uses only modules below it; `tests/tidy.rs` knows the order. From the bottom up:
-//! `limits`, `config`, `metrics`, `network` (bytes and frames only), `storage`, `error`,
-//! `metadata`, `security`, `quotas`, `replication`, `internal_topics`, `controller`, `groups`,
-//! `transactions`, `telemetry`, `handlers`, `monitoring`; then `broker`, which builds and starts
-//! all parts, and `serve`, the command line of the server.
+//! It builds on three crates in its folder: `ottla-storage`, `ottla-metadata` and `ottla-groups`. A
+//! module uses only modules below it; `tests/tidy.rs` knows the order. From the bottom up: `error`,
+//! `metrics`, `network` (bytes and frames only), `security`, `quotas`, `replication`,
+//! `internal_topics`, `controller`, `groups`, `transactions`, `telemetry`, `handlers`,
+//! `monitoring`; then `broker`, which starts all parts, and `serve`, the server's command line.
 
 pub mod broker;
 pub mod controller;

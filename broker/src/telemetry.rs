@@ -6,7 +6,7 @@
 //! them. Clients are not trusted: their metrics are bounded in size before and after decompression
 //! and in the number of series and labels, and expire.
 //!
-//! The subscriptions are configs in the **image**, the broker's snapshot of the cluster metadata.
+//! The subscriptions are configs in the metadata image.
 
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 

@@ -22,8 +22,7 @@
 //! - `requests`, `reads`: what goes into a shard, and what can be seen of it.
 //! - `records`: the formats in the log.
 //!
-//! A **shard** is the state machine of one partition, on the broker that leads it. A **parked**
-//! request waits in the shard until it has an answer.
+//! `ottla_groups::machine` defines shards, turns and parked requests.
 
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 

@@ -1,5 +1,5 @@
-//! The code that every Ottla process shares: Kafka's wire protocol, the coordination client,
-//! identifiers, configuration and networking.
+//! The code that every Ottla process shares: the coordination client, a connection to a broker,
+//! identifiers, configuration, TLS and networking.
 //!
 //! `tests/tidy.rs` has the order of the modules: each uses only those below it.
 

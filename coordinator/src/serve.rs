@@ -135,7 +135,7 @@ async fn run_member(config: Config) -> anyhow::Result<()> {
         signal = signalled => signal.map(|()| None)?,
         reason = server.ensemble().failed() => Some(reason),
     };
-    tracing::info!("coordinator member stops");
+    tracing::info!("stopping the coordinator member");
     if !shutdown.finish(STOP_TIMEOUT).await {
         tracing::warn!("not everything stopped in time");
     }

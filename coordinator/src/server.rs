@@ -173,7 +173,7 @@ impl Server {
         tracing::info!(
             %member_id,
             address = %client_address,
-            secure_address = ?secure_address,
+            secure_address = secure_address.map(tracing::field::display),
             zxid = %service.live().zxid(),
             "coordinator member serves"
         );

@@ -1,10 +1,6 @@
 //! The shape that all kinds of groups share: an event and a [`GroupContext`] go in, a
 //! [`GroupDecision`] comes out. A group knows neither the shard that owns it nor the log.
 //!
-//! The *shard* holds all groups of one partition of `__consumer_offsets`. A *turn* is one call of
-//! it, whose records are appended as one write. A *parked* request, such as a JoinGroup that waits
-//! for the other members, is answered later by its `Ticket`.
-//!
 //! ```text
 //!  request or timer ─► shard finds the group ─► group.heartbeat(request, &context) ─► decision
 //!                                                                                       │

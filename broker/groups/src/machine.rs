@@ -6,8 +6,7 @@
 //! carries the decision out when the call returns.
 //!
 //! A *shard* is a machine with its partition, while this broker leads it. A *parked* request is one
-//! that the machine may answer in a later turn, such as a JoinGroup. An *image* is an immutable
-//! snapshot of the cluster's metadata.
+//! that the machine may answer in a later turn, such as a JoinGroup.
 
 use std::sync::Arc;
 

@@ -2,10 +2,10 @@
 //! whatever their kind, and their committed offsets. Handlers call its public methods with a turn;
 //! each finds the group and carries out its decision.
 //!
-//! A *turn* is one call of the shard. It supplies the time and the metadata image, and collects
-//! records, timers and answers; `carry_out` adds a group's decision to it. After the call, the
-//! runtime (`internal_topics`) appends the records and applies them with `replay`. A *ticket*
-//! identifies a request that may be answered in a later turn.
+//! A `Turn` supplies the time and the metadata image, and collects records, timers and answers;
+//! `carry_out` adds a group's decision to it. After the call, the runtime (`internal_topics`)
+//! appends the records and applies them with `replay`. A *ticket* identifies a request that may be
+//! answered in a later turn.
 
 mod consumers;
 mod decisions;

@@ -35,6 +35,7 @@ pub use colliding_names::CollidingNames;
 pub use flaws::Flaws;
 pub use log_reports::LogReports;
 
+/// The *image*: an immutable snapshot of the cluster's metadata, made from the coordinator's tree.
 #[derive(Clone, Debug, Default)]
 pub struct MetadataImage {
     /// The state of the tree that this image shows.

@@ -1,8 +1,8 @@
 //! All limits of the broker that are not configuration keys. Relations between them are asserted
 //! in this file too, so that an invalid pair does not compile.
 //!
-//! A *multi* is an atomic write of several nodes of the coordinator's tree, as in ZooKeeper. A
-//! *shard* is the state machine of one partition of an internal topic; a *turn* is one call of it.
+//! A *multi* is an atomic write of several nodes of the coordinator's tree, as in ZooKeeper.
+//! `ottla_groups::machine` defines shards and turns.
 
 use std::time::Duration;
 

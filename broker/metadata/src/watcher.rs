@@ -1,7 +1,5 @@
 //! Follows the coordinator's change stream and publishes metadata images.
 //!
-//! An *image* is an immutable snapshot of the metadata in the coordinator's tree of znodes.
-//!
 //! An image is published after this broker has applied it: partitions that an image shows as led
 //! here are already led here. Changes that arrive meanwhile are combined into one next image; after
 //! thousands of elections, one image per write would only cost time.

@@ -1,8 +1,7 @@
 //! The shards of one internal topic on this broker: creates, loads and closes them as leadership
 //! changes, fires their timers, and routes requests to them. Each kind of state machine has one.
 //!
-//! A *shard* is the state machine of one partition that this broker leads, for one leader epoch. A
-//! *turn* is one call of the machine, whose records are then appended and replayed.
+//! A shard lives for one leader epoch.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

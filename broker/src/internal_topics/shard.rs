@@ -1,8 +1,7 @@
 //! One partition of an internal topic while this broker leads it: runs the machine's turns, appends
 //! what they decide, and keeps its timers and parked requests.
 //!
-//! `runtime` calls it. A *turn* is one call of the state machine, under the shard's lock. A
-//! *parked* request waits for the machine to answer its `Ticket`, in the same turn or a later one.
+//! `runtime` calls it. Each turn runs under the shard's lock.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -27,7 +27,7 @@ use super::memory::{MemoryBudget, Reservation};
 use super::reply::{Close, Reply};
 use super::reply_queue::ReplyQueue;
 use super::transport::Transport;
-use super::unread_replies::{Supply, UnreadReplies};
+use super::unread_replies::{MemoryLeft, UnreadReplies};
 use super::{ConnectionInfo, Dispatch};
 
 /// The limits of a connection.
@@ -351,13 +351,13 @@ impl Connection {
     fn has_room(&self) -> bool {
         let in_flight = self.waiting.len() + self.writer.frames();
         let unread_size_max = match self.unread.supply() {
-            Supply::Plenty => limits::REPLY_SIZE_QUEUED_MAX,
-            Supply::Scarce => limits::UNREAD_REPLY_SIZE_MAX,
+            MemoryLeft::Plenty => limits::REPLY_SIZE_QUEUED_MAX,
+            MemoryLeft::Scarce => limits::UNREAD_REPLY_SIZE_MAX,
             // Followers keep being served, so that replicas stay in sync whatever clients do.
-            Supply::Exhausted if self.info.peer_broker.get().is_some() => {
+            MemoryLeft::Exhausted if self.info.peer_broker.get().is_some() => {
                 limits::UNREAD_REPLY_SIZE_MAX
             }
-            Supply::Exhausted => return false,
+            MemoryLeft::Exhausted => return false,
         };
         in_flight < self.rules.in_flight_max && self.unread_size() < unread_size_max
     }
@@ -393,10 +393,12 @@ impl Connection {
         let unread = self.unread_size();
         let is_large = unread > limits::UNREAD_REPLY_SIZE_MAX;
         let (since, timeout) = match self.unread.supply() {
-            Supply::Exhausted if self.held.size() > 0 => {
+            MemoryLeft::Exhausted if self.held.size() > 0 => {
                 (self.writer.steady_at(), limits::EXHAUSTED_STALL_TIMEOUT)
             }
-            Supply::Scarce if is_large => (self.writer.steady_at(), limits::SCARCE_STALL_TIMEOUT),
+            MemoryLeft::Scarce if is_large => {
+                (self.writer.steady_at(), limits::SCARCE_STALL_TIMEOUT)
+            }
             _ if is_large => (self.writer.progress_at(), self.rules.write_stall_timeout),
             _ => {
                 let timeout = self.rules.idle_timeout.max(self.rules.write_stall_timeout);
@@ -429,7 +431,7 @@ impl Connection {
     /// When to check again how much memory all connections together have left for responses, while
     /// this one holds some of it or waits for some. No wake-up announces a change.
     fn supply_check_at(&self, need: Need) -> Option<Instant> {
-        let waits = need == Need::Room && self.unread.supply() != Supply::Plenty;
+        let waits = need == Need::Room && self.unread.supply() != MemoryLeft::Plenty;
         let holds = self.held.size() > 0 && !self.writer.is_empty();
         (waits || holds).then(|| Instant::now() + limits::SUPPLY_CHECK_INTERVAL)
     }

@@ -2,8 +2,8 @@
 //!
 //! Kafka reads a connection's next request only when the last response is written, so each
 //! connection holds one response. This broker pipelines requests, but only while their responses
-//! are small, so a connection holds one large response as well. [`Supply`] says what changes when
-//! all connections together hold a lot.
+//! are small, so a connection holds one large response as well. [`MemoryLeft`] says what changes
+//! when all connections together hold a lot.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,7 +21,7 @@ const LOGGED_EVERY: Duration = Duration::from_secs(10);
 
 /// How much memory is left for responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Supply {
+pub(crate) enum MemoryLeft {
     /// Less than half is used: only the limits per connection apply.
     Plenty,
     /// Half is used: a connection with a large unread response starts no other request, as in
@@ -72,11 +72,11 @@ impl UnreadReplies {
         self.0.closed.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn supply(&self) -> Supply {
+    pub(crate) fn supply(&self) -> MemoryLeft {
         match self.size() {
-            size if size < self.0.size_max / 2 => Supply::Plenty,
-            size if size < self.0.size_max => Supply::Scarce,
-            _ => Supply::Exhausted,
+            size if size < self.0.size_max / 2 => MemoryLeft::Plenty,
+            size if size < self.0.size_max => MemoryLeft::Scarce,
+            _ => MemoryLeft::Exhausted,
         }
     }
 
@@ -110,12 +110,12 @@ mod tests {
         let replies = UnreadReplies::new(100 << 10);
         let (mut one, mut other) = (replies.part(), replies.part());
         one.set(48 << 10);
-        assert_eq!(replies.supply(), Supply::Plenty);
+        assert_eq!(replies.supply(), MemoryLeft::Plenty);
         other.set(4 << 10);
-        assert_eq!((replies.supply(), replies.size()), (Supply::Scarce, 52 << 10));
+        assert_eq!((replies.supply(), replies.size()), (MemoryLeft::Scarce, 52 << 10));
         other.set(52 << 10);
-        assert_eq!(replies.supply(), Supply::Exhausted);
+        assert_eq!(replies.supply(), MemoryLeft::Exhausted);
         drop(other);
-        assert_eq!(replies.supply(), Supply::Plenty);
+        assert_eq!(replies.supply(), MemoryLeft::Plenty);
     }
 }

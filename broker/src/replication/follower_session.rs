@@ -43,7 +43,7 @@ pub(crate) type Listed = (Key, Position, Result<Arc<Partition>, ErrorCode>);
 
 /// What to notify followers of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum FollowerNews {
+pub(super) enum FollowerUpdate {
     /// More records to send, or an error.
     MoreToSend,
     /// The high watermark advanced.

@@ -194,7 +194,7 @@ impl IsrKeeper {
         let name = change.partition.topic_partition();
         match error {
             CoordinationClientError::Unknown | CoordinationClientError::WrongAnswer => {
-                warn!(partition = %name, %error, "whether the ISR changed is not known yet");
+                warn!(partition = %name, %error, "the outcome of an ISR change is unknown");
                 let outcome = self.read_back(change).await;
                 self.resolve(change, outcome);
             }

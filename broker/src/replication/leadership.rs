@@ -1,9 +1,8 @@
 //! A leader's view of its followers: computes the high watermark, and decides which replicas join
 //! or leave the ISR. Pure.
 //!
-//! The partition's state in the coordinator's tree is called the *record* here. The *image* is this
-//! broker's copy of the tree, which may lag behind. These are the rules and the invariants that
-//! they maintain:
+//! The partition's state in the coordinator's tree is called the *record* here. This broker's image
+//! may lag behind it. These are the rules and the invariants that they maintain:
 //!
 //! - **The record in the tree decides.** Every ISR change is a compare-and-set of the record's
 //!   version. Until its outcome is known, the high watermark counts the members of both the record

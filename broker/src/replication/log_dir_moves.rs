@@ -70,7 +70,7 @@ impl LogDirMoves {
         let thread = std::thread::Builder::new().name("log-dir-moves".to_owned());
         match thread.spawn(move || moves.run()) {
             Ok(_) => state.is_running = true,
-            Err(error) => error!(%error, "no thread to move replicas between directories"),
+            Err(error) => error!(%error, "cannot start a thread to move replicas"),
         }
     }
 
@@ -98,9 +98,9 @@ impl LogDirMoves {
                     continue;
                 }
                 Err(error) => {
-                    error!(partition = %name, %error, "cannot be moved to another directory");
+                    error!(partition = %name, %error, "cannot move to another directory");
                     if let Err(error) = self.logs.abandon_move(name) {
-                        error!(partition = %name, %error, "drop the copy");
+                        error!(partition = %name, %error, "cannot delete the unfinished copy");
                     }
                     continue;
                 }

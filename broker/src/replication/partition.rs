@@ -8,8 +8,7 @@
 //! offsets. Appends, of leaders and followers alike, hold the role's lock for reading, so that a
 //! role change never happens in the middle of one.
 //!
-//! The *image* is this broker's copy of the cluster's metadata in the coordinator's tree. The
-//! replica manager passes its changes to `Partition::apply`.
+//! The replica manager passes the changes of each metadata image to `Partition::apply`.
 
 mod compaction;
 mod deleting;
@@ -32,7 +31,7 @@ use ottla_storage::log::Log;
 use ottla_storage::log_manager::LogManager;
 use parking_lot::{Mutex, RwLock};
 
-use super::follower_session::{FollowerNews, FollowerSession, Key};
+use super::follower_session::{FollowerSession, FollowerUpdate, Key};
 use super::leadership::{Beginning, Ends, Leadership};
 use super::settings::{Durability, PartitionSettings};
 use super::waiting::Waiters;
@@ -285,7 +284,7 @@ impl Partition {
             if was_leader {
                 // Waiting produces and fetches, of followers too, end with an error.
                 self.waiters.fail(ErrorCode::NotLeaderOrFollower);
-                self.tell_followers(FollowerNews::MoreToSend);
+                self.tell_followers(FollowerUpdate::MoreToSend);
             } else {
                 self.waiters.look_again();
             }
@@ -344,7 +343,7 @@ impl Partition {
         *role = Role::Follower { leader_epoch: role.leader_epoch(), leader: None };
         drop(role);
         self.waiters.fail(ErrorCode::NotLeaderOrFollower);
-        self.tell_followers(FollowerNews::MoreToSend);
+        self.tell_followers(FollowerUpdate::MoreToSend);
     }
 
     /// Fails all waiting requests, because the partition's disk has failed.

@@ -15,7 +15,7 @@ use crate::security::inter_broker::{HandshakeError, MECHANISM, Nonce, Secret, he
 #[derive(Debug, thiserror::Error)]
 pub enum PeerError {
     /// It is not registered, or has no endpoint for the inter-broker listener.
-    #[error("broker {0} is not there")]
+    #[error("broker {0} is not registered")]
     NotThere(BrokerId),
     #[error(transparent)]
     Client(#[from] ClientError),
@@ -27,7 +27,7 @@ pub enum PeerError {
         /// Empty if the other broker sent none.
         message: String,
     },
-    #[error("the system gives no random bytes: {0}")]
+    #[error("cannot get random bytes from the system: {0}")]
     Randomness(#[from] getrandom::Error),
 }
 

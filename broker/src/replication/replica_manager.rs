@@ -257,7 +257,7 @@ impl ReplicaManager {
             Ok(true) => self.moves.add(&partition),
             Ok(false) => {}
             Err(error) => {
-                error!(partition = %name, %error, "move to another log directory");
+                error!(partition = %name, %error, "cannot move to another log directory");
                 return Err(ErrorCode::KafkaStorageError);
             }
         }
@@ -309,7 +309,7 @@ impl ReplicaManager {
         if !fetchers.set_fetchers_per_leader(count) {
             return;
         }
-        info!(count, "each leader is followed by another number of fetchers");
+        info!(count, "changed the number of fetchers for each leader");
         for partition in self.all() {
             fetchers.assign(&partition);
         }
@@ -440,7 +440,7 @@ impl ReplicaManager {
         let is_kept = self.logs.damaged().contains_key(name)
             || original.is_some_and(|log| log.topic_id() == future.topic_id());
         if !is_kept && let Err(error) = self.logs.abandon_move(name) {
-            error!(partition = %name, %error, "drop a copy");
+            error!(partition = %name, %error, "cannot delete an unfinished copy");
         }
     }
 
@@ -554,7 +554,7 @@ impl ReplicaManager {
         }
         let taken = partition.apply(placed, broker_epoch);
         if let Err(error) = &taken {
-            error!(partition = %partition.topic_partition(), %error, "take the new role");
+            error!(partition = %partition.topic_partition(), %error, "cannot lead or follow");
         }
         if let Some(fetchers) = &self.fetchers
             && partition.log().dir().offline_reason().is_none()
@@ -569,7 +569,7 @@ impl ReplicaManager {
         let holders = [&placed.replicas[..], &placed.isr, &placed.elr].concat();
         let reason = Reason::ReplicaRemoved { broker_id: self.broker_id, holders };
         if let Err(error) = self.logs.discard(std::slice::from_ref(name), &reason) {
-            error!(partition = %name, %error, "drop a log that was reassigned");
+            error!(partition = %name, %error, "cannot delete a reassigned log");
         }
     }
 
@@ -607,7 +607,7 @@ impl ReplicaManager {
                 Some(partition)
             }
             Err(error) => {
-                error!(partition = %topic_partition, %error, "open the partition's log");
+                error!(partition = %topic_partition, %error, "cannot open the log");
                 // This broker leaves the ISR, so that another replica can lead meanwhile.
                 self.failed.add(&[topic_partition]);
                 // Retrying does not help a damaged log: an operator has to repair it.

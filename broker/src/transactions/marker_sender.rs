@@ -10,10 +10,6 @@
 //! - Markers for partitions that this broker leads are appended here. The others go out in
 //!   WriteTxnMarkers requests, each with the markers of many transactions.
 //! - A shard that has run out of producer ids gets one from `ProducerIds`.
-//!
-//! A **shard** is the transaction coordinator's state machine for one partition of
-//! `__transaction_state`, and a **turn** is one call of it. A **parked** request waits in the shard
-//! until a later turn answers it. The **image** is the broker's snapshot of the cluster metadata.
 
 mod local;
 mod messages;

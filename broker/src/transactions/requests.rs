@@ -1,8 +1,7 @@
 //! Requests to a shard of the transaction coordinator, and its work for the marker sender.
 //!
-//! A **shard** is the state machine of one partition of `__transaction_state`. The **marker
-//! sender** writes the markers of decided transactions, and fetches producer ids for the shard,
-//! which cannot wait for I/O.
+//! The **marker sender** writes the markers of decided transactions, and fetches producer ids for
+//! the shard, which cannot wait for I/O.
 
 use std::sync::Arc;
 

@@ -74,9 +74,9 @@
 //!
 //! # Modules
 //!
-//! From the bottom up: [`files`] (the only access to the disk), the file formats, [`segment`],
-//! [`segments`], [`producers`] (sequence checks and transactions), [`writer`] (what changes a log),
-//! [`log`] (one partition; it lists its parts), [`recovery`], [`cleaner`], [`log_manager`].
+//! From the bottom up: `disk` (the only access to the disk, and the one place that discards
+//! records), `formats`, `segment`, `journal`, `dir` (a log directory), `log` (one partition; it
+//! lists its parts), `recovery`, `cleaner`, `flush`, `log_manager`.
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
 pub mod cleaner;

@@ -5,12 +5,12 @@
 //! |---|---|---|
 //! | [`LogWriter`] | what changes records; the producers | the writer's, held for each change |
 //! | [`SegmentList`] | the segments; read without waiting | none |
-//! | [`OffsetTracker`] | start, end, high watermark, flushed offset, recovery point | for moments |
-//! | [`LeaderEpochCache`] | the leader epochs and their file | for moments |
-//! | [`UnstableTransactions`] | what holds back the last stable offset | for moments |
+//! | [`OffsetTracker`] | start, end, high watermark, flushed offset, recovery point | briefly |
+//! | [`LeaderEpochCache`] | the leader epochs and their file | briefly |
+//! | [`UnstableTransactions`] | what holds back the last stable offset | briefly |
 //! | [`LogSync`] | flushes and checkpoints | its own, held during a flush; appends continue |
-//! | [`CleaningState`] | whether compaction may touch the log | for moments |
-//! | [`LogFolder`] | the place on disk; whether the log is closed | for moments |
+//! | [`CleaningState`] | whether compaction may touch the log | briefly |
+//! | [`LogFolder`] | the place on disk; whether the log is closed | briefly |
 //!
 //! Replication sees only the `pub` methods; [`Log::offsets`] and [`Log::producer_figures`] give it
 //! the log's state in one piece. The rest is for the log manager, the flusher and the cleaner.

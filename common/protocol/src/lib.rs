@@ -1,11 +1,11 @@
-//! Kafka's wire protocol, and a connection to a broker.
+//! Kafka's wire protocol.
 //!
 //! [`messages`] holds a struct for every request, response and stored record, generated from
 //! `schema/`. [`wire`] has the primitives of the encoding, [`frame`] delimits messages on a
 //! connection, [`request`] and [`response`] add the headers, and [`error_code`] lists the error
 //! codes. [`record_batch`], [`records`] and [`compression`] encode what topics hold,
-//! and [`metadata_age`] is Ottla's addition to DescribeCluster. [`client`] is a connection to one
-//! broker; the crate `ottla-client` builds producers, consumers and an admin client on it.
+//! and [`metadata_age`] is Ottla's addition to DescribeCluster.
+//! Connections are in `ottla_common::kafka_client`.
 //!
 //! A frame is received as one `Bytes`, which decoded strings, bytes and records share. It is sent
 //! as a list of segments that refer to large bytes and files. So the codec never copies record

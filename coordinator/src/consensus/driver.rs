@@ -141,7 +141,7 @@ impl Driver {
     }
 
     fn fail(&self, reason: Arc<str>) {
-        tracing::error!(%reason, "the member cannot go on, it stops");
+        tracing::error!(%reason, "this member cannot continue and stops");
         self.status.failure.send_replace(Some(reason));
     }
 
@@ -201,8 +201,8 @@ impl Driver {
         let members = self.node.awaited();
         if !members.is_empty() {
             tracing::warn!(
-                ?members,
-                "a new ensemble begins when all its voters have been there once; these have not yet"
+                members = ?members.iter().map(|member| member.0).collect::<Vec<_>>(),
+                "waiting for these members: a new ensemble starts once all voters have connected"
             );
         }
     }
@@ -243,7 +243,7 @@ impl Driver {
             }
             Some(NodeEffect::Stop(fork)) => return Err(Arc::from(fork.to_string())),
             Some(NodeEffect::Role(role)) => {
-                tracing::info!(member_id = %self.node.member_id(), ?role, "who leads has changed");
+                tracing::info!(member_id = %self.node.member_id(), "{role}");
             }
             // Replies to requests, which `answer` has already consumed.
             Some(_) => {}

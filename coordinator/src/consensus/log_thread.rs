@@ -106,7 +106,7 @@ impl LogWriter {
         let thread = std::thread::Builder::new().name("coordinator-cleanup".to_owned());
         let pause = || std::thread::sleep(REMOVAL_PAUSE);
         if let Err(error) = thread.spawn(move || remove_files(&files, &paths, pause)) {
-            tracing::warn!(%error, "no thread to remove old segments of the log");
+            tracing::warn!(%error, "cannot start a thread to remove old segments");
         }
     }
 

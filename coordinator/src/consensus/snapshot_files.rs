@@ -142,7 +142,7 @@ impl SnapshotFiles {
     }
 
     fn offer(&self, to: MemberId, meta: SnapshotMeta, size: u64) {
-        tracing::info!(member_id = %to, index = meta.index, size, "a member is sent a snapshot");
+        tracing::info!(member_id = %to, index = meta.index, size, "sending a snapshot to a member");
         self.driver.send(Event::Input(Input::SnapshotOffered(to, meta, size)));
     }
 
@@ -184,7 +184,7 @@ impl SnapshotFiles {
             Err(error) => {
                 tracing::warn!(index, %error, "a snapshot that was received cannot be used");
                 if let Some(Err(error)) = self.receiving.take().map(SnapshotReceiver::abandon) {
-                    tracing::warn!(index, %error, "what was received of it stays until a restart");
+                    tracing::warn!(index, %error, "the partial snapshot stays until a restart");
                 }
                 Event::Input(Input::SnapshotFailed(index))
             }

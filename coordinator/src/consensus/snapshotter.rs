@@ -151,7 +151,7 @@ impl Snapshotter {
         match thread {
             Ok(thread) => self.thread = Some(thread),
             Err(error) => {
-                tracing::error!(%error, "no thread to write a snapshot");
+                tracing::error!(%error, "cannot start a thread to write a snapshot");
                 self.shared.files.send(SnapshotJob::Failed);
             }
         }

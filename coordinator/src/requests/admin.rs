@@ -64,7 +64,7 @@ impl Service {
             let piece = self.back_up(&mut administrator.backup).await?;
             return Ok(AdminResponse::Backup(piece));
         }
-        tracing::info!(by = %administrator.address, request = ?changes, "administrator's request");
+        tracing::info!(by = %administrator.address, request = ?changes, "administrative request");
         self.change(changes).await
     }
 

@@ -34,7 +34,7 @@ impl Service {
             Ok(index) => self.until_made(&change, term, index).await.map(|()| true),
             Err(OrderRefused::Change(ChangeRefused::NothingToDo)) => Ok(false),
             Err(error) => {
-                tracing::info!(%error, "the ensemble's members are not changed");
+                tracing::info!(%error, "cannot change the ensemble's members");
                 Err(not_changed(&error))
             }
         }

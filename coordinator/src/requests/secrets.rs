@@ -37,7 +37,7 @@ impl Secrets {
     pub fn random_bytes<const SIZE: usize>(&self) -> Result<[u8; SIZE], CoordinationError> {
         let mut bytes = [0; SIZE];
         (self.0)(&mut bytes).map_err(|error| {
-            tracing::error!(%error, "the system gives no randomness");
+            tracing::error!(%error, "cannot get random bytes from the system");
             CoordinationError::Unavailable
         })?;
         Ok(bytes)

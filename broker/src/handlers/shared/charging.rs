@@ -4,8 +4,8 @@
 //!
 //! Authenticated brokers have no quotas.
 //!
-//! The dispatcher creates a `Charge` for each request. Encoding the response calls `settle`; the
-//! dispatcher then calls `finish`.
+//! The dispatcher creates a `QuotaUsage` for each request. Encoding the response calls `settle`;
+//! the dispatcher then calls `finish`.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use crate::quotas::{QuotaClient, Quotas, Usage};
 const PERCENT_OF_A_NANOSECOND: f64 = 100.0 / 1e9;
 
 /// The quota usage of one request.
-pub struct Charge {
+pub struct QuotaUsage {
     quotas: Arc<Quotas>,
     metrics: Arc<Metrics>,
     connection: Arc<ConnectionInfo>,
@@ -56,7 +56,7 @@ impl Time {
     }
 }
 
-impl Charge {
+impl QuotaUsage {
     /// Starts to charge a client's request. Returns `None` if no client quotas are set, or the
     /// client is a broker.
     pub fn of(
@@ -187,7 +187,7 @@ impl Charge {
 }
 
 /// Awaits a future and charges the time of its polls to the request.
-pub(crate) async fn working<T>(mut future: BoxFuture<T>, charge: Option<&Charge>) -> T {
+pub(crate) async fn working<T>(mut future: BoxFuture<T>, charge: Option<&QuotaUsage>) -> T {
     let Some(charge) = charge else { return future.await };
     poll_fn(|context| charge.work(|| future.as_mut().poll(context))).await
 }

@@ -1,7 +1,7 @@
 //! The context of a request: the parts of the broker, the connection, the header, and a single
 //! metadata image, so that no response mixes two states of the cluster.
 //!
-//! The image is an immutable snapshot of the cluster's metadata, loaded when the request arrives.
+//! The image is loaded when the request arrives.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use ottla_protocol::frame::EncodedFrame;
 use ottla_protocol::request::RequestHeader;
 use ottla_protocol::response::{ApiResponse, encode_with_errors};
 
-use super::charging::Charge;
+use super::charging::QuotaUsage;
 use crate::controller::admin::{AdminError, ClusterAdmin};
 use crate::controller::internal_topics::InternalTopic;
 use crate::controller::producer_ids::ProducerIds;
@@ -140,7 +140,7 @@ pub struct Context {
     /// The metadata image at the time when the request arrived.
     pub image: Arc<MetadataImage>,
     /// The request's use of the client's quotas, if any apply.
-    pub charge: Option<Arc<Charge>>,
+    pub charge: Option<Arc<QuotaUsage>>,
 }
 
 impl Context {
@@ -236,7 +236,7 @@ impl Context {
 pub struct Answer {
     pub version: i16,
     pub correlation_id: i32,
-    pub charge: Option<Arc<Charge>>,
+    pub charge: Option<Arc<QuotaUsage>>,
     pub metrics: Arc<Metrics>,
 }
 

@@ -1,9 +1,8 @@
 //! Shared parts of the group handlers: finding a group's shard, and replying when the group's
 //! records are committed or other members have answered.
 //!
-//! A *shard* is the state of one partition of `__consumer_offsets`. Closures run on it
-//! synchronously, under its lock; a `GroupTurn` collects the records that they write. A `Ticket`
-//! identifies a request that the group may answer later.
+//! Closures run on the shard synchronously, under its lock; a `GroupTurn` collects the records that
+//! they write. A `Ticket` identifies a request that the group may answer later.
 
 use ottla_groups::decision::{GroupClient, GroupResponse};
 use ottla_groups::machine::Ticket;

@@ -1,8 +1,5 @@
 //! Shared parts of the transaction handlers: running a request on the shard of its transactional
 //! ID, and replying when the records behind the reply are committed.
-//!
-//! A *shard* is the state of one partition of `__transaction_state`. A *turn* is one call of it,
-//! under its lock, and collects the records to append.
 
 use std::future::ready;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Clients that request large responses without reading them, and other clients of the same broker.
 
 use super::*;
-use crate::network::unread_replies::Supply;
+use crate::network::unread_replies::MemoryLeft;
 
 const MIB: usize = 1 << 20;
 
@@ -39,7 +39,7 @@ async fn slow_readers_together_hold_a_bounded_memory_and_are_closed() {
 async fn other_clients_are_served_when_slow_readers_have_taken_all_memory() {
     let server = server_with_room(2 * MIB).await;
     let mut slow = Vec::new();
-    while server.unread.supply() != Supply::Exhausted {
+    while server.unread.supply() != MemoryLeft::Exhausted {
         slow.push(slow_reader(&server).await);
         tokio::time::sleep(Duration::from_millis(10)).await;
     }

@@ -1,8 +1,7 @@
 //! Whether a leader still leads while its session with the coordinators cannot be renewed.
 //! This module does no I/O and reads no clock: the caller passes the time.
 //!
-//! The *record* is the partition's state in the coordinator's tree, and an *image* is a broker's
-//! copy of that tree.
+//! The *record* is the partition's state in the coordinator's tree.
 //!
 //! While the session is certainly alive, no other leader can have been elected without this
 //! broker's knowledge. After that, the followers provide the proof: the leader serves requests as

@@ -5,7 +5,7 @@ use ottla_storage::error::StorageError;
 use tokio::time::Instant;
 
 use super::{Partition, Role};
-use crate::replication::follower_session::FollowerNews;
+use crate::replication::follower_session::FollowerUpdate;
 use crate::replication::waiting::FetchWaiter;
 
 impl Partition {
@@ -29,7 +29,7 @@ impl Partition {
         match self.with_log(|log| log.move_start(target)) {
             Ok(Some(log_start_offset)) => {
                 // Followers learn the new log start offset from a fetch response.
-                self.tell_followers(FollowerNews::MoreToSend);
+                self.tell_followers(FollowerUpdate::MoreToSend);
                 Ok(log_start_offset)
             }
             Ok(None) => Err(ErrorCode::OffsetOutOfRange),

@@ -6,7 +6,7 @@ use ottla_common::types::BrokerId;
 use ottla_protocol::error_code::ErrorCode;
 
 use super::{ACKS_ALL, Partition, Role, check_epoch};
-use crate::replication::follower_session::FollowerNews;
+use crate::replication::follower_session::FollowerUpdate;
 use crate::replication::leadership::succession::{LeadershipStatus, Successor};
 
 impl Partition {
@@ -77,7 +77,7 @@ impl Partition {
             let (partition, leader_epoch) = (&self.topic_partition, successor.leader_epoch);
             tracing::debug!(%partition, leader_epoch, "another leader was elected");
             self.waiters.fail(ErrorCode::NotLeaderOrFollower);
-            self.tell_followers(FollowerNews::MoreToSend);
+            self.tell_followers(FollowerUpdate::MoreToSend);
         }
     }
 

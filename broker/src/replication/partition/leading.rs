@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use super::{ACKS_ALL, AppendRefused, AppendRequest, Appended, Partition, Role, check_epoch};
 use crate::replication::divergence::LogEnd;
-use crate::replication::follower_session::FollowerNews;
+use crate::replication::follower_session::FollowerUpdate;
 use crate::replication::leadership::{
     Ends, FetchRefused, FollowerFetch, IsrRound, Leadership, Outcome, Proposal,
 };
@@ -85,7 +85,7 @@ impl Partition {
             .append_as_leader(request.records, append)
             .map_err(|error| AppendRefused::from_storage(error, self.log().log_start_offset()))?;
         drop(role);
-        self.tell_followers(FollowerNews::MoreToSend);
+        self.tell_followers(FollowerUpdate::MoreToSend);
         self.ask_for_commit(&info, settings.durability, request.acks);
         Ok(Appended {
             base_offset: info.first_offset,
@@ -220,7 +220,7 @@ impl Partition {
         drop(leadership);
         drop(role);
         self.waiters.advanced(offset);
-        self.tell_followers(FollowerNews::MoreCommitted);
+        self.tell_followers(FollowerUpdate::MoreCommitted);
     }
 
     /// Records a follower's fetch position. Returns whether the follower should join the ISR. An

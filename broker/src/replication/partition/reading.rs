@@ -15,7 +15,7 @@ use super::{
     check_epoch,
 };
 use crate::replication::divergence::{DivergingEpoch, LogEnd, divergence, is_prefix};
-use crate::replication::follower_session::{FollowerNews, FollowerSession, Key};
+use crate::replication::follower_session::{FollowerSession, FollowerUpdate, Key};
 use crate::replication::leadership::succession::LeadershipStatus;
 use crate::replication::outcome;
 use crate::replication::waiting::FetchWaiter;
@@ -110,7 +110,8 @@ impl Partition {
             }
             Err(LogReadError::Storage(error)) => {
                 if !log.is_closed() {
-                    tracing::error!(partition = %self.topic_partition, %error, "read the log");
+                    let partition = &self.topic_partition;
+                    tracing::error!(%partition, %error, "cannot read the log");
                 }
                 Err(refused(ErrorCode::KafkaStorageError))
             }
@@ -196,11 +197,11 @@ impl Partition {
 
     /// Marks this partition in the followers' fetch sessions. Only `MoreToSend` ends the wait of a
     /// fetch.
-    pub(super) fn tell_followers(&self, news: FollowerNews) {
+    pub(super) fn tell_followers(&self, news: FollowerUpdate) {
         for (session, key) in self.watching.lock().iter() {
             match (session.upgrade(), news) {
-                (Some(session), FollowerNews::MoreToSend) => session.mark(*key),
-                (Some(session), FollowerNews::MoreCommitted) => session.mark_committed(*key),
+                (Some(session), FollowerUpdate::MoreToSend) => session.mark(*key),
+                (Some(session), FollowerUpdate::MoreCommitted) => session.mark_committed(*key),
                 (None, _) => {}
             }
         }
@@ -253,7 +254,8 @@ impl Partition {
             timestamp => self.with_log(|log| log.offset_for_timestamp(timestamp)),
         };
         let found = found.map_err(|error| {
-            tracing::error!(partition = %self.topic_partition, %error, "look up a timestamp");
+            let partition = &self.topic_partition;
+            tracing::error!(%partition, %error, "cannot search by timestamp");
             ErrorCode::KafkaStorageError
         })?;
         let found = found.filter(|found| found.offset < end);

@@ -43,7 +43,7 @@ impl Generation {
         let content = file_system.read(&path).map_err(StorageError::io("read", &path))?;
         let held = content.map(|content| parse(&content).unwrap_or_default()).unwrap_or_default();
         if held.generation == 0 && file_system.exists(&path) {
-            warn!(file = %path.display(), "the directory's generation is damaged, taking it for 0");
+            warn!(file = %path.display(), "the directory's generation is damaged; assuming 0");
         }
         let is_same_boot = !held.boot_id.is_empty() && held.boot_id == boot_id();
         Ok(Self { held: Mutex::new(held), is_same_boot })

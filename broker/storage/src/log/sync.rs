@@ -346,7 +346,7 @@ impl LogSync {
         Ok(before)
     }
 
-    /// Takes the writer's lock for moments only, so that appends do not wait for the disk.
+    /// Takes the writer's lock only briefly, so that appends do not wait for the disk.
     fn sync_snapshots(&self, writer: &Mutex<LogWriter>) -> Result<(), StorageError> {
         let file_system = self.folder.file_system();
         let unsynced = writer.lock().producers().snapshots().unsynced().clone();

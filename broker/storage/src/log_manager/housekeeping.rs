@@ -123,7 +123,7 @@ impl LogManager {
                 // than a false alarm.
                 if !error.is_disk_full() {
                     let directory = dir.path().display();
-                    return warn!(%directory, %error, "deleted logs are removed later");
+                    return warn!(%directory, %error, "cannot remove deleted logs yet");
                 }
             }
         }

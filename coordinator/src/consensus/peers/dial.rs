@@ -152,7 +152,7 @@ impl<M: WireMessage, R: Receiver<M>> Shared<M, R> {
         // Every attempt may fail in the same way, so throttle the warning per address and error.
         let refusal = format!("{address}: {error}");
         if let Some(refusals) = self.refusals.count(refusal) {
-            tracing::warn!(member_id = %to, address, %error, refusals, "a member is refused");
+            tracing::warn!(member_id = %to, address, %error, refusals, "refused a member");
         }
     }
 }

@@ -176,6 +176,18 @@ pub enum RoleChange {
     },
 }
 
+impl std::fmt::Display for RoleChange {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Leader { term } => write!(f, "became the leader in term {term}"),
+            Self::Follower { term, leader_id: Some(leader) } => {
+                write!(f, "following member {leader} in term {term}")
+            }
+            Self::Follower { term, leader_id: None } => write!(f, "no leader in term {term}"),
+        }
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     /// Follows a leader, or waits for one.
