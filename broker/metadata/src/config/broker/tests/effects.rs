@@ -10,18 +10,18 @@ use crate::config::keys::{ConfigKey, ConfigType, Effect, Valid};
 /// Keys that are read by name, outside [`BrokerConfig`] and [`TopicConfig`], with the file that
 /// reads them.
 const READ_BY_NAME: [(&str, &str); 13] = [
-    ("consumer.assignment.interval.ms", "groups/consumer/mod.rs"),
-    ("consumer.heartbeat.interval.ms", "groups/consumer/mod.rs"),
-    ("consumer.session.timeout.ms", "groups/consumer/mod.rs"),
-    ("cordoned.log.dirs", "metadata/image.rs"),
-    ("follower.replication.throttled.replicas", "replication/throttle.rs"),
+    ("consumer.assignment.interval.ms", "../../groups/src/consumer.rs"),
+    ("consumer.heartbeat.interval.ms", "../../groups/src/consumer.rs"),
+    ("consumer.session.timeout.ms", "../../groups/src/consumer.rs"),
+    ("cordoned.log.dirs", "image.rs"),
+    ("follower.replication.throttled.replicas", "../../src/replication/throttle.rs"),
     ("group.consumer.max.assignment.interval.ms", "config/relations.rs"),
     ("group.consumer.max.heartbeat.interval.ms", "config/relations.rs"),
     ("group.consumer.max.session.timeout.ms", "config/relations.rs"),
     ("group.consumer.min.assignment.interval.ms", "config/relations.rs"),
     ("group.consumer.min.heartbeat.interval.ms", "config/relations.rs"),
     ("group.consumer.min.session.timeout.ms", "config/relations.rs"),
-    ("leader.replication.throttled.replicas", "replication/throttle.rs"),
+    ("leader.replication.throttled.replicas", "../../src/replication/throttle.rs"),
     ("process.roles", "config/broker/check.rs"),
 ];
 
