@@ -424,6 +424,7 @@ async fn records_are_deleted_when_every_in_sync_replica_has_deleted_them() {
     };
     follower_starts_at(0);
     assert_eq!(partition.delete_records_before(-1), Ok(1));
+    partition.write_start().unwrap();
     let deleted = partition.deleted_everywhere(1, Instant::now()).await;
     assert_eq!(deleted, Err(ErrorCode::RequestTimedOut));
     let (deleted, ()) =
