@@ -3,7 +3,6 @@
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use ottla_client::operations::users::{parse_iterations, set_password};
-use ottla_common::config::Secret;
 use ottla_common::principal::Principal;
 use ottla_common::scram::{ITERATIONS_DEFAULT, ScramMechanism};
 use serde_json::json;
