@@ -269,27 +269,24 @@ fn a_follower_gives_up_what_an_unclean_election_gave_up() {
 }
 
 #[test]
-fn strays_are_sought_in_the_first_image_before_a_later_one_brings_topics() {
+fn a_log_without_a_topic_is_kept_unserved_until_the_topic_is_back() {
     let folder = tempfile::tempdir().unwrap();
     let logs = logs_in(&folder);
     let id = TopicId::random().unwrap();
-    let [known, stray, new] = ["known", "stray", "new"].map(|name| TopicPartition::new(name, 0));
-    for topic_partition in [&known, &stray] {
-        logs.get_or_create(topic_partition, id, Arc::default(), 0).unwrap();
-    }
+    let lost = logs.get_or_create(&TopicPartition::new("lost", 0), id, Arc::default(), 0).unwrap();
     let replicas = replicas_on(&logs);
+    let unknown = || replicas.unserved_topics().unknown.len();
     replicas.apply(&MetadataImage::default(), &Delta::default());
-    assert!(logs.log(&stray).is_some(), "nothing is known of the cluster yet");
+    assert_eq!(unknown(), 0, "nothing is known of the cluster yet");
     let (image, delta) = image_of(&[("known", id)]);
     replicas.apply(&image, &delta);
-    assert!(logs.log(&known).is_some());
-    assert!(logs.log(&stray).is_none());
-    let (image, delta) = image_of(&[("known", id), ("new", id)]);
+    assert_eq!(unknown(), 1);
+    assert!(replicas.partition("lost", 0).is_err() && !lost.config().cleanup_delete);
+    let (image, delta) = image_of(&[("known", id), ("lost", id)]);
     replicas.apply(&image, &delta);
-    assert!(logs.log(&new).is_some());
-    let (behind, delta) = image_of(&[("known", id)]);
-    replicas.apply(&behind, &delta);
-    assert!(logs.log(&new).is_some(), "they are sought once");
+    assert_eq!(unknown(), 0);
+    assert!(Arc::ptr_eq(&replicas.partition("lost", 0).unwrap().log(), &lost));
+    assert!(lost.config().cleanup_delete);
 }
 
 #[test]
