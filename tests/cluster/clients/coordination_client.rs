@@ -362,7 +362,7 @@ impl Drop for KillOnDrop {
 
 fn spawn_member(folder: &Path) -> (KillOnDrop, SocketAddr) {
     let _ = std::fs::remove_file(folder.join("listening"));
-    let test = "t20_coordination_client::member_to_be_killed";
+    let test = "clients::coordination_client::member_to_be_killed";
     let child = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", test])
         .env("OTTLA_TEST_FOLDER", folder)
@@ -370,8 +370,9 @@ fn spawn_member(folder: &Path) -> (KillOnDrop, SocketAddr) {
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
-    let child = KillOnDrop(child);
+    let mut child = KillOnDrop(child);
     loop {
+        assert!(child.0.try_wait().unwrap().is_none(), "{test} has ended");
         let listening = std::fs::read_to_string(folder.join("listening")).unwrap_or_default();
         if let Ok(address) = listening.parse() {
             // The next process must use the same port, where the client looks for it.
