@@ -27,7 +27,7 @@ fn main() -> ExitCode {
     match serve::run(&arguments) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("ottla-broker: {error:#}");
+            eprintln!("ottla-broker: {}", ottla_common::text::with_causes(&*error));
             ExitCode::FAILURE
         }
     }

@@ -201,9 +201,32 @@ pub(crate) fn printable_json(json: &str) -> Cow<'_, str> {
     json.chars().map(escaped).collect()
 }
 
+/// An error and its causes in one line. Leaves out a cause that the text before it already shows.
+pub fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
+    let mut line = error.to_string();
+    for cause in std::iter::successors(error.source(), |cause| cause.source()) {
+        let cause = cause.to_string();
+        if !line.ends_with(&cause) {
+            line = format!("{line}: {cause}");
+        }
+    }
+    line
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_cause_of_an_error_is_shown_once() {
+        #[derive(Debug, thiserror::Error)]
+        #[error("{0}")]
+        struct Failed(&'static str, #[source] std::io::Error);
+
+        let line = |text| with_causes(&Failed(text, std::io::Error::other("denied")));
+        assert_eq!(line("cannot open"), "cannot open: denied");
+        assert_eq!(line("cannot open: denied"), "cannot open: denied");
+    }
 
     fn utf16(text: &str, order: ByteOrder) -> Vec<u8> {
         let bytes = |unit: u16| match order {

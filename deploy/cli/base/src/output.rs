@@ -159,9 +159,10 @@ pub fn exit_code(program: &str, result: anyhow::Result<()>) -> ExitCode {
     if error.downcast_ref::<Interrupted>().is_some() {
         return ExitCode::from(130);
     }
+    let line = ottla_common::text::with_causes(&*error);
     match advice(&error) {
-        Some(advice) => eprintln!("{program}: {error:#} ({advice})"),
-        None => eprintln!("{program}: {error:#}"),
+        Some(advice) => eprintln!("{program}: {line} ({advice})"),
+        None => eprintln!("{program}: {line}"),
     }
     if error.downcast_ref::<Misuse>().is_some() { ExitCode::from(2) } else { ExitCode::FAILURE }
 }
