@@ -6,6 +6,8 @@
 //! connection. Handlers that finish without waiting are plain functions. Those that write to the
 //! coordinator's tree, or ask another broker first, are futures, and the connection's next request
 //! waits for them.
+//!
+//! On a SASL listener, `login` takes a connection's requests until its client has logged in.
 
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 

@@ -1,7 +1,7 @@
 //! Authentication. Brokers prove who they are with [`inter_broker`]. Clients of SASL listeners go
 //! through a [`login`], whose messages the [`authenticator`] passes to one of the mechanisms
-//! [`plain`], [`scram`] (also for [`delegation`] tokens) and [`oauthbearer`].
-//! [`sessions`] ends the connections whose credential is gone.
+//! [`plain`], [`scram`] (also for [`delegation`] tokens) and [`oauthbearer`]. [`scram_accounts`]
+//! finds SCRAM's credentials. [`sessions`] ends the connections whose credential is gone.
 //!
 //! The [`authorizer`] then limits what a client may do, and the [`audit`] log records it.
 

@@ -1,5 +1,6 @@
-//! This broker's view of the cluster.
+//! This broker's view of the cluster, and its configuration.
 //!
+//! - [`config`] defines the config keys, and [`limits`] the bounds that have no key;
 //! - [`watcher`] follows the coordinator's change stream and publishes each new [`image`];
 //! - [`registration`] keeps this broker registered in the tree, [`registration_lease`] tells
 //!   whether the registration is valid, and [`previous_registration`] handles one left by a

@@ -80,7 +80,8 @@ impl Registrar {
         let mut log_at = Instant::now();
         loop {
             // If the coordinator lost changes (a rewind, such as a restore from a backup), wait for
-            // `controller::repair`: once registered, this broker could be elected from stale state.
+            // `controller::repair` in `ottla-broker`: once registered, this broker could be elected
+            // from stale state.
             let is_repaired = |image: &MetadataImage| image.rewinds >= client.rewinds();
             if self.image.wait_until(RETRY_PAUSE, is_repaired).await.is_none() {
                 continue;

@@ -3,7 +3,7 @@
 //! Behaviour:
 //! - Appends each partition's batch when the request is dispatched, which fixes its order. The
 //!   reply waits for `acks`: 0 no reply, 1 the leader has the batch, -1 all in-sync replicas have
-//!   it.
+//!   it, on disk unless `acks.all.durability=page-cache`.
 //! - If the leader is replaced while a reply waits, the client receives the error and the new
 //!   leader immediately.
 //! - With `acks=0`, an error closes the connection, since there is no response to report it.

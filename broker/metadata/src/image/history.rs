@@ -2,7 +2,7 @@
 //!
 //! The watcher checks each new snapshot of the coordinator's tree against the last metadata image.
 //! It does not apply one that contradicts it, so the broker keeps what it knew, and the tree can be
-//! repaired from that (`controller::repair`).
+//! repaired from that (`controller::repair` in `ottla-broker`).
 
 use std::sync::Arc;
 
