@@ -547,7 +547,7 @@ impl ReplicaManager {
             && missing.iter().all(|range| range.first >= log.log_end_offset());
         if (has_lost_election || has_won_election)
             && !missing.is_empty()
-            && let Err(error) = log.refetch_missing()
+            && let Err(error) = refetch(&log, has_lost_election)
         {
             let name = partition.topic_partition();
             error!(partition = %name, %error, "cannot cut a damaged log to fetch it again");
@@ -695,5 +695,16 @@ impl ReplicaManager {
             tombstone.is_some_and(|found| found.value.pending.contains(&self.broker_id))
         };
         image.tombstone_changes(earlier).filter(names_this_broker).collect()
+    }
+}
+
+/// Cuts a log where it lacks records. A follower's compacted log is emptied, since the leader may
+/// have dropped the tombstones of keys in the rest.
+fn refetch(log: &Log, is_follower: bool) -> Result<(), StorageError> {
+    let has_gaps = log.missing_offsets().iter().any(|range| range.first < range.next);
+    log.refetch_missing()?;
+    match is_follower && has_gaps && log.config().cleanup_compact {
+        true => log.truncate_fully_and_start_at(log.offsets().start),
+        false => Ok(()),
     }
 }

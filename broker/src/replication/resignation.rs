@@ -58,6 +58,8 @@ struct KeptLog {
     was_clean: bool,
     /// Some of its records are missing.
     is_incomplete: bool,
+    /// That is certain, and not only suspected of its end.
+    has_gaps: bool,
     /// All of its records are missing.
     has_lost_all: bool,
     leader_epoch: Option<i32>,
@@ -104,6 +106,7 @@ impl KeptLogs {
             topic_id: log.topic_id(),
             was_clean: log.dir().was_clean(),
             is_incomplete: !log.missing_offsets().is_empty(),
+            has_gaps: log.missing_offsets().iter().any(|range| range.first < range.next),
             has_lost_all: log.has_lost_all(),
             leader_epoch: log.latest_leader_epoch(),
         };
@@ -408,15 +411,17 @@ impl Resignation {
         Ok(())
     }
 
-    /// Empties the compacted logs of outdated directories if other replicas have the records. Those
-    /// may have dropped tombstones that the old copy never received.
+    /// Empties compacted logs that are outdated or damaged, if other replicas have the records.
+    /// Those may have dropped the tombstones of keys that are still in what is left here.
     async fn refetch_compacted(
         &self,
         kept: &KeptLogs,
         outdated: &BTreeSet<Uuid>,
         image: &MetadataImage,
     ) -> Result<(), CoordinationClientError> {
-        for (name, found) in kept.logs.iter().filter(|(name, _)| kept.is_in(name, outdated)) {
+        for (name, found) in
+            kept.logs.iter().filter(|(name, found)| found.has_gaps || kept.is_in(name, outdated))
+        {
             let log = found.log.clone();
             let owner = ownership(image, self.broker_id, name, found.topic_id);
             if owner != Ownership::Assigned || log.is_closed() || !log.config().cleanup_compact {
@@ -428,7 +433,7 @@ impl Resignation {
             if members.is_empty() || members.contains(&self.broker_id) {
                 continue;
             }
-            warn!(partition = %name, "this old copy may hold deleted keys: fetching the log again");
+            warn!(partition = %name, "this copy may hold deleted keys: fetching all of it again");
             let empty = move || log.truncate_fully_and_start_at(log.offsets().start);
             if let Ok(Err(error)) = tokio::task::spawn_blocking(empty).await {
                 error!(partition = %name, %error, "cannot empty an outdated log");

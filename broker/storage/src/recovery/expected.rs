@@ -83,10 +83,14 @@ impl Expected {
         next_base: i64,
     ) -> bool {
         let was_longer = |it: &KnownSegment| it.size > segment.size() && it.end_offset > end_offset;
+        // A copy from before a compaction is larger, and lacks the segments that were merged in.
+        let was_merged = |it: &KnownSegment| it.size < segment.size() && it.end_offset == next_base;
         let is_between =
             |it: &KnownSegment| it.size > 0 && (end_offset..next_base).contains(&it.base_offset);
         end_offset < next_base
-            && (self.segment_at(segment.base_offset()).is_some_and(was_longer)
+            && (self
+                .segment_at(segment.base_offset())
+                .is_some_and(|it| was_longer(it) || was_merged(it))
                 || self.log.segments.iter().any(is_between))
     }
 
