@@ -1,5 +1,5 @@
-//! All limits of the broker that are not configuration keys. Relations between them are asserted
-//! in this file too, so that an invalid pair does not compile.
+//! The limits of the broker that are not configuration keys, but for those of storage. Relations
+//! between them are asserted in this file too, so that an invalid pair does not compile.
 //!
 //! A *multi* is an atomic write of several nodes of the coordinator's tree, as in ZooKeeper.
 //! `ottla_groups::machine` defines shards and turns.

@@ -321,6 +321,11 @@ fn log_elections(elections: &[Election]) {
         let Election { topic, partition, state, kind, .. } = election;
         let PartitionState { leader_epoch, isr, elr, .. } = state;
         let leader = state.leader.map_or(-1, |leader| leader.0);
+        let [isr, elr] = [isr, elr].map(|ids| ids.iter().map(|id| id.0).collect::<Vec<_>>());
+        if *kind == ElectionKind::Nobody {
+            info!(%topic, partition, leader_epoch, ?isr, ?elr, "no replica can lead the partition");
+            continue;
+        }
         if *kind == ElectionKind::Isr {
             debug!(%topic, partition, leader, ?isr, ?elr, "removed brokers from the ISR");
             continue;

@@ -7,12 +7,14 @@ use ottla_common::problems::Problems;
 use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::most_complete::compare_logs;
-use tracing::warn;
+use tracing::{info, warn};
 
 use super::AuditInputs;
 
 /// How many cases a warning names.
 const EXAMPLES_MAX: usize = 3;
+
+const WAITS: &str = "waits for the logs of the brokers";
 
 pub(super) fn update(
     inputs: &AuditInputs,
@@ -34,24 +36,41 @@ pub(super) fn update(
     report(problems, "metadata/unassigned", unassigned, names);
     let reasons =
         leaderless.iter().filter_map(|name| Some(format!("{name} {}", reason(image, name)?)));
-    report(problems, "metadata/leaders", "partitions have no leader", reasons);
+    // Waiting for brokers is what every start of a whole cluster does, so it is no warning in the
+    // log.
+    let (waiting, stuck): (Vec<_>, Vec<_>) = reasons.partition(|case| case.contains(WAITS));
+    report(problems, "metadata/leaders", "partitions have no leader", stuck.into_iter());
+    if let Some(sentence) =
+        set(problems, "metadata/awaited", "partitions have no leader", waiting.into_iter())
+    {
+        info!("{sentence}");
+    }
 }
 
-/// Sets the problem `key`, or clears it if there are no cases.
-fn report(problems: &Problems, key: &str, what: &str, mut cases: impl Iterator<Item = String>) {
+fn report(problems: &Problems, key: &str, what: &str, cases: impl Iterator<Item = String>) {
+    if let Some(sentence) = set(problems, key, what, cases) {
+        warn!("{sentence}");
+    }
+}
+
+/// Sets the problem `key`, or clears it if there are no cases. Returns its sentence if that is new.
+fn set(
+    problems: &Problems,
+    key: &str,
+    what: &str,
+    mut cases: impl Iterator<Item = String>,
+) -> Option<String> {
     let examples: Vec<String> = cases.by_ref().take(EXAMPLES_MAX).collect();
     if examples.is_empty() {
         problems.clear(key);
-        return;
+        return None;
     }
     let more = match cases.count() {
         0 => String::new(),
         count => format!("; and {count} more"),
     };
     let sentence = format!("{what}: {}{more}", examples.join("; "));
-    if problems.set(key, sentence.as_str()) {
-        warn!("{sentence}");
-    }
+    problems.set(key, sentence.as_str()).then_some(sentence)
 }
 
 /// Why a partition has no leader; `None` if it is about to get one, or its state is the flaw.
@@ -79,6 +98,7 @@ fn reason(image: &MetadataImage, name: &TopicPartition) -> Option<String> {
     }
     let is_down = |broker: &&BrokerId| !image.brokers.contains_key(*broker);
     let down: Vec<i32> = awaited.iter().filter(is_down).map(|broker| broker.0).collect();
-    (!down.is_empty())
-        .then(|| format!("waits for the logs of the brokers {down:?} (start them, {force})"))
+    let advice = "start them; if they are gone for good, \"ottla topics elect --unclean\" gives \
+                  up what only they have";
+    (!down.is_empty()).then(|| format!("{WAITS} {down:?} ({advice})"))
 }

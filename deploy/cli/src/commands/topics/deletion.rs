@@ -92,7 +92,14 @@ pub(crate) async fn delete(
                 }
             }
             Err(error) => failures.push(error.to_string()),
-            Ok(()) => output.done(format_args!("Deleted topic {name}"))?,
+            Ok(()) => {
+                output.done(format_args!("Deleted topic {name}"))?;
+                if !arguments.purge && std::io::IsTerminal::is_terminal(&std::io::stderr()) {
+                    eprintln!(
+                        "While it is in the trash, \"ottla topics restore {name}\" undoes this."
+                    );
+                }
+            }
         }
     }
     fail_if_any(&failures)
