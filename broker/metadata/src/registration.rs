@@ -139,10 +139,37 @@ impl Registrar {
                     }
                 }
             }
+            if let Err(error) = self.mend(&image, czxid).await {
+                warn!(%error, "cannot correct {path}");
+            }
             if changed.changed().await.is_err() {
                 return std::future::pending().await;
             }
         }
+    }
+
+    /// Writes the node created at `czxid` again if somebody has changed the addresses in it.
+    async fn mend(
+        &self,
+        image: &MetadataImage,
+        czxid: Zxid,
+    ) -> Result<(), CoordinationClientError> {
+        let PreviousRegistration { client, broker_id, .. } = &self.previous;
+        let own = image.brokers.get(broker_id).filter(|own| own.broker_epoch == czxid.0);
+        let Some(own) = own else { return Ok(()) };
+        let path = BrokerRegistration::path(*broker_id);
+        if own.listeners == self.registration.endpoints && !image.flaws.concern(&path) {
+            return Ok(());
+        }
+        let Some((found, stat)) = client.get(&path).await? else { return Ok(()) };
+        let held = BrokerRegistration::decode(&found).ok();
+        let shutting_down = held.map_or(own.shutting_down, |held| held.shutting_down);
+        let data = BrokerRegistration { shutting_down, ..self.registration.clone() }.encode();
+        if stat.czxid == czxid && *found != *data {
+            warn!("{path} was overwritten; writing this broker's addresses again");
+            client.set(&path, data, Some(stat.version)).await?;
+        }
+        Ok(())
     }
 }
 
