@@ -89,7 +89,8 @@ class Clients:
                     json.dump({"version": 1, "partitions": moves}, file)
                 self.site.run("topics", "reassign", "--execute", file.name, "--additional")
             if any(state.leader != broker for state in found.values()):
-                self.site.run("topics", "elect")
+                # By name: a restored tree brings deleted topics back, which have no logs and no leader.
+                self.site.run("topics", "elect", *(f"{topic}:{number}" for topic, number in found))
         except Failed as failed:
             raise Unavailable(str(failed)) from None
         self.expect_whole(broker)
