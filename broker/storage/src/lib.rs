@@ -15,7 +15,7 @@
 //! | `replication-offset-checkpoint` | high watermarks | [`dir_checkpoints`] |
 //! | `log-start-offset-checkpoint` | log starts inside a segment | [`dir_checkpoints`] |
 //! | `cleaner-offset-checkpoint` | how far logs are compacted | [`dir_checkpoints`] |
-//! | `segment-inventory` | the files of all logs at the last checkpoint | `inventory` |
+//! | `segment-inventory` | all logs' files at the last checkpoint or compaction | `inventory` |
 //! | `directory-generation` | tells the directory from an older copy | [`generation`] |
 //! | `journal.a`, `journal.b` | recent batches of all logs; none after a clean stop | `journal` |
 //! | `journal.pending` | batches of logs that a replay could not write to | `journal` |

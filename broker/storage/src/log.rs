@@ -23,6 +23,7 @@ pub(crate) mod cleaning_state;
 pub(crate) mod deleted_files;
 pub(crate) mod flush_request;
 pub(crate) mod folder;
+pub(crate) mod inventory_entry;
 pub(crate) mod journal_guard;
 pub(crate) mod leader_epoch_cache;
 pub mod producers;

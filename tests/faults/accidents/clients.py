@@ -11,7 +11,7 @@ from confluent_kafka.admin import AdminClient
 
 from servers import Failed
 
-from .ledger import COMPACTED, INTERNAL, PARTITIONS, PLAIN, TRANSACTIONAL, Record, Unavailable, Wrong, label
+from .ledger import COMPACTED, DELETED, INTERNAL, PARTITIONS, PLAIN, TRANSACTIONAL, Record, Unavailable, Wrong, label
 from .site import BROKERS
 
 # Older than the default retention: these records survive only as long as their topic's config applies.
@@ -80,7 +80,8 @@ class Clients:
     def make_leader(self, broker):
         """Makes a broker the preferred leader of all partitions, and elects it."""
         replicas = [broker, *(other for other in BROKERS.values() if other != broker)]
-        found = self.partitions()
+        # A restored tree brings deleted topics back, which have no logs and no leader.
+        found = {name: state for name, state in self.partitions().items() if name[0] != DELETED}
         moves = [{"topic": topic, "partition": number, "replicas": replicas}
                  for (topic, number), state in found.items() if state.replicas[0] != broker]
         try:
@@ -89,7 +90,6 @@ class Clients:
                     json.dump({"version": 1, "partitions": moves}, file)
                 self.site.run("topics", "reassign", "--execute", file.name, "--additional")
             if any(state.leader != broker for state in found.values()):
-                # By name: a restored tree brings deleted topics back, which have no logs and no leader.
                 self.site.run("topics", "elect", *(f"{topic}:{number}" for topic, number in found))
         except Failed as failed:
             raise Unavailable(str(failed)) from None

@@ -3,10 +3,12 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 
 use crate::dir::dir_checkpoints::DirCheckpoints;
 use crate::error::StorageError;
 use crate::log::Log;
+use crate::log::inventory_entry::entry_of;
 
 /// The recovery point that a start after a crash would find. Only segments before it may be
 /// rewritten: recovery uses them as they are, with the gaps that compaction leaves.
@@ -34,6 +36,20 @@ pub(crate) fn write_recovery_points(logs: &[&Log]) -> Result<(), StorageError> {
 /// Checkpoints how far the logs are compacted. After a crash before this, the passes are repeated.
 pub(crate) fn write_cleaner_offsets(logs: &[&Log]) -> Result<(), StorageError> {
     update_dirs(logs, note_cleaned)
+}
+
+/// Lists the new segments in the inventories of the directories of `cleaned`. Only the inventory
+/// tells a gap that compaction left from the missing end of an older copy of a segment.
+pub(crate) fn write_inventories(cleaned: &[&Log], all: &[Arc<Log>]) -> Result<(), StorageError> {
+    let usable = cleaned.iter().filter(|log| log.check_usable().is_ok());
+    let dirs: BTreeMap<&Path, _> = usable.map(|log| (log.dir().path(), log.dir())).collect();
+    let mut result = Ok(());
+    for (path, dir) in dirs {
+        let logs = all.iter().filter(|log| log.dir().path() == path && !log.is_closed());
+        let written = dir.inventory().write(-1, logs.map(|log| entry_of(log)));
+        result = result.and(written.inspect_err(|error| dir.fail_unless_shortage(error)));
+    }
+    result
 }
 
 /// Enters how far a log is compacted into its directory's checkpoints, in memory.

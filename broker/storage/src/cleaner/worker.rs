@@ -154,6 +154,11 @@ impl Shared {
             cleaned.push(log);
         }
         let logs: Vec<&Log> = cleaned.iter().map(Arc::as_ref).collect();
+        if !logs.is_empty()
+            && let Err(error) = progress::write_inventories(&logs, &(self.logs)())
+        {
+            warn!(%error, "cannot record the segments that compaction wrote");
+        }
         if let Err(error) = progress::write_cleaner_offsets(&logs) {
             warn!(%error, "cannot record how far the logs are compacted");
         }

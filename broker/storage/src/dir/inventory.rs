@@ -1,7 +1,7 @@
-//! `segment-inventory`: what each log of a directory consisted of at the last checkpoint. The next
-//! start compares the files with it, and so finds removed segments and changed indexes without
-//! reading the logs. The files alone do not tell: compaction leaves gaps too, and a segment without
-//! aborted transactions has no `.txnindex`.
+//! `segment-inventory`: what each log of a directory consisted of at the last checkpoint or round
+//! of compaction. The next start compares the files with it, and so finds removed segments and
+//! changed indexes without reading the logs. The files alone do not tell: compaction leaves gaps
+//! too, and a segment without aborted transactions has no `.txnindex`.
 //!
 //! The file is text: a line with the version and, after a clean stop, the broker epoch; a line for
 //! each log; and the CRC-32C of all that. `.kafka_cleanshutdown` names the same epoch unless

@@ -10,13 +10,12 @@ use tracing::warn;
 
 use super::super::error::StorageError;
 use super::super::log::Log;
-use super::super::segment::Segment;
 use super::LogManager;
 use crate::cleaner::progress::note_cleaned;
 use crate::dir::dir_checkpoints::DirCheckpoints;
-use crate::dir::inventory::{KnownLog, KnownSegment};
 use crate::dir::log_dirs::LogDir;
 use crate::disk::files::Syncing;
+use crate::log::inventory_entry::entry_of;
 use crate::log::sync::BegunCheckpoint;
 
 impl LogManager {
@@ -78,7 +77,7 @@ impl LogManager {
             open.for_each(|(log, recovery_point)| note(checkpoints, log, *recovery_point));
         })?;
         let logs = self.logs_in(dir);
-        dir.inventory().write(-1, logs.iter().map(|log| (log.topic_partition(), known(log))))
+        dir.inventory().write(-1, logs.iter().map(|log| entry_of(log)))
     }
 
     /// Includes future logs: the copies of logs that are moving to this directory.
@@ -129,7 +128,7 @@ impl LogManager {
                     }
                 })
             };
-            let inventory = closed.iter().map(|(log, _)| (log.topic_partition(), known(log)));
+            let inventory = closed.iter().map(|(log, _)| entry_of(log));
             // The clean shutdown marker comes last: the next start trusts all that precedes it.
             let marked = write()
                 .and_then(|()| dir.inventory().write(broker_epoch, inventory))
@@ -140,26 +139,6 @@ impl LogManager {
             dir.settle_trash();
         }
     }
-}
-
-/// What the next start is to find of a log.
-fn known(log: &Log) -> KnownLog {
-    let (offsets, segments) = (log.offsets(), log.segments().load_full());
-    let ends = segments.iter().skip(1).map(|next| next.base_offset()).chain([offsets.end]);
-    let describe = |(segment, end_offset): (&Arc<Segment>, i64)| KnownSegment {
-        base_offset: segment.base_offset(),
-        end_offset,
-        size: segment.size(),
-        fingerprint: segment.fingerprint(),
-    };
-    let known = KnownLog {
-        topic_id: log.topic_id().unwrap_or_default(),
-        log_start_offset: offsets.start,
-        recovery_point: offsets.recovery_point,
-        epochs_checksum: 0,
-        segments: segments.iter().zip(ends).map(describe).collect(),
-    };
-    KnownLog { epochs_checksum: known.checksum_of(log.epochs().epochs()), ..known }
 }
 
 /// Enters a log into its directory's checkpoints, in memory.

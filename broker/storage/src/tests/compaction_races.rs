@@ -181,6 +181,53 @@ impl FaultHook for NoRoomFor {
 }
 
 #[test]
+fn a_segment_from_before_a_compaction_is_noticed_after_a_crash() {
+    let folder = folder();
+    let sleepy = CleanerConfig { backoff_ms: u64::MAX >> 1, ..settings(1 << 20) };
+    let open = |path: &Path| {
+        let cleaner = CleanerConfig { threads: 0, ..sleepy };
+        let config = LogManagerConfig::new(vec![path.to_owned()], BrokerId(1));
+        LogManager::open(LogManagerConfig { cleaner, ..config }, NOW_MS).unwrap()
+    };
+    let manager = open(folder.path());
+    let (key, id) = (TopicPartition::new("t", 0), TopicId::random().unwrap());
+    let log = manager.get_or_create(&key, id, Arc::new(compacted()), NOW_MS).unwrap();
+    for _ in 0..5 {
+        put(&log, BatchOptions::default(), &[("a", Some("1"))]);
+    }
+    roll(&log);
+    let first = "t-0/00000000000000000000.log";
+    let older = std::fs::read(folder.path().join(first)).unwrap();
+    put(&log, BatchOptions::default(), &[("b", Some("1"))]);
+    roll(&log);
+    manager.set_cleaner_config(sleepy);
+    let started = std::time::Instant::now();
+    while log.dir().cleaner_offset(&key).is_none() {
+        assert!(started.elapsed().as_secs() < 60, "it was not compacted");
+        std::thread::yield_now();
+    }
+    assert_eq!(contents(&log), "a=1@4 b=1@5");
+
+    // A copy of the directory is what a crash leaves.
+    let crashed = tempfile::tempdir().unwrap();
+    let mut copy = std::process::Command::new("cp");
+    assert!(
+        copy.arg("-Rp")
+            .arg(folder.path().join("."))
+            .arg(crashed.path())
+            .status()
+            .unwrap()
+            .success()
+    );
+    manager.close(1);
+    std::fs::write(crashed.path().join(first), older).unwrap();
+    let manager = open(crashed.path());
+    let missing = manager.log(&key).unwrap().missing_offsets();
+    assert_eq!(missing.iter().map(|it| (it.first, it.next)).collect::<Vec<_>>(), [(5, 6)]);
+    manager.close(1);
+}
+
+#[test]
 fn after_a_failed_pass_other_logs_are_compacted_first() {
     let folder = folder();
     let sleepy = CleanerConfig { backoff_ms: u64::MAX >> 1, ..settings(1 << 20) };

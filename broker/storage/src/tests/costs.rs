@@ -58,7 +58,10 @@ fn a_round_of_compaction_writes_each_checkpoint_once() {
     }
     assert!(logs.iter().all(|log| contents(log) == "a=2@1"));
     assert_eq!(writes() - writes_before, 2, "recovery points and cleaner offsets");
-    assert!(manager.scans_of_all_logs() - scans_before <= 2, "this round, and an empty one");
+    assert!(
+        manager.scans_of_all_logs() - scans_before <= 3,
+        "this round, its inventory, and an empty round"
+    );
     manager.close(1);
     let manager = LogManager::open(config(), NOW_MS).unwrap();
     assert!(manager.logs().iter().all(|log| log.offsets().cleaned == 2));

@@ -1,0 +1,30 @@
+//! A log as its directory's inventory lists it.
+
+use std::sync::Arc;
+
+use ottla_common::types::TopicPartition;
+
+use super::Log;
+use crate::dir::inventory::{KnownLog, KnownSegment};
+use crate::segment::Segment;
+
+/// What the next start is to find of a log.
+pub(crate) fn entry_of(log: &Log) -> (&TopicPartition, KnownLog) {
+    let (offsets, segments) = (log.offsets(), log.segments().load_full());
+    let ends = segments.iter().skip(1).map(|next| next.base_offset()).chain([offsets.end]);
+    let describe = |(segment, end_offset): (&Arc<Segment>, i64)| KnownSegment {
+        base_offset: segment.base_offset(),
+        end_offset,
+        size: segment.size(),
+        fingerprint: segment.fingerprint(),
+    };
+    let known = KnownLog {
+        topic_id: log.topic_id().unwrap_or_default(),
+        log_start_offset: offsets.start,
+        recovery_point: offsets.recovery_point,
+        epochs_checksum: 0,
+        segments: segments.iter().zip(ends).map(describe).collect(),
+    };
+    let epochs_checksum = known.checksum_of(log.epochs().epochs());
+    (log.topic_partition(), KnownLog { epochs_checksum, ..known })
+}
