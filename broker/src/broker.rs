@@ -22,7 +22,7 @@ mod waiting;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, LocalBoxFuture};
@@ -74,6 +74,7 @@ pub struct RunningBroker {
     /// Stops listeners and connections. Fires before `background`, whose tasks requests need.
     serving: Shutdown,
     background: Shutdown,
+    is_leaving: Arc<AtomicBool>,
 }
 
 impl Broker {
@@ -151,6 +152,7 @@ impl Broker {
         };
         let http_address = monitoring::start(&config, pages, &background).await?;
         let registrar = joining::registrar(&config, &client, &seen, &addresses, &protected_mode);
+        let is_leaving = registrar.is_leaving.clone();
         background.spawn(registrar.run(registered, background.clone()));
         background.spawn(contact::watch(client.clone(), background.clone()));
         joining::take_up_duties(&parts, &client, &seen, &broker_epoch, &background);
@@ -172,6 +174,7 @@ impl Broker {
             broker_epoch,
             serving,
             background,
+            is_leaving,
         })
     }
 }
@@ -198,6 +201,7 @@ impl RunningBroker {
 
     async fn stop_parts(self) {
         if self.parts.config.replication.controlled_shutdown_enable {
+            self.is_leaving.store(true, Ordering::Release);
             self.parts.admin.controlled_shutdown(CONTROLLED_SHUTDOWN_TIMEOUT).await;
         }
         if !self.serving.finish(STOP_TIMEOUT).await {

@@ -5,7 +5,8 @@
 //! has expired or somebody has deleted the node, the broker registers again and gets a new broker
 //! epoch.
 
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ottla_common::cluster_tree::BrokerRegistration;
@@ -33,6 +34,8 @@ pub struct Registrar {
     /// Handles registrations of other processes. Its client's session owns the node.
     pub previous: PreviousRegistration,
     pub image: ImageHandle,
+    /// To be set before [`announce_shutdown`]. Until then such a mark in the node is a mistake.
+    pub is_leaving: Arc<AtomicBool>,
 }
 
 impl Registrar {
@@ -148,7 +151,7 @@ impl Registrar {
         }
     }
 
-    /// Writes the node created at `czxid` again if somebody has changed the addresses in it.
+    /// Writes the node created at `czxid` again if somebody has changed it.
     async fn mend(
         &self,
         image: &MetadataImage,
@@ -158,15 +161,18 @@ impl Registrar {
         let own = image.brokers.get(broker_id).filter(|own| own.broker_epoch == czxid.0);
         let Some(own) = own else { return Ok(()) };
         let path = BrokerRegistration::path(*broker_id);
-        if own.listeners == self.registration.endpoints && !image.flaws.concern(&path) {
+        let is_leaving = || self.is_leaving.load(Ordering::Acquire);
+        let is_right =
+            own.listeners == self.registration.endpoints && (!own.shutting_down || is_leaving());
+        if is_right && !image.flaws.concern(&path) {
             return Ok(());
         }
         let Some((found, stat)) = client.get(&path).await? else { return Ok(()) };
-        let held = BrokerRegistration::decode(&found).ok();
-        let shutting_down = held.map_or(own.shutting_down, |held| held.shutting_down);
+        // Read after the node: an announcement that comes later changes the node's version.
+        let shutting_down = is_leaving();
         let data = BrokerRegistration { shutting_down, ..self.registration.clone() }.encode();
         if stat.czxid == czxid && *found != *data {
-            warn!("{path} was overwritten; writing this broker's addresses again");
+            warn!("{path} was overwritten; writing this broker's registration again");
             client.set(&path, data, Some(stat.version)).await?;
         }
         Ok(())

@@ -97,6 +97,7 @@ pub(crate) fn registrar(
         },
         previous,
         image: image.clone(),
+        is_leaving: Arc::default(),
     }
 }
 

@@ -145,6 +145,23 @@ async fn a_controller_whose_node_is_deleted_is_elected_again() {
     brokers.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broker_corrects_its_overwritten_registration() {
+    let brokers = Brokers::start(1, &[]).await.unwrap();
+    let client = client_of(&brokers.coordinator.to_string()).await;
+    let path = BrokerRegistration::path(ONE);
+    let (right, _) = client.get(&path).await.unwrap().unwrap();
+    let own = BrokerRegistration::decode(&right).unwrap();
+    let mut elsewhere = own.clone();
+    elsewhere.endpoints[0].port += 1;
+    for wrong in [elsewhere, BrokerRegistration { shutting_down: true, ..own }] {
+        client.set(&path, wrong.encode(), None).await.unwrap();
+        let corrected = async { while client.get(&path).await.unwrap().unwrap().0 != right {} };
+        tokio::time::timeout(TIMEOUT, corrected).await.expect("it was not corrected");
+    }
+    brokers.stop().await;
+}
+
 /// Starts `ottla-broker serve` and returns the first line of its log that contains `text`.
 fn first_log_line(coordinator: &str, text: &str) -> String {
     let folder = tempfile::tempdir().unwrap();
