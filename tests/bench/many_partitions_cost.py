@@ -5,7 +5,7 @@ usage: many_partitions_cost.py FOLDER [--create N] [--clean N] [--ratio-max X]
 
 FOLDER has `ottla-broker` and `ottla-coordinator`. Each case starts a new broker with two log directories.
 
-    create    one topic, until all its logs exist
+    create    topics of up to 10,000 partitions, until all their logs exist
     trim      one DeleteRecords request for all partitions
     compact   from switching the topic to `cleanup.policy=compact` until all partitions are checkpointed as compacted
 
@@ -27,6 +27,7 @@ from servers.local import Servers
 from servers.ports import free_port
 
 TOPIC = "many"
+TOPIC_PARTITIONS_MAX = 10_000
 TIMEOUT_S = 1800
 
 
@@ -52,8 +53,10 @@ class Bench:
         return time.monotonic() - began, self.broker.cpu_seconds() - cpu
 
     def create(self, count):
-        topic = NewTopic(TOPIC, count, 1, config={"segment.ms": "1000", "retention.ms": "-1"})
-        self.admin.create_topics([topic], request_timeout=TIMEOUT_S, operation_timeout=TIMEOUT_S)[TOPIC].result()
+        for first in range(0, count, TOPIC_PARTITIONS_MAX):
+            name = f"{TOPIC}-{first}" if first else TOPIC
+            topic = NewTopic(name, min(count - first, TOPIC_PARTITIONS_MAX), 1, config={"segment.ms": "1000", "retention.ms": "-1"})
+            self.admin.create_topics([topic], request_timeout=TIMEOUT_S, operation_timeout=TIMEOUT_S)[name].result()
         # The answer may come first if the disk is slow.
         until(lambda: sum(name.startswith(f"{TOPIC}-") for each in self.dirs for name in os.listdir(each)) == count,
               "all logs exist", TIMEOUT_S)
@@ -118,6 +121,8 @@ def main():
     arguments = parser.parse_args()
     if min(arguments.create, arguments.clean) < 10:
         parser.error("--create and --clean must be at least 10")
+    if arguments.clean > TOPIC_PARTITIONS_MAX:
+        parser.error(f"--clean must be at most {TOPIC_PARTITIONS_MAX}, which one topic can have")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
     few = list(costs(arguments.programs, arguments.create // 10, arguments.clean // 10))
     many = list(costs(arguments.programs, arguments.create, arguments.clean))
