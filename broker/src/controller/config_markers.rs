@@ -1,7 +1,7 @@
 //! Creates the marker of each topic and broker that has configs. With it, a lost node under
 //! `/config` is not mistaken for "no configs" (see [`ottla_metadata::image::Flaws`]).
 //!
-//! One broker does this for all, whoever wrote the configs: that may have been an earlier version,
+//! One broker does this for all configs, since their writer may have been an earlier version,
 //! an import or a person.
 
 use std::time::Duration;

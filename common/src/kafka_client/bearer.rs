@@ -61,7 +61,7 @@ impl BearerSource {
     }
 
     async fn token(&self, id: &str, secret: &Secret) -> Result<Secret, FetchError> {
-        // Read for each login, since whoever writes the file replaces it before the token expires.
+        // Read for each login, since the file is replaced before the token expires.
         if let Some(path) = http_client::file_path(&self.endpoint.url) {
             return checked(&crate::text::decode(tokio::fs::read(path).await?));
         }

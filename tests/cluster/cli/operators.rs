@@ -145,7 +145,7 @@ async fn a_broker_can_be_removed_after_its_replicas_have_moved() {
     assert_eq!(forgotten, serde_json::json!({ "broker": 1, "state": "forgotten" }));
     until(&brokers, |image| !image.broker_configs.contains_key("1")).await;
     for id in [2, 3] {
-        assert!(!brokers.broker(id).parts().image.load().flaws.affect_all(), "retention goes on");
+        assert!(!brokers.broker(id).parts().image.load().flaws.affect_all(), "retention applies");
     }
     for unknown in ["1", "99"] {
         let refused = operator.run(&brokers, &["cluster", "remove", unknown]).await;

@@ -53,7 +53,7 @@ class Ledger:
         self.doubtful.discard(record)
 
     def compare(self, partition, served, end):
-        """Checks what a `read_committed` consumer got, by offset, until it was told that the partition ends at `end`."""
+        """Checks what a `read_committed` consumer got, by offset, up to the end of the partition at `end`."""
         name, acknowledged = label(partition), self.acknowledged[partition]
         for offset, record in served.items():
             if record in self.aborted:
