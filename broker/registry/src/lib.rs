@@ -1,0 +1,1 @@
+//! Schema formats, their compatibility and decoders, and the state of a schema registry.

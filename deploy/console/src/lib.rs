@@ -1,0 +1,1 @@
+//! The web console, for any cluster that speaks Kafka's protocol.
