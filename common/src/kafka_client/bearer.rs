@@ -60,7 +60,8 @@ impl BearerSource {
         *self.cached.lock().await = None;
     }
 
-    async fn token(&self, id: &str, secret: &Secret) -> Result<Secret, FetchError> {
+    /// The current token. `id` and `secret` are the user and the password of the login.
+    pub async fn token(&self, id: &str, secret: &Secret) -> Result<Secret, FetchError> {
         // Read for each login, since the file is replaced before the token expires.
         if let Some(path) = http_client::file_path(&self.endpoint.url) {
             return checked(&crate::text::decode(tokio::fs::read(path).await?));
