@@ -32,7 +32,8 @@ const PROBE_PREFIX: &str = "/ottla-identity-";
 /// The number of nodes that are checked concurrently.
 const IN_FLIGHT_MAX: usize = 256;
 
-fn is_secret(path: &str) -> bool {
+/// Whether a node holds credentials or keys.
+pub fn is_secret(path: &str) -> bool {
     let rests = SECRET_PATHS.iter().filter_map(|secret| path.strip_prefix(secret));
     rests.into_iter().any(|rest| rest.is_empty() || rest.starts_with('/'))
 }
