@@ -70,7 +70,7 @@ const COMMON: Order = &[
     ("placement", &["types"]),
     ("protected_mode", &["log_throttle"]),
     ("tls", &["config", "log_throttle", "problems", "shutdown"]),
-    ("http", &["metrics", "net", "protected_mode", "mac", "tls"]),
+    ("http", &["metrics", "net", "protected_mode", "mac", "http_client"]),
     ("http_client", &["tls"]),
     ("kafka_client", &["http_client", "jaas", "net", "scram", "security_protocol", "tasks"]),
     ("coordination", &["clock", "net", "tasks", "tls", "types"]),

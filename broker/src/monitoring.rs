@@ -1,6 +1,6 @@
 //! The broker's metrics for Prometheus and its health checks, served at `http.listen`; see
-//! [`ottla_common::http`]. Names begin with `ottla_broker_` or `process_`; times are in seconds,
-//! sizes in bytes.
+//! [`ottla_common::http::monitoring`]. Names begin with `ottla_broker_` or `process_`; times
+//! are in seconds, sizes in bytes.
 //!
 //! They include the lag of each consumer group that this broker coordinates, for partitions that it
 //! replicates. The number of series per partition and group is bounded by
@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::future::BoxFuture;
-use ottla_common::http::{Pages, encode_durations};
+use ottla_common::http::monitoring::{Pages, encode_durations};
 use ottla_common::metrics::Durations;
 use ottla_common::net::SharedLimits;
 use ottla_common::process::process_metrics::ProcessMetrics;

@@ -16,6 +16,10 @@ pub use set::AclSet;
 /// The name of the only resource of type [`ResourceType::Cluster`].
 pub const CLUSTER_NAME: &str = "kafka-cluster";
 
+/// The ACLs of a registry's subject are those of the topic with this prefix and the subject's name.
+/// No topic can be named so, and all of Kafka's tools can manage such ACLs.
+pub const SUBJECT_PREFIX: &str = "/subjects/";
+
 /// As a literal resource name or as a host, matches all.
 pub const WILDCARD: &str = "*";
 

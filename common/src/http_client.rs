@@ -1,17 +1,23 @@
-//! Single HTTP requests to an OAuth provider: brokers fetch its keys, and clients their tokens. The
-//! caller limits the duration.
+//! HTTP requests to OAuth providers, for keys and tokens, and to schema registries. The caller
+//! limits the duration.
 
 use std::error::Error;
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::http::request::Builder;
-use hyper::{Request, Response, StatusCode, Uri, header};
+use hyper::client::conn::http1::{SendRequest, handshake};
+use hyper::{HeaderMap, Method, Request, StatusCode, Uri, header};
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio::net::TcpStream;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::tls::{Connector, ConnectorOptions, Stream};
 
+/// The limit on the responses of OAuth providers.
 const BODY_SIZE_MAX: usize = 1 << 20;
 
 /// As many as Java follows.
@@ -19,13 +25,130 @@ const REDIRECTS_MAX: usize = 20;
 
 pub type FetchError = Box<dyn Error + Send + Sync>;
 
+/// Keeps its last connection for the next request. Follows no redirects.
+#[derive(Debug)]
+pub struct HttpClient {
+    tls: ConnectorOptions,
+    body_size_max: usize,
+    idle: Mutex<Option<Link>>,
+}
+
+#[derive(Clone, Debug)]
+pub struct HttpAnswer {
+    pub status: StatusCode,
+    pub headers: HeaderMap,
+    pub body: Bytes,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct Destination {
+    host: String,
+    port: u16,
+    has_tls: bool,
+}
+
+/// An open connection.
+#[derive(Debug)]
+struct Link {
+    to: Destination,
+    sender: SendRequest<Full<Bytes>>,
+    /// Does the I/O. Its errors reach the sender too.
+    _driver: AbortOnDropHandle<()>,
+}
+
+impl HttpClient {
+    pub fn new(tls: ConnectorOptions, body_size_max: usize) -> Self {
+        Self { tls, body_size_max, idle: Mutex::default() }
+    }
+
+    /// Returns the response whatever its status. Accepts JSON unless `headers` say otherwise.
+    pub async fn send(
+        &self,
+        method: Method,
+        url: &str,
+        headers: &[(&str, &str)],
+        body: Bytes,
+    ) -> Result<HttpAnswer, FetchError> {
+        let url: Uri = url.parse()?;
+        let (authority, has_tls) = match (url.authority(), url.scheme_str()) {
+            (Some(authority), Some(scheme @ ("http" | "https"))) => (authority, scheme == "https"),
+            _ => return Err("the URL does not start with https:// or http://".into()),
+        };
+        let host = authority.host().trim_matches(['[', ']']).to_owned();
+        let port = authority.port_u16().unwrap_or(if has_tls { 443 } else { 80 });
+        let to = Destination { host, port, has_tls };
+        let request = || {
+            let mut request = Request::builder()
+                .method(method.clone())
+                .uri(url.path_and_query().map_or("/", |path| path.as_str()))
+                .header(header::HOST, authority.as_str().rsplit('@').next().unwrap_or_default());
+            if !headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("accept")) {
+                request = request.header(header::ACCEPT, "application/json");
+            }
+            for (name, value) in headers {
+                request = request.header(*name, *value);
+            }
+            request.body(Full::new(body.clone()))
+        };
+        let idle = self.idle.lock().take().filter(|link| link.to == to);
+        if let Some(mut link) = idle
+            && link.sender.ready().await.is_ok()
+        {
+            match self.exchange(link, request()?).await {
+                // The server may have closed the idle connection just now.
+                Err(_) if method == Method::GET => {}
+                answered => return answered,
+            }
+        }
+        let link = self.connect(to).await?;
+        self.exchange(link, request()?).await
+    }
+
+    async fn connect(&self, to: Destination) -> Result<Link, FetchError> {
+        let connector = to.has_tls.then(|| Connector::new(&self.tls)).transpose()?;
+        let socket = TcpStream::connect((to.host.as_str(), to.port)).await?;
+        socket.set_nodelay(true)?;
+        let stream = match connector {
+            Some(connector) => connector.connect(&to.host, socket).await?,
+            None => Stream::Plain(socket),
+        };
+        let (sender, connection) = handshake(TokioIo::new(stream)).await?;
+        let driver = tokio::spawn(async move { drop(connection.await) });
+        Ok(Link { to, sender, _driver: AbortOnDropHandle::new(driver) })
+    }
+
+    async fn exchange(
+        &self,
+        mut link: Link,
+        request: Request<Full<Bytes>>,
+    ) -> Result<HttpAnswer, FetchError> {
+        let (head, body) = link.sender.send_request(request).await?.into_parts();
+        let body = Limited::new(body, self.body_size_max).collect().await?.to_bytes();
+        *self.idle.lock() = Some(link);
+        Ok(HttpAnswer { status: head.status, headers: head.headers, body })
+    }
+}
+
+/// Encodes a segment of a path, or a value of a query.
+pub fn encode_segment(text: &str) -> String {
+    const RESERVED: &AsciiSet =
+        &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(text, RESERVED).to_string()
+}
+
+/// The value of an `Authorization` header.
+pub fn basic_authorization(user: &str, password: &str) -> String {
+    format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:{password}")))
+}
+
 /// Fetches JSON. Follows redirects, but none from `https:` to `http:`.
 pub async fn get(url: &str, tls: &ConnectorOptions) -> Result<Bytes, FetchError> {
     let mut url: Uri = url.parse()?;
     for _ in 0..=REDIRECTS_MAX {
-        let response = exchange(&url, Request::builder(), Bytes::new(), tls).await?;
-        match (response.status(), response.headers().get(header::LOCATION)) {
-            (StatusCode::OK, _) => return Ok(response.into_body()),
+        let client = HttpClient::new(tls.clone(), BODY_SIZE_MAX);
+        let answer = client.send(Method::GET, &url.to_string(), &[], Bytes::new()).await?;
+        match (answer.status, answer.headers.get(header::LOCATION)) {
+            (StatusCode::OK, _) => return Ok(answer.body),
             (status, Some(location)) if status.is_redirection() => {
                 url = redirected(&url, location.to_str()?)?;
             }
@@ -42,12 +165,10 @@ pub(crate) async fn post_form(
     authorization: &str,
     form: String,
     tls: &ConnectorOptions,
-) -> Result<Response<Bytes>, FetchError> {
-    let request = Request::builder()
-        .method("POST")
-        .header(header::AUTHORIZATION, authorization)
-        .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
-    exchange(&url.parse()?, request, form.into(), tls).await
+) -> Result<HttpAnswer, FetchError> {
+    let headers =
+        [("authorization", authorization), ("content-type", "application/x-www-form-urlencoded")];
+    HttpClient::new(tls.clone(), BODY_SIZE_MAX).send(Method::POST, url, &headers, form.into()).await
 }
 
 /// The path in a `file:` URL.
@@ -87,47 +208,6 @@ fn redirected(from: &Uri, location: &str) -> Result<Uri, FetchError> {
         return Err(format!("the server redirects to {to}, which has no TLS").into());
     }
     Ok(to)
-}
-
-async fn exchange(
-    url: &Uri,
-    request: Builder,
-    body: Bytes,
-    tls: &ConnectorOptions,
-) -> Result<Response<Bytes>, FetchError> {
-    let (authority, has_tls) = match (url.authority(), url.scheme_str()) {
-        (Some(authority), Some(scheme @ ("http" | "https"))) => (authority, scheme == "https"),
-        _ => return Err("the URL does not start with https:// or http://".into()),
-    };
-    let host = authority.host().trim_matches(['[', ']']);
-    let port = authority.port_u16().unwrap_or(if has_tls { 443 } else { 80 });
-    let connector = has_tls.then(|| Connector::new(tls)).transpose()?;
-    let socket = TcpStream::connect((host, port)).await?;
-    let stream = match connector {
-        Some(connector) => connector.connect(host, socket).await?,
-        None => Stream::Plain(socket),
-    };
-    let request = request
-        .uri(url.path_and_query().map_or("/", |path| path.as_str()))
-        .header(header::HOST, authority.as_str().rsplit('@').next().unwrap_or_default())
-        .header(header::ACCEPT, "application/json")
-        .body(Full::new(body))?;
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    let exchange = async move {
-        let (head, body) = sender.send_request(request).await?.into_parts();
-        let body = Limited::new(body, BODY_SIZE_MAX).collect().await?.to_bytes();
-        Ok::<_, FetchError>(Response::from_parts(head, body))
-    };
-    // The connection does the I/O. Its errors reach the exchange too.
-    let driving = async {
-        let _ = connection.await;
-        std::future::pending().await
-    };
-    tokio::select! {
-        response = exchange => response,
-        never = driving => never,
-    }
 }
 
 #[cfg(test)]

@@ -25,6 +25,9 @@ pub const KEY: &str = "insecure.listeners";
 /// The name of `http.listen` in [`KEY`].
 pub const HTTP: &str = "HTTP";
 
+/// The name of `schema.registry.listen` in [`KEY`].
+pub const REGISTRY: &str = "REGISTRY";
+
 /// Only its presence counts.
 pub const MARKER_FILE: &str = "protected-mode";
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use ottla_common::audit::AuditLog;
-use ottla_common::http::HttpAccess;
+use ottla_common::http::monitoring::HttpAccess;
 use ottla_common::net::{self, ConnectionLimits, LimitKeys, Listener};
 use ottla_common::protected_mode::{GuardedListener, HTTP, PeerGuard, ProtectedMode};
 use ottla_common::shutdown::Shutdown;

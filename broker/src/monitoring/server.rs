@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use ottla_common::http::HttpAccess;
+use ottla_common::http::monitoring::HttpAccess;
 use ottla_common::net::{ConnectionLimits, LimitKeys, Listener};
 use ottla_common::protected_mode::HTTP;
 use ottla_common::shutdown::Shutdown;
@@ -39,7 +39,7 @@ pub(crate) async fn start(
     if let Some(acceptor) = access.acceptor() {
         pages.parts.metrics.certificates.watch(HTTP, acceptor, &pages.parts.problems, background);
     }
-    background.spawn(ottla_common::http::serve(
+    background.spawn(ottla_common::http::monitoring::serve(
         listener,
         Arc::new(pages),
         access,

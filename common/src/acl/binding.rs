@@ -4,7 +4,8 @@
 use std::fmt;
 
 use super::{
-    AclOperation, CLUSTER_NAME, HostPattern, PatternType, Permission, ResourceType, WILDCARD,
+    AclOperation, CLUSTER_NAME, HostPattern, PatternType, Permission, ResourceType, SUBJECT_PREFIX,
+    WILDCARD,
 };
 use crate::principal::{Principal, USER};
 
@@ -50,6 +51,7 @@ impl ResourcePattern {
                 "no topic is named {name:?}, and a star matches only on its own; for names that \
                  begin alike, give the beginning as a prefix"
             )),
+            ResourceType::Topic if name.starts_with(SUBJECT_PREFIX) => None,
             ResourceType::Topic if !name.chars().all(is_legal) => Some(format!(
                 "no topic is named {name:?}; names have only letters, digits and . _ -"
             )),

@@ -4,8 +4,6 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -85,16 +83,16 @@ impl BearerSource {
     async fn request(&self, id: &str, secret: &Secret) -> Result<Value, FetchError> {
         let TokenEndpoint { url, scope, tls, .. } = &self.endpoint;
         // Kafka's clients and librdkafka do not form-encode these two either.
-        let basic = format!("Basic {}", STANDARD.encode(format!("{id}:{}", secret.expose())));
+        let basic = http_client::basic_authorization(id, secret.expose());
         let scope = scope.as_ref().map(|scope| format!("&scope={}", form_encoded(scope)));
         let form = format!("grant_type=client_credentials{}", scope.unwrap_or_default());
         let response = http_client::post_form(url, &basic, form, tls).await?;
-        let answer: Value = serde_json::from_slice(response.body()).unwrap_or_default();
-        if response.status().is_success() {
+        let answer: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+        if response.status.is_success() {
             return Ok(answer);
         }
         let code = answer.get("error").map(|code| format!(" ({code})")).unwrap_or_default();
-        Err(format!("the server answers {}{code}", response.status()).into())
+        Err(format!("the server answers {}{code}", response.status).into())
     }
 }
 

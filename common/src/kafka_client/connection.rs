@@ -23,11 +23,11 @@ use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::{Instant, timeout};
 
-use super::ClientOptions;
 use super::error::ClientError;
 use super::security::explain_tls_failure;
 use super::transport::{End, InFlight, Shared, Unanswered};
 use super::versions::ApiVersionRanges;
+use super::{ClientOptions, REGISTRY_URL_TAG};
 use crate::tls::Stream;
 
 /// A connection to a broker. Clones share it. It closes when the last clone is dropped or after any
@@ -44,6 +44,7 @@ struct Inner {
     places: Arc<Semaphore>,
     client_id: KafkaString,
     versions: ApiVersionRanges,
+    registry_url: Option<String>,
     /// Set if the SASL login has to be repeated.
     session: Option<login::Session>,
 }
@@ -126,6 +127,7 @@ impl Connection {
             places: Arc::new(Semaphore::new(options.in_flight_max.max(1))),
             client_id: KafkaString::from(options.client_id.as_str()),
             versions: ApiVersionRanges::default(),
+            registry_url: None,
             session: None,
         };
         let request = ApiVersionsRequest {
@@ -144,6 +146,9 @@ impl Connection {
             if error != ErrorCode::UnsupportedVersion {
                 ClientError::check(|| format!("ApiVersions of {address}"), error, None::<&str>)?;
                 connection.versions = offered;
+                let mut fields = response.unknown_tagged_fields.iter();
+                let url = fields.find(|field| field.tag == REGISTRY_URL_TAG);
+                connection.registry_url = url.map(|url| String::from_utf8_lossy(&url.data).into());
                 if let Some(login) = &options.security.sasl {
                     connection.open_session(login).await?;
                 }
@@ -174,6 +179,11 @@ impl Connection {
     /// The API versions that the broker supports.
     pub fn versions(&self) -> &ApiVersionRanges {
         &self.inner.versions
+    }
+
+    /// The URL of the schema registry that the broker serves, if it names one.
+    pub fn registry_url(&self) -> Option<&str> {
+        self.inner.registry_url.as_deref()
     }
 
     /// The highest version that both sides support, at most `limit`.

@@ -1,12 +1,12 @@
-//! The HTTP pages for monitoring, see [`ottla_common::http`]. A member is healthy while its log
-//! accepts writes. It is ready if there is a leader and this member has applied everything that is
-//! committed.
+//! The HTTP pages for monitoring, see [`ottla_common::http::monitoring`]. A member is healthy
+//! while its log accepts writes. It is ready if there is a leader and this member has applied
+//! everything that is committed.
 
 use std::fmt;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use ottla_common::http::{HttpAccess, Pages};
+use ottla_common::http::monitoring::{HttpAccess, Pages};
 use ottla_common::net::Listener;
 use ottla_common::shutdown::Shutdown;
 
@@ -53,5 +53,5 @@ pub(crate) async fn serve(
     shutdown: Shutdown,
 ) {
     let pages = Arc::new(MemberPages { front_ends, disk });
-    ottla_common::http::serve(listener, pages, access, shutdown).await;
+    ottla_common::http::monitoring::serve(listener, pages, access, shutdown).await;
 }

@@ -5,7 +5,7 @@
 use std::fmt;
 
 use ottla_common::coordination::protocol::admin::{MemberStatus, Members};
-use ottla_common::http::encode_durations;
+use ottla_common::http::monitoring::encode_durations;
 use ottla_common::metrics::Durations;
 use ottla_common::process::process_metrics::ProcessMetrics;
 use ottla_common::types::MemberId;
