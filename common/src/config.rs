@@ -184,7 +184,7 @@ impl Settings {
 
     /// Reads the variables whose names begin with `prefix`. The rest of the name is the key in
     /// capitals, with `_` for a dot, `__` for an underscore and `___` for a dash, as in Kafka's
-    /// container images.
+    /// container images. Passes over [service links](is_service_link).
     pub fn add_environment(
         &mut self,
         prefix: &str,
@@ -199,10 +199,10 @@ impl Settings {
                 let reason = "the value is not UTF-8".to_owned();
                 return Err(ConfigError::Malformed { place, reason });
             };
-            // NUL stands in for an underscore while the single ones become dots.
-            let key = rest.replace("___", "-").replace("__", "\u{0}").replace('_', ".");
-            let key = key.replace('\u{0}', "_").to_ascii_lowercase();
-            self.set(key, value.trim().to_owned(), Source::Environment, place);
+            if !is_service_link(&place, value) {
+                let value = value.trim().to_owned();
+                self.set(key_of_variable(rest), value, Source::Environment, place);
+            }
         }
         Ok(())
     }
@@ -257,6 +257,21 @@ impl Settings {
             }
         });
         ConfigError::all(errors.collect())
+    }
+
+    /// A warning for each line of a file that seems to end in a comment, which Java's format takes
+    /// for part of the value. None quotes the value.
+    pub fn comment_warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for (key, Setting { value, source, place }) in self.iter() {
+            if *source == Source::File && (value.contains(" #") || value.contains("\t#")) {
+                warnings.push(format!(
+                    "{place}: the text from # on is part of the value of {key}; a comment needs a \
+                     line of its own"
+                ));
+            }
+        }
+        warnings
     }
 
     pub fn get(&self, key: &str) -> Option<&Setting> {
@@ -334,6 +349,29 @@ impl Settings {
             reason,
         })
     }
+}
+
+/// The key for the name of a variable without its prefix: `log.dirs` for `LOG_DIRS`.
+pub fn key_of_variable(name: &str) -> String {
+    // NUL stands in for an underscore while the single ones become dots.
+    let key = name.replace("___", "-").replace("__", "\u{0}").replace('_', ".");
+    key.replace('\u{0}', "_").to_ascii_lowercase()
+}
+
+/// Whether this is one of the variables that Kubernetes gives a pod for each service of its
+/// namespace. They begin with the service's name, which may be that of a server.
+pub fn is_service_link(name: &str, value: &str) -> bool {
+    let words: Vec<&str> = name.split('_').collect();
+    let is_protocol = |word: &str| ["TCP", "UDP", "SCTP"].contains(&&*word.to_ascii_uppercase());
+    let is_url = value.split_once("://").is_some_and(|(scheme, _)| is_protocol(scheme));
+    let is_of_port = |words: &[&str]| match words {
+        ["PORT", number, protocol] => number.parse::<u16>().is_ok() && is_protocol(protocol),
+        _ => false,
+    };
+    words.ends_with(&["SERVICE", "HOST"])
+        || words.windows(2).any(|pair| pair == ["SERVICE", "PORT"])
+        || words.windows(3).any(is_of_port)
+        || (words.ends_with(&["PORT"]) && is_url)
 }
 
 /// Whether a line looks like a stray password or a line of base64, and not like a setting.
@@ -581,6 +619,32 @@ mod tests {
         assert_eq!(all.text("a.b_c-d", ""), "x");
         assert_eq!(all.get("home"), None);
         assert!(all.add_flag("--config", "novalue").is_err());
+    }
+
+    #[test]
+    fn the_variables_of_a_kubernetes_service_are_not_settings() {
+        let variables = [
+            ("X_SERVICE_HOST", "192.0.2.1"),
+            ("X_SERVICE_PORT", "9092"),
+            ("X_0_SERVICE_PORT_CLIENTS", "9092"),
+            ("X_PORT", "tcp://192.0.2.1:9092"),
+            ("X_PORT_9092_TCP", "tcp://192.0.2.1:9092"),
+            ("X_PORT_9092_TCP_PORT", "9092"),
+            ("X_ADVERTISED_PORT", "9092"),
+            ("X_SASL_KERBEROS_SERVICE_NAME", "kafka"),
+        ];
+        let mut read = Settings::new();
+        read.add_environment("X_", variables.map(|(name, value)| (name.into(), value.into())))
+            .unwrap();
+        let keys: Vec<&str> = read.iter().map(|(key, _)| key).collect();
+        assert_eq!(keys, ["advertised.port", "sasl.kerberos.service.name"]);
+    }
+
+    #[test]
+    fn a_comment_after_a_value_draws_a_warning_without_the_value() {
+        let warnings = settings("a=x#y\nb=hush # fast disk\n# c=1 # 2").comment_warnings();
+        let [warning] = warnings.as_slice() else { panic!("{warnings:?}") };
+        assert!(warning.starts_with("test.properties line 2: ") && !warning.contains("hush"));
     }
 
     #[test]
