@@ -22,6 +22,12 @@ cd "kazoo-$version"
 # Two tests of locks wait until nobody holds the lock. If the next contender gets it before they look, they wait for
 # ever, and so does their tearDown, beyond pytest's timeout. Make them wait for the current holder to leave instead.
 patch_with_sed 's/^\( \{16\}while self.active_thread\):$/\1 == contender:/' kazoo/tests/test_lock.py
+# `start` raises AuthFailedError only if its thread sends a request between the connection and the refusal. A listener
+# runs at exactly that time.
+refused='sent = []; client.add_listener(lambda _: sent.append(client.exists_async(""))); client.start_async()'
+refused+='; wait(lambda: sent, timeout=60); sent[0].get(timeout=60)'
+patch_with_sed "/def test_invalid_sasl_auth(/,/client.start()/ s/client.start()/$refused/
+    s/^import pytest$/&\nfrom kazoo.tests.util import wait/" kazoo/tests/test_sasl.py
 export COORDINATOR SERVERS_LOG=$work/servers.log PATH="$here:$PATH"
 # The version in our answer to `srvr`. With CI set, the tests compare it.
 export CI=1 ZOOKEEPER_VERSION=3.9.5 ZOOKEEPER_CLASSPATH=unused
