@@ -37,6 +37,9 @@ const ATTEMPTS: usize = 10;
 /// How long to wait for the image to show the change that won the race.
 const RACE_PAUSE: Duration = Duration::from_millis(500);
 
+/// Each costs a request to the coordinator. Events that change partitions change many together.
+const CHECKED_STATES_MAX: usize = 16;
+
 /// Kafka's `ElectionType`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ElectionType {
@@ -189,12 +192,30 @@ impl ClusterAdmin {
         Ok((placed, state))
     }
 
+    /// Waits until the image has the newest states of the first partitions of a request. A write
+    /// on an old state fails and is repeated, but a refusal would stand.
+    async fn catch_up_with<T>(&self, asked: &PerPartition<T>) {
+        let paths = asked.iter().flat_map(|(topic, partitions)| {
+            partitions.keys().map(move |number| PartitionState::path(topic, *number))
+        });
+        let paths: Vec<String> = paths.take(CHECKED_STATES_MAX).collect();
+        if self.client.sync().await.is_err() {
+            return;
+        }
+        for path in paths {
+            if let Ok(found) = self.client.exists(&path).await {
+                self.shown_as_found(found.as_ref()).await;
+            }
+        }
+    }
+
     /// Decides and writes topic by topic; repeats on a newer image for partitions that lost a race.
     async fn decide_and_write<T: Clone>(
         &self,
         mut asked: PerPartition<T>,
         decide: impl Fn(&MetadataImage, &str, &BTreeMap<i32, T>) -> Decided,
     ) -> Outcomes {
+        self.catch_up_with(&asked).await;
         let mut outcomes = Outcomes::new();
         for _ in 0..ATTEMPTS {
             // Subscribe before loading, so that the wait below misses no newer image.
