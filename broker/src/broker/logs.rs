@@ -15,9 +15,9 @@ use ottla_storage::trusted_clock::TrustedClock;
 use super::live::cleaner_config;
 use crate::error::Error;
 
-/// Flush threads per log directory: several, so that a slow partition does not hold up the others,
-/// but few, since one disk serves them all.
-const FLUSH_THREADS_PER_DIR: usize = 4;
+/// Flush threads per log directory: enough that the disk has work while some of them wait for a
+/// file's metadata, but few, since one disk serves them all.
+const FLUSH_THREADS_PER_DIR: usize = 8;
 
 /// Must come before anything is written to a log directory, the mark of protected mode included.
 pub(crate) fn refuse_foreign(config: &BrokerConfig) -> Result<(), Error> {

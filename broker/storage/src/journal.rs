@@ -4,7 +4,8 @@
 //!
 //! The journal has two files. A **lap** fills one of them with commits. Then the other takes over,
 //! and the full lap is **retired**: its segments are synced, and the file is cleared for a later
-//! lap. The files are created on first use, grow with the load, and are removed by a clean stop.
+//! lap. [`policy`] says when. The files are created on first use, grow with a burst, shrink when the
+//! broker is quiet or the disk fills up, and are removed by a clean stop.
 //!
 //! The journal only saves time. Whenever it cannot take a commit, logs sync their own files.
 //!
@@ -15,6 +16,7 @@
 mod file;
 pub(super) mod format;
 mod lap_reader;
+pub(super) mod policy;
 pub(super) mod replay;
 
 use std::collections::{HashMap, VecDeque};
@@ -22,6 +24,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tracing::{debug, warn};
@@ -31,14 +34,12 @@ use super::offsets::{LogOffsets, OffsetTracker};
 use super::segment::Segment;
 use crate::disk::files::{DataFile, FileSystem};
 use crate::disk::volume::{Volume, sync_files};
-use file::JournalFile;
-use format::{COMMIT_BYTES_MAX, CommitBuffer, LapId};
+use file::{FILE_BYTES_MIN, JournalFile};
+use format::{CommitBuffer, LapId};
+use policy::{Backlog, DiskSpeed, LAP_BYTES_MIN};
 
-/// A file begins with room for the largest commit, so that a quiet broker needs little space.
-const FIRST_FILE_BYTES: u64 = COMMIT_BYTES_MAX as u64;
-
-/// A file that was filled grows by this factor.
-const GROWTH: u64 = 4;
+/// Each file takes at most one in this many of the bytes that the volume has free for the journal.
+const FREE_SPACE_DIVISOR: u64 = 16;
 
 /// A segment with batches in a lap.
 #[derive(Clone, Debug)]
@@ -55,16 +56,8 @@ struct Lap {
     file: JournalFile,
     /// Where the next commit is written.
     position: u64,
-    /// The lap ended for lack of room, so its file grows when it is retired.
-    is_full: bool,
     /// By the address of the segment.
     segments: HashMap<usize, JournaledSegment>,
-}
-
-struct RetiredLap {
-    /// `None` if it could not be cleared and was removed.
-    file: Option<JournalFile>,
-    was_full: bool,
 }
 
 #[derive(Debug, Default)]
@@ -75,6 +68,8 @@ struct Laps {
     /// Files without commits.
     spare: Vec<JournalFile>,
     last_number: u64,
+    /// Of the commits since [`Journal::is_maintenance_due`].
+    recent_bytes: u64,
     has_files: bool,
     /// Set after an error, until [`Journal::resume`].
     is_paused: bool,
@@ -85,19 +80,24 @@ impl Laps {
         self.ended.extend(self.current.take());
     }
 
+    /// Whether work for [`Journal::maintain`] exists, or may become due without another commit.
+    fn needs_attention(&self) -> bool {
+        let is_large = self.current.as_ref().is_some_and(|lap| lap.position >= LAP_BYTES_MIN);
+        is_large || !self.ended.is_empty() || (!self.has_files && !self.is_paused)
+    }
+
     /// The lap that takes a commit of this size, if a file is ready.
-    fn with_room(&mut self, size: u64) -> Option<&mut Lap> {
-        if let Some(lap) = self.current.as_mut().filter(|lap| lap.position + size > lap.file.size())
-        {
-            lap.is_full = true;
+    fn with_room(&mut self, size: u64, lap_bytes_max: u64) -> Option<&mut Lap> {
+        if self.current.as_ref().is_some_and(|lap| lap.position + size > lap_bytes_max) {
             self.end_current();
         }
         if self.current.is_none() {
             let salt = getrandom::u64().ok()?;
+            self.spare.sort_by_key(JournalFile::size);
             let file = self.spare.pop()?;
             self.last_number += 1;
             let (id, segments) = (LapId { number: self.last_number, salt }, HashMap::new());
-            self.current = Some(Lap { id, file, position: 0, is_full: false, segments });
+            self.current = Some(Lap { id, file, position: 0, segments });
         }
         self.current.as_mut()
     }
@@ -108,8 +108,8 @@ pub(super) struct CommitOutcome {
     /// The lap that may hold the commit, even if it failed; 0 if nothing was written.
     pub lap: u64,
     pub is_on_disk: bool,
-    /// [`Journal::maintain`] has work to do.
-    pub needs_maintenance: bool,
+    /// See [`Journal::needs_attention`].
+    pub needs_attention: bool,
 }
 
 #[derive(Debug)]
@@ -123,6 +123,9 @@ pub(super) struct Journal {
     maintaining: Mutex<()>,
     /// Laps up to this number are retired.
     retired: AtomicU64,
+    /// The size that the free space of the volume allows each file.
+    room: AtomicU64,
+    speed: Mutex<DiskSpeed>,
 }
 
 impl Journal {
@@ -134,7 +137,18 @@ impl Journal {
             laps: Mutex::default(),
             maintaining: Mutex::default(),
             retired: AtomicU64::new(0),
+            room: AtomicU64::new(FILE_BYTES_MIN),
+            speed: Mutex::default(),
         }
+    }
+
+    pub(crate) fn speed(&self) -> DiskSpeed {
+        *self.speed.lock()
+    }
+
+    /// `size_max` is for both files together, here and below.
+    fn lap_bytes_max(&self, size_max: u64) -> u64 {
+        (size_max / 2).min(self.room.load(Ordering::Relaxed)).max(FILE_BYTES_MIN)
     }
 
     /// Brings a commit with batches of `segments` to disk, if a file is ready.
@@ -142,22 +156,30 @@ impl Journal {
         &self,
         buffer: &mut CommitBuffer,
         segments: impl Iterator<Item = &'a JournaledSegment>,
+        size_max: u64,
     ) -> CommitOutcome {
         let mut laps = self.laps.lock();
         let size = buffer.padded_size() as u64;
-        let mut outcome = CommitOutcome { lap: 0, is_on_disk: false, needs_maintenance: false };
+        let mut outcome = CommitOutcome { lap: 0, is_on_disk: false, needs_attention: false };
         if laps.is_paused {
             return outcome;
         }
-        if let Some(lap) = laps.with_room(size) {
+        if let Some(lap) = laps.with_room(size, self.lap_bytes_max(size_max)) {
             for journaled in segments {
                 let known = lap.segments.entry(Arc::as_ptr(&journaled.segment).addr());
                 // Retirement marks the log as synced up to the offsets of its latest commit.
                 known.or_insert_with(|| journaled.clone()).before = journaled.before;
             }
             outcome.lap = lap.id.number;
-            let written = lap.file.write(buffer.seal(lap.id), lap.position);
+            let (blocks, overwrites) =
+                (buffer.seal(lap.id), lap.position + size <= lap.file.size());
+            let began = Instant::now();
+            let written = lap.file.write(blocks, lap.position);
+            if overwrites && written.is_ok() {
+                self.speed.lock().note(size, began.elapsed());
+            }
             lap.position += size;
+            laps.recent_bytes += size;
             outcome.is_on_disk = written.is_ok();
             if let Err(error) = written {
                 // Replay takes an invalid commit for damage if another one follows it.
@@ -165,7 +187,7 @@ impl Journal {
                 self.pause(&mut laps, &error);
             }
         }
-        outcome.needs_maintenance = !laps.ended.is_empty() || !laps.has_files;
+        outcome.needs_attention = laps.needs_attention();
         outcome
     }
 
@@ -180,29 +202,38 @@ impl Journal {
         self.laps.lock().is_paused = false;
     }
 
-    /// Retires the laps that have ended, and prepares files of at most `size_max` bytes together.
-    /// Only one thread may call this.
+    /// While this holds, [`Journal::is_maintenance_due`] has to be asked now and then.
+    pub(crate) fn needs_attention(&self) -> bool {
+        self.laps.lock().needs_attention()
+    }
+
+    /// Whether to call [`Journal::maintain`] now. Ends the current lap if its time has come.
+    /// `elapsed` is the time since the last call.
+    pub(crate) fn is_maintenance_due(&self, elapsed: Duration, size_max: u64) -> bool {
+        let mut laps = self.laps.lock();
+        let seconds = elapsed.as_secs_f64().max(f64::EPSILON);
+        let backlog = Backlog {
+            bytes_per_second: std::mem::take(&mut laps.recent_bytes) as f64 / seconds,
+            bytes: laps.current.as_ref().map_or(0, |lap| lap.position),
+            bytes_max: self.lap_bytes_max(size_max),
+            segments: laps.current.as_ref().map_or(0, |lap| lap.segments.len()),
+            has_ended_lap: !laps.ended.is_empty(),
+        };
+        let is_due = backlog.is_retirement_due(&self.speed());
+        if is_due && !backlog.has_ended_lap {
+            laps.end_current();
+        }
+        is_due || !laps.has_files
+    }
+
+    /// Retires the laps that have ended, and creates the files if they are missing. Only one thread
+    /// may call this.
     ///
     /// # Errors
     /// Here and below: if a lap could not be retired. The directory must then go offline.
-    pub(crate) fn maintain(&self, size_max: u64) -> Result<(), StorageError> {
-        // One lap for each hold of the lock, so that `retire_through` gets its turn under load.
-        let retire_next = || {
-            let _maintaining = self.maintaining.lock();
-            self.retire_oldest(u64::MAX)
-        };
-        while let Some(RetiredLap { file, was_full }) = retire_next()? {
-            let Some(mut file) = file else { continue };
-            let size = (size_max / 2).min(file.size() * GROWTH);
-            let size = size - size % FIRST_FILE_BYTES;
-            if was_full
-                && size > file.size()
-                && let Err(error) = file.grow(size)
-            {
-                debug!(file = %file.path().display(), %error, "the journal keeps its size");
-            }
-            self.add_spare(file);
-        }
+    pub(crate) fn maintain(&self) -> Result<(), StorageError> {
+        let last_ended = self.laps.lock().ended.back().map_or(0, |lap| lap.id.number);
+        self.retire_through(last_ended)?;
         let _maintaining = self.maintaining.lock();
         let are_missing = {
             let laps = self.laps.lock();
@@ -220,11 +251,45 @@ impl Journal {
     }
 
     fn create_files(&self) -> io::Result<Vec<JournalFile>> {
-        let create =
-            |path: &PathBuf| JournalFile::create(&self.file_system, path, FIRST_FILE_BYTES);
-        let files = file::paths(&self.dir).iter().map(create).collect::<io::Result<_>>()?;
+        let create = |path: &PathBuf| JournalFile::create(&self.file_system, path);
+        let mut files: Vec<_> =
+            file::paths(&self.dir).iter().map(create).collect::<Result<_, _>>()?;
         self.file_system.sync_folder(&self.dir)?;
+        let mut speed = DiskSpeed::default();
+        files.last_mut().map_or(Ok(()), |file| file.probe(&mut speed))?;
+        *self.speed.lock() = speed;
+        self.is_too_large();
         Ok(files)
+    }
+
+    /// Limits the files by the free space of the volume. Returns whether one is far beyond that.
+    pub(crate) fn is_too_large(&self) -> bool {
+        let Ok((_, free)) = self.file_system.volume_bytes(&self.dir) else { return false };
+        // Not from `laps`, whose lock a commit holds for as long as a stalled disk takes.
+        let sizes = file::paths(&self.dir).map(|path| path.metadata().map_or(0, |it| it.len()));
+        let room = free.saturating_add(sizes.iter().sum()) / FREE_SPACE_DIVISOR;
+        let room = room.max(FILE_BYTES_MIN);
+        self.room.store(room, Ordering::Relaxed);
+        sizes.iter().any(|size| *size / 2 > room)
+    }
+
+    /// Gives back space of the files that have no commits: see [`JournalFile::shrink`].
+    pub(crate) fn shrink(&self) {
+        let _maintaining = self.maintaining.lock();
+        let room = self.room.load(Ordering::Relaxed);
+        let count = self.laps.lock().spare.len();
+        for _ in 0..count {
+            // One at a time and without the lock, so that commits continue in the other file.
+            let file = {
+                let spare = &mut self.laps.lock().spare;
+                (!spare.is_empty()).then(|| spare.remove(0))
+            };
+            let Some(mut file) = file else { return };
+            if let Err(error) = file.shrink(room) {
+                debug!(file = %file.path().display(), %error, "the journal keeps its size");
+            }
+            self.add_spare(file);
+        }
     }
 
     /// When this returns, the laps up to number `lap` are retired.
@@ -241,9 +306,7 @@ impl Journal {
             // Laps that begin from here on may end as fast as they are retired.
             lap.min(laps.last_number)
         };
-        while let Some(retired) = self.retire_oldest(last)? {
-            retired.file.into_iter().for_each(|file| self.add_spare(file));
-        }
+        while self.retire_oldest(last)? {}
         Ok(())
     }
 
@@ -269,25 +332,25 @@ impl Journal {
     }
 
     /// Retires the oldest lap that has ended, if its number is at most `last`. The caller holds
-    /// `maintaining`. Commits continue meanwhile.
-    fn retire_oldest(&self, last: u64) -> Result<Option<RetiredLap>, StorageError> {
+    /// `maintaining`. Commits continue meanwhile. Returns whether there was such a lap.
+    fn retire_oldest(&self, last: u64) -> Result<bool, StorageError> {
         let lap = {
             let ended = &mut self.laps.lock().ended;
             let is_due = ended.front().is_some_and(|lap| lap.id.number <= last);
             is_due.then(|| ended.pop_front()).flatten()
         };
-        let Some(lap) = lap else { return Ok(None) };
+        let Some(mut lap) = lap else { return Ok(false) };
         if let Err(error) = self.sync_segments(&lap) {
             // Its commits are still needed, so its file must stay as it is.
             self.laps.lock().ended.push_front(lap);
             return Err(error);
         }
-        let cleared = lap.file.clear();
-        if let Err(error) = &cleared {
-            self.abandon(&lap.file, error)?;
+        match lap.file.clear() {
+            Ok(()) => self.add_spare(lap.file),
+            Err(error) => self.abandon(&lap.file, &error)?,
         }
         self.retired.store(lap.id.number, Ordering::Release);
-        Ok(Some(RetiredLap { file: cleared.is_ok().then_some(lap.file), was_full: lap.is_full }))
+        Ok(true)
     }
 
     fn add_spare(&self, file: JournalFile) {

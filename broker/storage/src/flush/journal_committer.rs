@@ -34,6 +34,9 @@ const DRIVEN_RECORDS_MAX: i64 = 64;
 /// How often the committer's thread looks at a driver that commits by itself.
 const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
+/// How often the load is examined while the journal has segments to sync.
+const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(100);
+
 /// With each commit, `recent_commit_us` decays by one part in this many.
 const DECAY_DIVISOR: u64 = 4;
 
@@ -67,7 +70,8 @@ struct Work {
     is_watching: bool,
     /// The committer's thread is to take `logs`.
     is_thread_called: bool,
-    is_maintenance_due: bool,
+    /// The journal needs attention, and the maintenance thread knows.
+    is_maintaining: bool,
     is_stopping: bool,
 }
 
@@ -182,17 +186,35 @@ impl JournalCommitter {
     /// The thread that retires laps (syncs the segments with entries in a full journal file, so
     /// that the file can be reused) and prepares files, which takes much longer than a commit.
     pub(crate) fn run_maintenance(&self) {
+        let (journal, mut asked_at) = (self.dir.journal(), None);
         loop {
             let mut work = self.work.lock();
-            self.maintenance_due
-                .wait_while(&mut work, |it| !it.is_maintenance_due && !it.is_stopping);
+            self.maintenance_due.wait_while(&mut work, |it| !it.is_maintaining && !it.is_stopping);
             if work.is_stopping || self.dir.check_online().is_err() {
                 return;
             }
-            work.is_maintenance_due = false;
             drop(work);
-            if let Err(error) = self.dir.journal().maintain(self.journal_bytes_max) {
+            // After a pause the rate is not known yet, and counts as that of a burst.
+            let elapsed =
+                asked_at.replace(Instant::now()).map_or(Duration::ZERO, |at| at.elapsed());
+            if journal.is_maintenance_due(elapsed, self.journal_bytes_max)
+                && let Err(error) = journal.maintain()
+            {
                 self.dir.fail(&error);
+            }
+            let mut work = self.work.lock();
+            self.maintenance_due.wait_while_for(
+                &mut work,
+                |it| !it.is_stopping,
+                MAINTENANCE_INTERVAL,
+            );
+            // Before the journal is asked, so that no commit's call is lost.
+            work.is_maintaining = false;
+            drop(work);
+            if journal.needs_attention() {
+                self.work.lock().is_maintaining = true;
+            } else {
+                asked_at = None;
             }
         }
     }
@@ -225,6 +247,7 @@ impl JournalCommitter {
         // With too many files open, logs bypass the journal: segments with journaled batches cannot
         // be closed until they are synced.
         let is_crowded = self.dir.file_system().is_crowded();
+        let speed = self.dir.journal().speed();
         let (mut taken, mut ended) = (Vec::with_capacity(logs.len()), Vec::new());
         let mut rest = logs;
         buffer.clear();
@@ -234,7 +257,7 @@ impl JournalCommitter {
             log.sync().request().begin();
             let offer = match is_crowded {
                 true => JournalOffer::Declined,
-                false => log.sync().offer_to_journal(&mut buffer),
+                false => log.sync().offer_to_journal(&mut buffer, &speed),
             };
             match offer {
                 JournalOffer::Taken(flush) => taken.push((log, flush)),
@@ -274,7 +297,7 @@ impl JournalCommitter {
     ) -> bool {
         let began = Instant::now();
         let segments = taken.iter().map(|(_, flush)| &flush.journaled);
-        let outcome = self.dir.journal().commit(buffer, segments);
+        let outcome = self.dir.journal().commit(buffer, segments, self.journal_bytes_max);
         taken.iter_mut().for_each(|(_, flush)| flush.note_lap(outcome.lap));
         // Lap 0 means that nothing was written, so the time says nothing about the disk.
         if outcome.lap > 0 {
@@ -283,8 +306,8 @@ impl JournalCommitter {
             let recent_us = took_us.max(recent_us - recent_us / DECAY_DIVISOR);
             self.recent_commit_us.store(recent_us, Ordering::Relaxed);
         }
-        if outcome.needs_maintenance {
-            self.work.lock().is_maintenance_due = true;
+        if outcome.needs_attention && !std::mem::replace(&mut self.work.lock().is_maintaining, true)
+        {
             self.maintenance_due.notify_one();
         }
         outcome.is_on_disk

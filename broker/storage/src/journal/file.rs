@@ -1,13 +1,15 @@
 //! One of the two files that a journal fills in turn. A *commit* is one write and one sync that
 //! make the new batches of many partition logs durable.
 //!
-//! All blocks of the file are written before it is used, so a commit changes neither its length nor
-//! its extents, and a sync has no metadata to write.
+//! A commit that extends the file has to sync its length too. So the file keeps its blocks for
+//! later laps, which only overwrite them, and gives them back when they go unused.
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use super::format::{AlignedBuffer, BLOCK_BYTES, COMMIT_BYTES_MAX};
+use super::policy::DiskSpeed;
 use crate::disk::files::{DataFile, FileSystem};
 
 /// No partition's folder can have one of these names, which would end in `-<number>`. Kafka ignores
@@ -26,18 +28,49 @@ pub(crate) fn paths(dir: &Path) -> [PathBuf; 2] {
     FILES.map(|name| dir.join(name))
 }
 
+/// A file always has room for the largest commit. Its first block, which says whether it has
+/// commits, is thus never one that the file system has allocated and not written.
+pub(crate) const FILE_BYTES_MIN: u64 = COMMIT_BYTES_MAX as u64;
+
+/// How often each size is written to measure the disk.
+const PROBES: usize = if cfg!(test) { 1 } else { 3 };
+
 #[derive(Debug)]
 pub(crate) struct JournalFile {
     file: DataFile,
     size: u64,
+    /// The most that a lap has filled since [`JournalFile::shrink`].
+    used: u64,
 }
 
 impl JournalFile {
     /// A file without commits. The caller syncs the folder.
-    pub(crate) fn create(file_system: &FileSystem, path: &Path, size: u64) -> io::Result<Self> {
-        let mut created = Self { file: file_system.open_direct(path)?, size: 0 };
-        created.grow(size)?;
-        Ok(created)
+    pub(crate) fn create(file_system: &FileSystem, path: &Path) -> io::Result<Self> {
+        let file = file_system.open_direct(path)?;
+        if let Err(error) = file.write_all_at(AlignedBuffer::new(COMMIT_BYTES_MAX).bytes(), 0) {
+            // The disk may be full. The journal only saves time, so the space goes back to the
+            // partition logs.
+            file.set_length(0)?;
+            return Err(error);
+        }
+        file.set_length(FILE_BYTES_MIN)?;
+        file.sync_data()?;
+        Ok(Self { file, size: FILE_BYTES_MIN, used: 0 })
+    }
+
+    /// Measures the disk with writes of zeros. The file must have no commits.
+    pub(crate) fn probe(&mut self, speed: &mut DiskSpeed) -> io::Result<()> {
+        for size in [BLOCK_BYTES, COMMIT_BYTES_MAX] {
+            let mut zeros = AlignedBuffer::new(size);
+            let mut fastest = Duration::MAX;
+            for _ in 0..PROBES {
+                let began = Instant::now();
+                self.write(zeros.bytes(), 0)?;
+                fastest = fastest.min(began.elapsed());
+            }
+            speed.note(size as u64, fastest);
+        }
+        Ok(())
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -48,32 +81,25 @@ impl JournalFile {
         self.size
     }
 
-    /// Extends the file to at least `size`. If that fails, it keeps its size and can still be used.
-    pub(crate) fn grow(&mut self, size: u64) -> io::Result<()> {
-        let mut zeros = AlignedBuffer::new(COMMIT_BYTES_MAX);
-        let mut end = self.size;
-        while end < size {
-            if let Err(error) = self.file.write_all_at(zeros.bytes(), end) {
-                // The disk may be full. The journal only saves time, so the space goes back to the
-                // partition logs.
-                self.file.set_length(self.size)?;
-                return Err(error);
-            }
-            end += COMMIT_BYTES_MAX as u64;
-        }
-        self.file.sync_data()?;
-        self.size = end;
-        Ok(())
+    /// Gives back what lies beyond `size_max`, and up to half of the file if no lap has needed it
+    /// since the last call. The file must have no commits.
+    pub(crate) fn shrink(&mut self, size_max: u64) -> io::Result<()> {
+        let size = std::mem::take(&mut self.used).max(self.size / 2).min(size_max);
+        let size = size.max(FILE_BYTES_MIN).next_multiple_of(BLOCK_BYTES as u64);
+        self.size = size.min(self.size);
+        self.file.set_length(self.size)
     }
 
-    /// Brings whole blocks from aligned memory to disk.
-    pub(crate) fn write(&self, blocks: &[u8], position: u64) -> io::Result<()> {
+    /// Brings whole blocks from aligned memory to disk, at most at the end of the file.
+    pub(crate) fn write(&mut self, blocks: &[u8], position: u64) -> io::Result<()> {
         self.file.write_all_at(blocks, position)?;
+        self.used = self.used.max(position + blocks.len() as u64);
+        self.size = self.size.max(self.used);
         self.file.sync_data()
     }
 
     /// Voids all commits, by overwriting the first.
-    pub(crate) fn clear(&self) -> io::Result<()> {
+    pub(crate) fn clear(&mut self) -> io::Result<()> {
         self.write(AlignedBuffer::new(BLOCK_BYTES).bytes(), 0)
     }
 }

@@ -23,7 +23,7 @@ use super::Journal;
 use super::file::{DAMAGED_FILE, EARLIER_FILES, FILES, KEPT_FILE, PENDING_FILE};
 use super::format::{CommitBuffer, EntryPlace, LapId};
 use super::lap_reader::LapReader;
-use crate::disk::files::DataFile;
+use crate::disk::files::{DataFile, copy};
 use crate::disk::folder_names::parse_folder;
 use crate::disk::volume::sync_files;
 use crate::formats::checkpoints::{CheckpointOffsets, Content, read_topic_id};
@@ -111,10 +111,8 @@ impl Journal {
                 "the journal is damaged: any log of its directory may lack its newest records"
             );
             // A copy, since a crash may make the next start need the intact entries again.
-            let content = self.file_system.read(path).map_err(StorageError::io("read", path))?;
             let kept = self.dir.join(DAMAGED_FILE);
-            let written = self.file_system.write_atomically(&kept, &content.unwrap_or_default());
-            written.map_err(StorageError::io("write", &kept))?;
+            self.copy_file(path, &kept).map_err(StorageError::io("write", &kept))?;
         }
         if !failed.is_empty() {
             let aside = self.dir.join(aside);
@@ -125,6 +123,17 @@ impl Journal {
             files.retain(|path| *path != pending);
         }
         self.remove_files(&files)
+    }
+
+    /// After a crash, `to` is as it was or complete.
+    fn copy_file(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let aside = self.dir.join(format!("{DAMAGED_FILE}.tmp"));
+        let (source, target) = (self.file_system.open(from)?, self.file_system.open(&aside)?);
+        target.set_length(0)?;
+        copy(&source, 0..source.length()?, &target, 0)?;
+        target.sync_data()?;
+        self.file_system.rename(&aside, to)?;
+        self.file_system.sync_folder(&self.dir)
     }
 
     /// Writes the entries for some folders to a file of their own, as one lap.

@@ -25,6 +25,7 @@ use crate::disk::files::{BegunSync, Syncing};
 use crate::error::StorageError;
 use crate::journal::JournaledSegment;
 use crate::journal::format::{COMMIT_BYTES_MAX, CommitBuffer, EntryPlace};
+use crate::journal::policy::{DiskSpeed, FlushHistory};
 use crate::offsets::{LogOffsets, OffsetTracker};
 use crate::segment::Segment;
 
@@ -33,12 +34,9 @@ use crate::segment::Segment;
 /// [`Log::flush`](super::Log::flush).
 pub type FlushListener = Arc<dyn Fn(i64) + Send + Sync>;
 
-/// A log with more new bytes than this syncs its own file: the sync then costs less than writing
-/// them twice.
-const JOURNALED_BYTES_MAX: u64 = if cfg!(test) { 8 * 1024 } else { 256 * 1024 };
-
-// Otherwise a log could wait for ever for a commit with room.
-const _: () = assert!(2 * JOURNALED_BYTES_MAX <= COMMIT_BYTES_MAX as u64);
+/// A log with more new bytes than this syncs its own file, whatever the disk: it could wait for
+/// ever for a commit with room.
+const JOURNALED_BYTES_MAX: u64 = COMMIT_BYTES_MAX as u64 / 2;
 
 /// How much of the active segment is on disk, with all segments before it.
 #[derive(Clone, Copy, Debug)]
@@ -64,6 +62,8 @@ pub(crate) struct LogSync {
     epochs: Arc<LeaderEpochCache>,
     /// Held during a flush. `None` until the segment files were synced once.
     flushing: Mutex<Option<FlushedPosition>>,
+    /// Locked after `flushing`.
+    history: Mutex<FlushHistory>,
     /// Held while a checkpoint is prepared.
     checkpointing: Mutex<()>,
     /// Keeps the log from being in the flusher's queue twice.
@@ -124,6 +124,7 @@ impl LogSync {
             offsets,
             epochs,
             flushing: Mutex::default(),
+            history: Mutex::default(),
             checkpointing: Mutex::default(),
             request: FlushRequest::default(),
             last_flush_ms: AtomicI64::new(0),
@@ -221,12 +222,16 @@ impl LogSync {
 
     /// Copies the batches that are not on disk into a commit of the journal. They must directly
     /// follow what is on disk, in a file whose name is on disk.
-    pub(crate) fn offer_to_journal(&self, commit: &mut CommitBuffer) -> JournalOffer<'_> {
-        self.try_offer(commit).unwrap_or(JournalOffer::Declined)
+    pub(crate) fn offer_to_journal(
+        &self,
+        commit: &mut CommitBuffer,
+        disk: &DiskSpeed,
+    ) -> JournalOffer<'_> {
+        self.try_offer(commit, disk).unwrap_or(JournalOffer::Declined)
     }
 
     /// `None` declines the offer, also after an error: the log's own sync then deals with it.
-    fn try_offer(&self, commit: &mut CommitBuffer) -> Option<JournalOffer<'_>> {
+    fn try_offer(&self, commit: &mut CommitBuffer, disk: &DiskSpeed) -> Option<JournalOffer<'_>> {
         // The committer serves all logs, and waits for none.
         let flushing = self.flushing.try_lock()?;
         let last_lap = self.folder.journal_guard().try_enter()?;
@@ -245,7 +250,10 @@ impl LogSync {
             let state = segment.state().read();
             (state.size, state.end_offset)
         };
-        let length = size.checked_sub(start.size).filter(|it| *it <= JOURNALED_BYTES_MAX)?;
+        let length = size.checked_sub(start.size)?;
+        if self.history.lock().prefers_own_sync(length, disk) || length > JOURNALED_BYTES_MAX {
+            return None;
+        }
         let place = EntryPlace {
             folder_name: self.folder.path().file_name()?.to_str()?,
             topic_id: self.folder.topic_id().unwrap_or_default(),

@@ -39,6 +39,7 @@ impl LogManager {
     fn checkpoint_dir(&self, dir: &Arc<LogDir>) -> Result<(), StorageError> {
         // Recovery points never pass records that are only in the journal.
         dir.empty_journal()?;
+        dir.journal().shrink();
         // A write error pauses the journal. Each checkpoint gives it another try.
         dir.journal().resume();
         let logs = self.logs_in(dir);

@@ -35,9 +35,13 @@ impl LogManager {
         let expiry = is_clock_trusted && is_due(&self.last_expiry_ms, interval_ms);
         // Files with unsynced data cannot be closed, so when too many are open, flushes are due.
         let is_crowded = self.config.file_system.is_crowded();
-        for dir in self.dirs().iter().filter(|_| is_crowded) {
-            // A directory that fails reports that by itself.
-            let _ = dir.empty_journal();
+        for dir in self.dirs.iter().filter(|dir| dir.check_online().is_ok()) {
+            let is_too_large = dir.journal().is_too_large();
+            if is_crowded || is_too_large {
+                // A directory that fails reports that by itself.
+                let _ = dir.empty_journal();
+                dir.journal().shrink();
+            }
         }
         let mut retention_failure = None;
         // On a full disk nothing waits for its turn or its delay. Readers keep the files that they

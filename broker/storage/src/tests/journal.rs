@@ -28,13 +28,17 @@ pub(super) struct Journaled {
 
 impl Journaled {
     pub(crate) fn open(dir: &Path, file_system: FileSystem) -> Self {
+        Self::with_journal_of(JOURNAL_BYTES_MAX, dir, file_system)
+    }
+
+    pub(crate) fn with_journal_of(bytes_max: u64, dir: &Path, file_system: FileSystem) -> Self {
         let manager = LogManager::open(config(dir, file_system), NOW_MS).unwrap();
         let fallback = Box::new(|log: Arc<Log>| {
             let _ = log.flush();
             log.sync().request().end();
         });
         let dir = manager.dirs()[0].clone();
-        Self { manager, committer: JournalCommitter::new(dir, JOURNAL_BYTES_MAX, fallback) }
+        Self { manager, committer: JournalCommitter::new(dir, bytes_max, fallback) }
     }
 
     pub(crate) fn create(&self, partition: i32) {
@@ -55,7 +59,7 @@ impl Journaled {
     }
 
     pub(crate) fn maintain(&self) {
-        self.manager.dirs()[0].journal().maintain(JOURNAL_BYTES_MAX).unwrap();
+        self.manager.dirs()[0].journal().maintain().unwrap();
     }
 
     fn write(&self, partition: i32, timestamp: i64) {
@@ -81,6 +85,18 @@ fn journal_syncs(faults: &Faults) -> usize {
 
 fn has_journal(dir: &Path) -> bool {
     dir.join("journal.a").exists() || dir.join("journal.b").exists()
+}
+
+fn journal_bytes(dir: &Path) -> u64 {
+    ["journal.a", "journal.b"].map(|name| dir.join(name).metadata().unwrap().len()).iter().sum()
+}
+
+/// Fills both files several times.
+fn fill(broker: &Journaled) {
+    for round in 0..200 {
+        broker.write(round % 3, NOW_MS);
+        broker.maintain();
+    }
 }
 
 fn reopened_end(dir: &Path) -> i64 {
@@ -316,14 +332,57 @@ fn retiring_does_not_open_a_segment_that_its_log_has_synced() {
 }
 
 #[test]
-fn files_that_fill_up_grow_to_their_limit() {
+fn the_files_grow_to_their_limit_and_shrink_when_the_broker_is_quiet() {
     let (dir, _, broker) = start();
-    for round in 0..200 {
-        broker.write(round % 3, NOW_MS);
-        broker.maintain();
+    let smallest = journal_bytes(dir.path());
+    fill(&broker);
+    assert_eq!(journal_bytes(dir.path()), JOURNAL_BYTES_MAX);
+    broker.manager.checkpoint();
+    assert_eq!(journal_bytes(dir.path()), JOURNAL_BYTES_MAX, "the load needed all of it");
+    for _ in 0..4 {
+        broker.write(0, NOW_MS);
+        broker.manager.checkpoint();
     }
-    let size = |name| std::fs::metadata(dir.path().join(name)).unwrap().len();
-    assert_eq!(size("journal.a") + size("journal.b"), JOURNAL_BYTES_MAX);
+    assert_eq!(journal_bytes(dir.path()), smallest);
+}
+
+#[test]
+fn a_disk_that_fills_up_gets_the_space_of_the_journal_back() {
+    #[derive(Debug)]
+    struct FreeSpace(Mutex<u64>);
+    impl FaultHook for FreeSpace {
+        fn before(&self, _: FileOperation, _: &Path, _: usize) -> Verdict {
+            Verdict::Proceed
+        }
+        fn volume_bytes(&self) -> Option<(u64, u64)> {
+            Some((1 << 30, *self.0.lock()))
+        }
+    }
+    let (dir, free) = (folder(), Arc::new(FreeSpace(Mutex::new(1 << 30))));
+    let broker = Journaled::open(dir.path(), FileSystem::with_hook(free.clone()));
+    (0..3).for_each(|partition| broker.create(partition));
+    broker.maintain();
+    let smallest = journal_bytes(dir.path());
+    fill(&broker);
+    *free.0.lock() = 0;
+    broker.manager.housekeeping(NOW_MS);
+    assert_eq!(journal_bytes(dir.path()), smallest);
+    assert_eq!(broker.log(0).offsets().synced, broker.log(0).log_end_offset());
+}
+
+#[test]
+fn a_burst_syncs_no_segment_until_it_is_over() {
+    let (_dir, faults, broker) = start();
+    let journal = broker.manager.dirs()[0].journal();
+    let is_due_after = |elapsed| journal.is_maintenance_due(elapsed, JOURNAL_BYTES_MAX);
+    // One file and a little of the other.
+    (0..36).for_each(|round| broker.write(round % 3, NOW_MS));
+    assert!(journal.needs_attention() && !is_due_after(std::time::Duration::ZERO));
+    assert_eq!(faults.count(FileOperation::SyncData, ".log"), 0);
+    assert!(is_due_after(std::time::Duration::from_secs(1)));
+    broker.maintain();
+    assert_eq!(faults.count(FileOperation::SyncData, ".log"), 3);
+    assert!(!journal.needs_attention());
 }
 
 #[test]

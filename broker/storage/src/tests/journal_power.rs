@@ -161,7 +161,9 @@ fn run(seed: u64) -> usize {
     let cuts =
         PowerCuts::new(dir.path(), seed, vec![Expected::default(); PARTITIONS as usize], 100);
     cuts.state.lock().is_armed = false;
-    let broker = Journaled::open(dir.path(), FileSystem::with_hook(cuts.clone()));
+    // Small, so that files grow to their limit and shrink again within a run.
+    let file_system = FileSystem::with_hook(cuts.clone());
+    let broker = Journaled::with_journal_of(80 * 1024, dir.path(), file_system);
     (0..PARTITIONS).for_each(|partition| broker.create(partition));
     cuts.state.lock().is_armed = true;
     broker.maintain();

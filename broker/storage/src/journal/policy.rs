@@ -1,0 +1,182 @@
+//! When the journal pays, and when its segments are synced. Both follow from what the disk is
+//! measured to do. Nothing here does I/O or reads a clock.
+
+use std::time::Duration;
+
+use super::format::COMMIT_BYTES_MAX;
+
+/// A write up to this size takes about as long as the smallest one.
+const SMALL_WRITE_BYTES: u64 = 16 * 1024;
+
+/// From this size on, the duration of a write shows the disk's bandwidth.
+const LARGE_WRITE_BYTES: u64 = COMMIT_BYTES_MAX as u64 / 4;
+
+/// Below this, system calls cost more than the disk does, whatever the measurements say.
+const BREAK_EVEN_BYTES_MIN: f64 = 32.0 * 1024.0;
+
+/// Commits are a burst while they take more than this share of the bandwidth, as a divisor.
+const BURST_DIVISOR: f64 = 16.0;
+
+/// Outside of bursts a segment is synced with this many times the break-even size. Less would
+/// waste syncs, and more would delay commits for longer.
+const STEP_FACTOR: f64 = 8.0;
+
+/// No smaller lap is retired before the next checkpoint.
+pub(super) const LAP_BYTES_MIN: u64 = 4 * COMMIT_BYTES_MAX as u64;
+
+/// What a synced write costs when it has the disk to itself.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct DiskSpeed {
+    /// Both are 0 until they are measured.
+    seconds_per_sync: f64,
+    seconds_per_byte: f64,
+}
+
+impl DiskSpeed {
+    /// Takes in the duration of a synced write that changed no metadata.
+    pub(super) fn note(&mut self, bytes: u64, took: Duration) {
+        let took = took.as_secs_f64();
+        if bytes >= LARGE_WRITE_BYTES {
+            let transfer = (took - self.seconds_per_sync).max(took / 16.0);
+            follow_low(&mut self.seconds_per_byte, transfer / bytes as f64);
+        } else if bytes <= SMALL_WRITE_BYTES {
+            follow_low(&mut self.seconds_per_sync, took);
+        }
+    }
+
+    /// As many bytes as the disk writes in the time of one sync.
+    fn break_even_bytes(&self) -> f64 {
+        // `max` ignores the NaN of a disk that was not measured.
+        (self.seconds_per_sync / self.seconds_per_byte).max(BREAK_EVEN_BYTES_MIN)
+    }
+}
+
+/// Moves an estimate towards a low quantile of its samples: the slow ones waited for other work.
+fn follow_low(estimate: &mut f64, sample: f64) {
+    *estimate = match *estimate {
+        0.0 => sample,
+        known if sample < known => sample.max(known * 0.9),
+        known => sample.min(known * 1.02),
+    };
+}
+
+/// How a log has been flushed lately.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct FlushHistory {
+    /// The moving average of the bytes of a flush.
+    usual_bytes: u64,
+    syncs_itself: bool,
+}
+
+impl FlushHistory {
+    /// Whether a flush of this size should sync the log's own file.
+    ///
+    /// The journal saves a sync and costs a second write, so it pays for flushes below the
+    /// break-even size. A log's first own sync also writes all that the journal had let it put off,
+    /// so a log changes its way only for a lasting and clear difference.
+    pub(crate) fn prefers_own_sync(&mut self, bytes: u64, disk: &DiskSpeed) -> bool {
+        self.usual_bytes = (self.usual_bytes * 15 + bytes) / 16;
+        let break_even = disk.break_even_bytes();
+        let threshold = if self.syncs_itself { break_even / 2.0 } else { break_even };
+        self.syncs_itself = self.usual_bytes as f64 > threshold;
+        self.syncs_itself
+    }
+}
+
+/// What the journal holds and how fast it fills.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Backlog {
+    pub bytes_per_second: f64,
+    /// Of the current lap.
+    pub bytes: u64,
+    pub bytes_max: u64,
+    pub segments: usize,
+    pub has_ended_lap: bool,
+}
+
+impl Backlog {
+    /// Whether to retire the oldest lap now. Syncing segments slows commits down, so during a burst
+    /// it waits until the journal is about to run out of room.
+    pub(super) fn is_retirement_due(&self, disk: &DiskSpeed) -> bool {
+        let is_burst = self.bytes_per_second * disk.seconds_per_byte * BURST_DIVISOR > 1.0;
+        if self.has_ended_lap {
+            // Without a current lap, commits find no file.
+            return !is_burst || self.bytes == 0 || self.bytes >= self.bytes_max / 2;
+        }
+        let step = disk.break_even_bytes() * STEP_FACTOR;
+        !is_burst && self.bytes >= LAP_BYTES_MIN && self.bytes as f64 >= step * self.segments as f64
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const KB: u64 = 1000;
+    const MB: u64 = 1000 * KB;
+
+    fn disk(sync_us: f64, megabytes_per_second: f64) -> DiskSpeed {
+        DiskSpeed { seconds_per_sync: sync_us / 1e6, seconds_per_byte: 1e-6 / megabytes_per_second }
+    }
+
+    fn settles_on_own_sync(history: &mut FlushHistory, bytes: u64, disk: &DiskSpeed) -> bool {
+        (0..100).fold(false, |_, _| history.prefers_own_sync(bytes, disk))
+    }
+
+    #[test]
+    fn the_same_load_takes_the_journal_where_syncs_are_dear_and_not_where_bandwidth_is() {
+        let (spinning, throttled, fast) = (disk(8000., 150.), disk(600., 125.), disk(20., 2000.));
+        for (disk, bytes, is_own) in [
+            (spinning, 400 * KB, false),
+            (throttled, 400 * KB, true),
+            (throttled, 50 * KB, false),
+            (fast, 50 * KB, true),
+            (fast, 10 * KB, false),
+            (DiskSpeed::default(), 10 * KB, false),
+        ] {
+            let found = settles_on_own_sync(&mut FlushHistory::default(), bytes, &disk);
+            assert_eq!(found, is_own, "{bytes} bytes on {disk:?}");
+        }
+    }
+
+    #[test]
+    fn a_log_keeps_its_way_through_single_flushes_and_small_differences() {
+        let (disk, mut history) = (disk(1000., 100.), FlushHistory::default());
+        assert!(!settles_on_own_sync(&mut history, 70 * KB, &disk));
+        assert!(!history.prefers_own_sync(400 * KB, &disk));
+        assert!(settles_on_own_sync(&mut history, 200 * KB, &disk));
+        assert!(settles_on_own_sync(&mut history, 70 * KB, &disk));
+        assert!(!settles_on_own_sync(&mut history, 30 * KB, &disk));
+    }
+
+    #[test]
+    fn the_estimate_ignores_stalls_and_follows_a_lasting_change() {
+        let mut speed = DiskSpeed::default();
+        let mut sync_us_after = |took_us: fn(u64) -> u64| {
+            (0..500).for_each(|round| speed.note(512, Duration::from_micros(took_us(round))));
+            speed.seconds_per_sync * 1e6
+        };
+        let with_stalls = sync_us_after(|round| if round % 3 == 0 { 50_000 } else { 200 });
+        assert!((199.0..210.0).contains(&with_stalls), "{with_stalls}");
+        assert!((1999.0..2001.0).contains(&sync_us_after(|_| 2000)));
+    }
+
+    #[test]
+    fn segments_are_synced_after_a_burst_or_when_room_runs_out() {
+        let disk = disk(200., 500.);
+        let quiet = Backlog { bytes: 300 * MB, bytes_max: 500 * MB, segments: 6, ..<_>::default() };
+        let burst = Backlog { bytes_per_second: 200e6, ..quiet };
+        for (backlog, is_due) in [
+            (quiet, true),
+            (Backlog { bytes: MB, ..quiet }, false),
+            (Backlog { segments: 10_000, ..quiet }, false),
+            (Backlog { bytes: MB, has_ended_lap: true, ..quiet }, true),
+            (burst, false),
+            (Backlog { bytes: 100 * MB, has_ended_lap: true, ..burst }, false),
+            (Backlog { has_ended_lap: true, ..burst }, true),
+            (Backlog { bytes: 0, has_ended_lap: true, ..burst }, true),
+        ] {
+            assert_eq!(backlog.is_retirement_due(&disk), is_due, "{backlog:?}");
+        }
+    }
+}
