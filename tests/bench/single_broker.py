@@ -13,31 +13,36 @@ PARTITIONS = 6
 
 
 class SingleBroker(Servers):
-    def __init__(self, kind, arguments, program=None, configs=()):
-        """`kind` is "kafka", or the name of a build of Ottla: `program`, or else `arguments.ottla`. `configs` are only
-        for Ottla."""
+    def __init__(self, kind, arguments, configs=()):
+        """`kind` is "kafka", or any other name for `arguments.ottla`."""
         self.kind, self.arguments = kind, arguments
         self.folder = tempfile.TemporaryDirectory(prefix="compare-")
-        super().__init__(program or arguments.ottla, self.folder.name)
+        super().__init__(arguments.ottla, self.folder.name)
         if kind == "kafka":
             port, controller = free_ports(2)
             self.add_kafka(arguments.kafka, 1, port, [
                 f"listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}",
-                f"controller.quorum.voters=1@127.0.0.1:{controller}"])
+                f"controller.quorum.voters=1@127.0.0.1:{controller}", *configs])
         else:
             port = self.add_dev(configs).port
         self.bootstrap = f"127.0.0.1:{port}"
         self.start()
 
-    def create_topic(self, name):
+    def create_topic(self, name, configs=()):
         """Creates a topic as soon as the server is ready."""
         deadline = time.monotonic() + 60
         command = [
             self.arguments.ottla, "topics", "create", name, "--partitions", str(PARTITIONS), "-b", self.bootstrap]
+        command += [word for config in configs for word in ("--config", config)]
         while (done := subprocess.run(command, capture_output=True, text=True)).returncode != 0:
             if time.monotonic() > deadline or not self.all_run():
                 sys.exit(f"{self.kind}: cannot create a topic: {done.stderr}")
             time.sleep(0.5)
+        # A producer that comes before Kafka has created the logs can stall.
+        time.sleep(0.3)
+
+    def delete_topic(self, name):
+        subprocess.run([self.arguments.ottla, "topics", "delete", name, "-b", self.bootstrap], check=True, capture_output=True)
 
     def stop(self):
         super().stop()

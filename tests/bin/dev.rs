@@ -52,6 +52,13 @@ enum Task {
         /// Flags of the script
         arguments: Vec<String>,
     },
+    /// Compare one broker with Kafka and print the README's table, in about ten minutes. All flags
+    /// go to `tests/bench/one_broker.py`: see `cargo dev bench --help`
+    #[command(trailing_var_arg = true, allow_hyphen_values = true, disable_help_flag = true)]
+    Bench {
+        /// Flags of the script
+        arguments: Vec<String>,
+    },
     /// Build a Debian package, and with --static an archive of static programs. All flags go to
     /// `deploy/package`: see `cargo dev package --help`
     #[command(trailing_var_arg = true, allow_hyphen_values = true, disable_help_flag = true)]
@@ -76,6 +83,7 @@ fn main() -> ExitCode {
         Task::Sim { arguments } => simulate(&arguments),
         Task::Faults { arguments } => faults(&arguments),
         Task::Accidents { arguments } => accidents(&arguments),
+        Task::Bench { arguments } => bench(&arguments),
         Task::Package { arguments } => package(&arguments),
     };
     match done {
@@ -157,6 +165,13 @@ fn accidents(arguments: &[String]) -> anyhow::Result<()> {
 fn fault_script(name: &str, arguments: &[String]) -> anyhow::Result<()> {
     let mut command = Command::new(root().join("tests/faults").join(name));
     command.args(["--binaries", "target/release"]).args(arguments).current_dir(root());
+    run(command)
+}
+
+fn bench(arguments: &[String]) -> anyhow::Result<()> {
+    cargo("build --quiet --release --package ottla")?;
+    let mut command = Command::new(root().join("tests/bench/one_broker.py"));
+    command.args(["--ottla", "target/release/ottla"]).args(arguments).current_dir(root());
     run(command)
 }
 
