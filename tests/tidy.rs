@@ -79,7 +79,8 @@ const COMMON: Order = &[
 
 const CLIENT: Order = &[
     ("partitioner", &[]),
-    ("fake_cluster", &["partitioner"]),
+    ("units", &[]),
+    ("fake_cluster", &["partitioner", "units"]),
     ("cluster", &["fake_cluster"]),
     ("membership", &["cluster"]),
     ("consumer", &["membership"]),

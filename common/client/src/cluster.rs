@@ -9,6 +9,7 @@ mod backoff;
 mod coordinators;
 mod metadata;
 mod offsets;
+mod waits;
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -31,6 +32,7 @@ pub use backoff::Backoff;
 pub use coordinators::CoordinatorKind;
 pub use metadata::{BrokerNode, ClusterMetadata, PartitionMetadata, TopicMetadata};
 pub use offsets::{EARLIEST_TIMESTAMP, Isolation, LATEST_TIMESTAMP, ListedOffset, OffsetAnswer};
+use waits::{Waiting, Waits};
 
 /// How long to wait for a server before trying the next one in parallel.
 const STAGGER: Duration = Duration::from_millis(500);
@@ -75,6 +77,7 @@ struct Inner {
     /// Serializes metadata requests, so that concurrent updates of `metadata` do not overwrite each
     /// other. Each caller still sends its own request.
     refreshing: tokio::sync::Mutex<()>,
+    waits: Waits,
 }
 
 impl std::fmt::Debug for Cluster {
@@ -96,6 +99,7 @@ impl Cluster {
             metadata: ArcSwap::default(),
             slots: Mutex::default(),
             refreshing: tokio::sync::Mutex::default(),
+            waits: Waits::default(),
         };
         let cluster = Self { inner: Arc::new(inner) };
         cluster.refresh(&[]).await?;
@@ -108,6 +112,16 @@ impl Cluster {
 
     pub fn metadata(&self) -> Arc<ClusterMetadata> {
         self.inner.metadata.load_full()
+    }
+
+    /// What an operation has been waiting for since `age` or longer, with the cause if it is known.
+    pub fn waits_for(&self, age: Duration) -> Option<String> {
+        self.inner.waits.older_than(age)
+    }
+
+    /// Shows in [`Cluster::waits_for`] until the result is dropped.
+    pub(crate) fn waiting(&self, subject: impl Into<String>) -> Waiting<'_> {
+        self.inner.waits.begin(subject.into())
     }
 
     /// Fetches the brokers and these topics; others stay cached. Fails if no broker responds;
@@ -154,7 +168,10 @@ impl Cluster {
             ..MetadataRequest::default()
         };
         let _one_at_a_time = self.inner.refreshing.lock().await;
-        let response: MetadataResponse = connection.await?.send(&request).await?;
+        let _waiting = self.waiting("a connection to any broker");
+        let connection = connection.await?;
+        let _waiting = self.waiting(format!("metadata from {}", connection.address()));
+        let response: MetadataResponse = connection.send(&request).await?;
         let error = ErrorCode::from_code(response.error_code);
         ClientError::check(|| "Metadata".to_owned(), error, None::<&str>)?;
         let metadata = Arc::new(self.metadata().updated(&response, all_topics));
@@ -209,6 +226,7 @@ impl Cluster {
         {
             return Ok(connection.clone());
         }
+        let _waiting = self.waiting(format!("a connection to broker {broker} at {address}"));
         let connection = Connection::connect(&address, &self.inner.options.client).await?;
         Ok(slot.insert(connection).clone())
     }
@@ -327,6 +345,7 @@ impl Cluster {
     {
         let deadline = Instant::now() + Duration::from_millis(self.inner.options.api_timeout_ms);
         let mut backoff = self.backoff();
+        let waiting = self.waiting("an answer from the cluster");
         loop {
             let error = match attempt().await {
                 Err(error) if error.is_retriable() => error,
@@ -336,6 +355,7 @@ impl Cluster {
             if Instant::now() + pause >= deadline {
                 return Err(error);
             }
+            waiting.failed(&error);
             tracing::debug!(%error, pause_ms = pause.as_millis(), "retrying");
             tokio::time::sleep(pause).await;
             if let Err(error) = self.refresh(topics).await {

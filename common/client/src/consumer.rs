@@ -8,6 +8,7 @@
 
 mod fetched;
 mod fetcher;
+mod single_fetch;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -25,6 +26,7 @@ use crate::cluster::{Cluster, Isolation};
 
 pub use fetched::FetchedPartition;
 use fetcher::{Command, Fetcher, Outcome};
+pub(crate) use single_fetch::single_fetch;
 
 /// The position at which to start reading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -15,3 +15,4 @@ pub mod membership;
 pub mod operations;
 mod partitioner;
 pub mod producer;
+pub mod units;

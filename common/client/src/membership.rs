@@ -167,6 +167,11 @@ impl Membership {
         self.heartbeat_interval_ms
     }
 
+    /// Changes the subscription. It takes effect with the next join.
+    pub fn subscribe(&mut self, topics: Vec<String>) {
+        self.options.topics = topics;
+    }
+
     /// Replaces the connection, after the last one failed or the group coordinator moved.
     pub fn reconnect(&mut self, connection: Connection) {
         self.connection = connection;

@@ -11,6 +11,8 @@ pub mod producers;
 pub mod quotas;
 pub mod rates;
 pub mod reassignment;
+pub mod record_offsets;
+pub mod replication_factor;
 pub mod status;
 pub mod topics;
 pub mod users;

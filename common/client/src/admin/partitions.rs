@@ -99,6 +99,7 @@ impl Admin {
         let arguments: BTreeMap<TopicPartition, T> = wanted.iter().cloned().collect();
         let mut wanted = wanted.to_vec();
         let mut results = Vec::new();
+        let waiting = self.cluster.waiting("the leaders of partitions");
         loop {
             let pause = backoff.next(fastrand::f64());
             let last = Instant::now() + pause >= deadline;
@@ -106,6 +107,7 @@ impl Admin {
             for (tp, answer) in answers {
                 match (&answer, arguments.get(&tp)) {
                     (Err(error), Some(&argument)) if error.is_retriable() && !last => {
+                        waiting.failed(error);
                         wanted.push((tp, argument));
                     }
                     _ => results.push((tp, answer)),

@@ -105,6 +105,7 @@ impl Cluster {
             timeout_ms: i32::try_from(timeout_ms).unwrap_or(i32::MAX),
             ..ListOffsetsRequest::default()
         };
+        let _waiting = self.waiting(format!("offsets from broker {leader}"));
         self.connection(leader).await?.send(&request).await
     }
 }

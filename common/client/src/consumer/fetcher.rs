@@ -30,7 +30,7 @@ use crate::cluster::{
 };
 
 /// The last version of Fetch with topic names; later ones have topic ids.
-const LAST_VERSION_BY_NAME: i16 = 12;
+pub(super) const LAST_VERSION_BY_NAME: i16 = 12;
 /// The maximum sleep when no timer is set.
 const IDLE: Duration = Duration::from_secs(3_600);
 

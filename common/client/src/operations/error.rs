@@ -20,6 +20,8 @@ pub enum OperationError {
     BrokerNotRunning(BrokerId),
     #[error("topic {topic} has replication factor {replication_factor}: name as many brokers")]
     TooFewBrokers { topic: String, replication_factor: usize },
+    #[error("replication factor {factor} needs as many brokers, but {brokers} can take replicas")]
+    FactorTooLarge { factor: usize, brokers: usize },
     #[error("{0} has a replica on every other broker; add a broker, or reduce the replicas")]
     NoOtherBroker(TopicPartition),
     #[error(

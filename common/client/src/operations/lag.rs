@@ -1,4 +1,4 @@
-//! The lag of consumer groups: how far their committed offsets are behind the ends of the logs.
+//! The lag of consumer groups: how many records follow their committed offsets.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,8 +8,9 @@ use ottla_common::types::TopicPartition;
 use serde::Serialize;
 use tokio::time::timeout;
 
+use super::record_offsets::{self, ANSWER_TIMEOUT};
 use crate::admin::Admin;
-use crate::cluster::{Isolation, LATEST_TIMESTAMP};
+use crate::cluster::{EARLIEST_TIMESTAMP, Isolation, LATEST_TIMESTAMP};
 
 pub type Offsets = BTreeMap<TopicPartition, i64>;
 
@@ -20,18 +21,34 @@ pub struct Lags {
     pub ends: Offsets,
     /// Why some partitions have no end offset. They do not count in the total.
     pub failures: Vec<(TopicPartition, ClientError)>,
+    /// The unread records of the partitions in `ends`.
+    unread: Offsets,
 }
 
 impl Lags {
     pub async fn of(admin: &Admin, group: &str) -> Result<Self, ClientError> {
-        let committed = committed_offsets(admin, group).await?;
-        let names: Vec<TopicPartition> = committed.keys().cloned().collect();
-        let (ends, failures) = end_offsets(admin, &names).await;
-        Ok(Self { committed, ends, failures })
+        Ok(Self::between(admin, committed_offsets(admin, group).await?).await)
     }
 
+    /// The lags of these committed offsets. Does not wait for partitions without a leader.
+    pub async fn between(admin: &Admin, committed: Offsets) -> Self {
+        let names: Vec<TopicPartition> = committed.keys().cloned().collect();
+        let ((ends, failures), (starts, _)) = tokio::join!(
+            end_offsets(admin, &names),
+            offsets_now(admin, &names, EARLIEST_TIMESTAMP)
+        );
+        let mut ranges = BTreeMap::new();
+        for (name, end) in &ends {
+            let start = committed.get(name).max(starts.get(name));
+            ranges.extend(start.map(|start| (name.clone(), *start..*end)));
+        }
+        let unread = record_offsets::count(admin.cluster(), ranges).await;
+        Self { committed, ends, failures, unread }
+    }
+
+    /// The unread records of a partition, without transaction markers and aborted records.
     pub fn lag(&self, name: &TopicPartition) -> Option<i64> {
-        Some((self.ends.get(name)? - self.committed.get(name)?).max(0))
+        self.unread.get(name).copied()
     }
 
     pub fn total(&self) -> i64 {
@@ -49,15 +66,20 @@ pub async fn end_offsets(
     admin: &Admin,
     names: &[TopicPartition],
 ) -> (Offsets, Vec<(TopicPartition, ClientError)>) {
-    let wanted: Vec<_> = names.iter().map(|name| (name.clone(), LATEST_TIMESTAMP)).collect();
-    let (mut ends, mut failures) = (Offsets::new(), Vec::new());
-    for (name, end) in admin.list_offsets(&wanted, Isolation::ReadUncommitted).await {
-        match end {
-            Ok(end) => ends.extend(end.offset.map(|offset| (name, offset))),
-            Err(error) => failures.push((name, error)),
-        }
-    }
-    (ends, failures)
+    offsets_now(admin, names, LATEST_TIMESTAMP).await
+}
+
+/// The offsets at a timestamp of ListOffsets, and the errors of the partitions that cannot be asked
+/// now.
+pub async fn offsets_now(
+    admin: &Admin,
+    names: &[TopicPartition],
+    timestamp: i64,
+) -> (Offsets, Vec<(TopicPartition, ClientError)>) {
+    let isolation = Isolation::ReadUncommitted;
+    let listing =
+        record_offsets::list(admin.cluster(), names, timestamp, isolation, ANSWER_TIMEOUT).await;
+    (listing.offsets, listing.failures)
 }
 
 /// The IDs of all groups that read topics.
