@@ -160,6 +160,7 @@ const CLI: Order = &[
     ("partitions", &[]),
     ("secrets", &[]),
     ("commands", &["acl_flags", "files", "partitions", "secrets"]),
+    ("container", &["commands"]),
     ("kafka_tools", &["commands"]),
 ];
 

@@ -187,7 +187,7 @@ impl RunningBroker {
 
     /// Waits until no log directory is online. Such a broker cannot serve anything, but would still
     /// get new partitions.
-    pub(crate) async fn every_dir_failed(&self) {
+    pub async fn every_dir_failed(&self) {
         self.parts.replicas.every_dir_failed().await;
     }
 

@@ -9,7 +9,7 @@ use ottla_common::logging;
 use ottla_common::logging::LogFormat;
 use ottla_common::process::{freed_memory, open_files};
 use ottla_common::shutdown::{Shutdown, signalled};
-use ottla_metadata::config::broker::BrokerConfig;
+use ottla_metadata::config::broker::{BrokerConfig, Variables, environment};
 
 use crate::broker::Broker;
 
@@ -37,8 +37,9 @@ pub struct Serve {
 }
 
 impl Serve {
-    /// Later sources win: the file, the environment (`OTTLA_BROKER_LOG_DIRS=…`), `--override`, the
-    /// other flags. The error lists the problems of all of them.
+    /// Later sources win: Kafka's variables (`KAFKA_LOG_DIRS=…`), the file, our variables
+    /// (`OTTLA_BROKER_LOG_DIRS=…`), `--override`, the other flags. The error lists the problems of
+    /// all of them.
     fn config(&self) -> Result<BrokerConfig, ConfigError> {
         let mut settings = Settings::new();
         let mut errors = Vec::new();
@@ -60,7 +61,7 @@ impl Serve {
         let listeners = self.listen.as_ref().map(|address| format!("PLAINTEXT://{address}"));
         set("--listen", "listeners", listeners);
         set("--coordinators", "coordinator.connect", self.coordinators.clone());
-        ConfigError::after(errors, BrokerConfig::from_settings(&settings))
+        ConfigError::after(errors, Variables::read(&environment()).below(&settings))
     }
 }
 

@@ -134,7 +134,7 @@ impl Config {
             || KEYS.into_iter().chain(members::KEYS).chain(zookeeper::KEYS).chain(access::KEYS);
         mistakes.or_default(settings.check_keys(|key| keys().any(|known| known == key), keys()));
         let defaults = Self::new(mistakes.or_default(settings.required("data.dir")));
-        let member_id = settings.number("id", defaults.member_id.0, 1..=255);
+        let member_id = settings.number("id", defaults.member_id.0, members::MEMBER_IDS);
         let member_id = MemberId(mistakes.or(member_id, defaults.member_id.0));
         let (min_ms, max_ms) = (defaults.session_timeout_min_ms, defaults.session_timeout_max_ms);
         let session_timeout_min_ms =
@@ -216,7 +216,7 @@ mod tests {
     #[test]
     fn all_mistakes_are_reported_together_each_with_its_line() {
         let mut settings = Settings::new();
-        let text = "id=0\nlisten=1.2.3.4:1\nlissten=x\nconnections.max=many\nmembers=1\n\
+        let text = "id=-1\nlisten=1.2.3.4:1\nlissten=x\nconnections.max=many\nmembers=1\n\
             zookeeper.read.only=perhaps\npeer.auth=nobody\ntls.listen=:1\ntls.client.auth=x";
         settings.add_properties("c", text).unwrap();
         let error = Config::from_settings(&settings).unwrap_err().to_string();

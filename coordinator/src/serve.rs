@@ -65,6 +65,7 @@ impl Serve {
         let (mut settings, mut warnings, mut zookeeper) = (Settings::new(), Vec::new(), None);
         if let Some(file) = &self.config {
             settings.add_file(file)?;
+            warnings = settings.comment_warnings();
         }
         if let Some(file) = &self.zoo_cfg {
             let read = zoo_cfg::read(file, &self.properties)?;

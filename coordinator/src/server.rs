@@ -362,7 +362,7 @@ impl RunningServer {
     }
 
     /// Waits until the audit log has all its lines. To be called when the member has stopped.
-    pub(crate) async fn flush_audit_log(&self) {
+    pub async fn flush_audit_log(&self) {
         self.service.options().login_log.flush().await;
     }
 

@@ -76,7 +76,7 @@ fn describe(context: &Context, request: &DescribeClusterRequest) -> DescribeClus
     let wants_operations = request.include_cluster_authorized_operations;
     let mut response = DescribeClusterResponse {
         cluster_id: image.cluster_id.as_deref().unwrap_or_default().into(),
-        controller_id: image.controller.map_or(-1, |id| id.0),
+        controller_id: context.controller_id(),
         brokers: brokers.collect(),
         cluster_authorized_operations: if wants_operations {
             context.cluster_operations()

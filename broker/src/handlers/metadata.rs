@@ -154,7 +154,7 @@ fn respond(context: &Context, request: &MetadataRequest, created: &Created) -> M
     MetadataResponse {
         brokers: brokers.collect(),
         cluster_id: image.cluster_id.as_deref().map(Into::into),
-        controller_id: image.controller.map_or(-1, |id| id.0),
+        controller_id: context.controller_id(),
         topics,
         cluster_authorized_operations: if wants_cluster {
             context.cluster_operations()

@@ -12,6 +12,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
+use std::ops::RangeInclusive;
 
 use ottla_common::config::{ConfigError, Settings};
 use ottla_common::tls::Store;
@@ -38,6 +39,10 @@ pub const KEYS: [&str; 16] = [
     "heartbeat.interval.ms",
     "leader.patience.ms",
 ];
+
+/// The IDs that members may have: those of ZooKeeper, which does not enforce the 1 to 255 of its
+/// manual.
+pub const MEMBER_IDS: RangeInclusive<u64> = 0..=i64::MAX.unsigned_abs();
 
 /// A member in the configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -201,7 +206,7 @@ pub(crate) fn parse_members(text: &str) -> Result<BTreeMap<MemberId, ConfiguredM
     let mut members = BTreeMap::new();
     for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
         let (id, member) = part.split_once('=').ok_or_else(|| expected(part))?;
-        let id = id.trim().parse().ok().filter(|id| (1..=255).contains(id));
+        let id = id.trim().parse().ok().filter(|id| MEMBER_IDS.contains(id));
         let id = MemberId(id.ok_or_else(|| expected(part))?);
         let member = parse_member(member.trim()).ok_or_else(|| expected(part))?;
         if members.insert(id, member).is_some() {
@@ -293,7 +298,7 @@ mod tests {
         assert_eq!(config.members[&MemberId(3)].peer_address, "b:5");
         assert!(format!("{config:?}").contains("peer_key: hidden"));
         for text in
-            ["1", "1=", "1=a", "x=a:1", "0=a:1", "1=a:b", "1=a:1:2:3", "1=:1", "1=a:1,1=b:1"]
+            ["1", "1=", "1=a", "x=a:1", "-1=a:1", "1=a:b", "1=a:1:2:3", "1=:1", "1=a:1,1=b:1"]
         {
             assert!(read(&format!("members={text},2=a:1")).is_err(), "{text}");
         }

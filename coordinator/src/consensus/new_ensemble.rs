@@ -81,9 +81,9 @@ impl RecoverySource {
         if !is_used(folder) {
             return Err(NewEnsembleError::Empty(folder.to_owned()));
         }
-        // Loads as member 0, which is never in an ensemble. Under the ID of an ensemble's only
-        // member, `load` would treat the whole log as committed.
-        let options = EnsembleOptions::new(MemberId(0), folder);
+        // Loads under an ID that no member can have. Under that of an ensemble's only member,
+        // `load` would treat the whole log as committed.
+        let options = EnsembleOptions::new(MemberId(u64::MAX), folder);
         let mut loaded = load(&options)?;
         let (last, committed) = (loaded.wal.last_index(), loaded.restored.committed);
         for entry in std::mem::take(&mut loaded.restored.entries) {

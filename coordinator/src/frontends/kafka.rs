@@ -3,7 +3,8 @@
 //!
 //! The answers come straight from the tree as this member has applied it. Kafka clients do not
 //! authenticate here, so they see only nodes that everyone may read. Only the APIs in [`APIS`] are
-//! supported; any other request closes the connection, as on a broker that does not know the API.
+//! served; any other request closes the connection, so that the client repeats it with a broker.
+//! ApiVersions lists what the brokers serve (`broker_apis`).
 //!
 //! For each broker, a client gets one endpoint. If `kafka.listener.name` is set, it is that
 //! listener, and brokers without it are left out. Otherwise it is the listener named `PLAINTEXT`,
@@ -14,6 +15,7 @@
 //! create on demand would never be created.
 
 mod answers;
+mod broker_apis;
 mod directory;
 
 use std::sync::Arc;

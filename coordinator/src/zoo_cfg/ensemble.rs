@@ -10,7 +10,7 @@ use ottla_common::types::MemberId;
 
 use super::ServerLine;
 use super::translation::Translation;
-use crate::config::members::is_loopback;
+use crate::config::members::{MEMBER_IDS, is_loopback};
 
 type Lines = BTreeMap<MemberId, ServerLine>;
 
@@ -67,7 +67,7 @@ impl Translation {
             if matches!(number, "principal" | "realm") {
                 continue;
             }
-            let id = number.parse().ok().filter(|id| (1..=255).contains(id));
+            let id = number.parse().ok().filter(|id| MEMBER_IDS.contains(id));
             let line = self.given.read(&key, None, |text| ServerLine::parse(text).map(Some));
             let line = self.mistakes.or_default(line);
             match (id, line) {
@@ -76,7 +76,7 @@ impl Translation {
                 }
                 (Some(_), None) => {}
                 (None, _) => {
-                    let reason = format!("{key}: expected a number from 1 to 255 after the dot");
+                    let reason = format!("{key}: expected a number from 0 up after the dot");
                     self.malformed(&key, reason);
                 }
             }

@@ -125,6 +125,22 @@ fn what_has_no_effect_is_told_once_with_reasons_and_what_nobody_knows_is_refused
 }
 
 #[test]
+fn members_may_be_numbered_from_zero_or_above_255() {
+    let text = format!("{STANDALONE}server.0=a:1:2\nserver.301=b:1:2");
+    for id in [0, 301] {
+        let cfg = read_text(&text, Some(&id.to_string()), &[]).unwrap();
+        let config = Config::from_settings(&cfg.settings).unwrap();
+        assert_eq!((config.member_id, config.ensemble.members.len()), (MemberId(id), 2));
+    }
+}
+
+#[test]
+fn a_comment_after_a_value_draws_a_warning() {
+    let cfg = read_text("dataDir=DIR # fast disk\nclientPort=2181", None, &[]).unwrap();
+    assert!(cfg.warnings.concat().contains("part of the value of dataDir"), "{:?}", cfg.warnings);
+}
+
+#[test]
 fn what_cannot_be_kept_is_refused_and_names_its_line() {
     for (line, part) in [
         ("ssl.crl=true", "revocation"),
@@ -132,7 +148,8 @@ fn what_cannot_be_kept_is_refused_and_names_its_line() {
         ("authProvider.1=com.example.Mine", "no Java"),
         ("maxClientCnxns=many", "number"),
         ("tickTime=0", "tickTime"),
-        ("server.0=a:1:2", "1 to 255"),
+        ("server.-1=a:1:2", "from 0 up"),
+        ("requireClientAuthScheme=sasl", "sessionRequireClientSASLAuth=true"),
         ("server.1=a:1", "host:port:port"),
         ("4lw.commands.whitelist=*\nreadonlymode.enabled=perhaps", "true or false"),
         ("enforce.auth.enabled=true", "enforce.auth.schemes must be set"),

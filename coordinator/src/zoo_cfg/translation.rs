@@ -85,7 +85,17 @@ impl Translation {
 
     /// Refuses unknown names, and warns about settings without effect.
     fn look_at_names(&mut self) {
-        let is_known = |key: &str| keys::meaning(key) != Meaning::Unknown;
+        self.warnings.extend(self.given.comment_warnings());
+        // Many guides set this key, which ZooKeeper ignores. Its author wants logins required.
+        let misleading = "requireClientAuthScheme";
+        if self.given.get(misleading).is_some() {
+            let reason = format!(
+                "{misleading} is not a key of ZooKeeper's, and requires no login there either; \
+                 replace it with sessionRequireClientSASLAuth=true, which does"
+            );
+            self.malformed(misleading, reason);
+        }
+        let is_known = |key: &str| key == misleading || keys::meaning(key) != Meaning::Unknown;
         let checked = self.given.check_keys(is_known, keys::USED);
         self.mistakes.or_default(checked);
         let mut by_reason: BTreeMap<&str, Vec<&str>> = BTreeMap::new();

@@ -9,6 +9,7 @@
 
 mod acl_flags;
 mod commands;
+mod container;
 mod files;
 mod kafka_tools;
 mod partitions;
@@ -26,6 +27,9 @@ pub fn run() -> ExitCode {
     ottla_common::process::open_files::raise_limit();
     let arguments: Vec<OsString> = std::env::args_os().collect();
     let program = arguments.first().map(Path::new).unwrap_or(Path::new("ottla"));
+    if program.ends_with(container::PROGRAM) {
+        return output::exit_code("ottla", container::run(&arguments));
+    }
     if let Some(tool) = kafka_tools::tool_name(program) {
         return kafka_tools::run(tool, arguments);
     }

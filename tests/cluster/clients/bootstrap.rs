@@ -11,7 +11,11 @@ use ottla_client::producer::{Acks, Producer, ProducerOptions, ProducerRecord};
 use ottla_common::shutdown::Shutdown;
 use ottla_coordinator::server::{Config, Server};
 use ottla_metadata::config::BrokerConfig;
+use ottla_protocol::messages::api_versions::ApiVersionsRequest;
+use ottla_protocol::messages::describe_cluster::DescribeClusterRequest;
+use ottla_protocol::messages::metadata::MetadataRequest;
 use ottla_tests::node::Node;
+use ottla_tests::raw::RawClient;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -81,4 +85,50 @@ async fn a_broker_keeps_serving_without_a_coordinator_and_reconnects_to_it() {
     assert_eq!(produce(&cluster, "before").await, 2);
     broker.stop().await;
     assert!(stop.finish(TIMEOUT).await);
+}
+
+/// Some clients use the bootstrap server's list of APIs for all brokers.
+#[tokio::test]
+async fn the_coordinator_lists_each_api_of_the_brokers_in_versions_that_they_serve() {
+    let node = Node::start(&[]).await.unwrap();
+    let request = ApiVersionsRequest {
+        client_software_name: "test".into(),
+        client_software_version: "1".into(),
+        ..ApiVersionsRequest::default()
+    };
+    let mut coordinator = RawClient::connect(node.coordinator).await.unwrap();
+    let listed = coordinator.call(3, &request).await.unwrap().api_keys;
+    let served = node.client().await.unwrap().call(3, &request).await.unwrap().api_keys;
+    assert_eq!(listed.len(), served.len());
+    for (listed, served) in listed.iter().zip(&served) {
+        assert_eq!((listed.api_key, listed.min_version), (served.api_key, served.min_version));
+        assert!(listed.max_version <= served.max_version, "{listed:?}");
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_controller_without_the_clients_listener_is_not_named() {
+    let first = Node::start(&[]).await.unwrap();
+    let mut inside = first.client().await.unwrap();
+    let request = MetadataRequest::default();
+    let controller = inside.call(12, &request).await.unwrap().controller_id;
+    assert!(controller >= 0);
+    let dir = tempfile::tempdir().unwrap();
+    let config = BrokerConfig::from_properties([
+        ("node.id", "9"),
+        ("log.dirs", dir.path().to_str().unwrap()),
+        ("coordinator.connect", &first.coordinator.to_string()),
+        ("listeners", "PLAINTEXT://127.0.0.1:0,OUTSIDE://127.0.0.1:0"),
+        ("listener.security.protocol.map", "OUTSIDE:PLAINTEXT"),
+    ]);
+    let second = Broker::start(config.unwrap(), Shutdown::new()).await.unwrap();
+    for (listener, expected) in [("PLAINTEXT", controller), ("OUTSIDE", 9)] {
+        let mut client = RawClient::connect(second.addresses[listener]).await.unwrap();
+        assert_eq!(client.call(12, &request).await.unwrap().controller_id, expected);
+        let described = client.call(1, &DescribeClusterRequest::default()).await.unwrap();
+        assert_eq!(described.controller_id, expected);
+    }
+    second.stop().await;
+    first.stop().await;
 }

@@ -17,12 +17,14 @@ mod access;
 mod authorization;
 mod check;
 mod groups;
+mod logins;
 mod nearest;
 mod no_effect;
 mod older_keys;
 mod sasl;
 mod tls;
 mod transactions;
+mod variables;
 
 pub use access::AccessConfig;
 pub use authorization::AuthorizationConfig;
@@ -33,6 +35,7 @@ pub use sasl::{
 };
 pub use tls::TlsConfig;
 pub use transactions::{TransactionTopicConfig, TransactionsConfig};
+pub use variables::{Environment, Variables, environment};
 
 use check::Endpoints;
 pub(super) use check::parse_ip_overrides;
@@ -212,12 +215,13 @@ impl BrokerConfig {
     /// Reads and checks the settings with which a broker is started. The error names all mistakes
     /// and their places (file and line, variable or flag), so that they can be fixed together.
     pub fn from_settings(settings: &Settings) -> Result<Self, ConfigError> {
+        let mut warnings = settings.comment_warnings();
         let mut settings = settings.clone();
         providers::fill_in(&mut settings)?;
         // A flag overrides a file even if they use different names for one setting.
         nearest::keep_nearest(&mut settings);
         let mut no_effect = NoEffect::default();
-        let mut warnings = older_keys::translate(&mut settings, &mut no_effect);
+        warnings.extend(older_keys::translate(&mut settings, &mut no_effect));
         let mut errors = check::check_settings(&settings);
         let mut properties: Overrides =
             settings.iter().map(|(key, setting)| (key.to_owned(), setting.value.clone())).collect();

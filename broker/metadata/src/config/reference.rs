@@ -15,7 +15,8 @@ A broker reads its configs from a file (`--config server.properties`), from envi
 (`OTTLA_BROKER_LOG_DIRS` for `log.dirs`) and from flags (`--override log.dirs=/data`). Flags
 override environment variables, which override the file, even if they use different names for one
 setting, such as `log.retention.hours` and `log.retention.ms`. Configs that are set at run time
-(`ottla configs`) override all of them.
+(`ottla configs`) override all of them. The variables of Kafka's container images (`KAFKA_*`) count
+where none of these sets a key; see [containers](containers.md#variables).
 
 `node.id` and `log.dirs` (or `log.dir`) must be set. The coordinators' keys are in
 [operations](operations.md#the-coordinators-keys).

@@ -197,6 +197,14 @@ impl Context {
         broker.endpoint(&self.connection.listener)
     }
 
+    /// The controller to name to this client; -1 if there is none. If the controller lacks the
+    /// client's listener, another broker stands in: all serve administrative requests.
+    pub(crate) fn controller_id(&self) -> i32 {
+        let Some(controller) = self.image.controller else { return -1 };
+        let mut ids = std::iter::once(controller).chain(self.image.brokers.keys().copied());
+        ids.find(|id| self.reachable_broker(*id).is_some()).map_or(-1, |id| id.0)
+    }
+
     /// A live broker with an endpoint for this client's listener.
     pub(crate) fn reachable_broker(&self, id: BrokerId) -> Option<(&BrokerImage, &Endpoint)> {
         let broker = self.image.brokers.get(&id)?;

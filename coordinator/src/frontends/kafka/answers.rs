@@ -22,6 +22,7 @@ use ottla_protocol::messages::metadata::{MetadataRequest, MetadataResponse};
 use ottla_protocol::{ApiKey, ErrorCode};
 
 use super::APIS;
+use super::broker_apis::BROKER_APIS;
 use super::directory::{Directory, Partition, Topic};
 
 /// Authorized operations as bit fields, as from a broker without an authorizer. `i32::MIN` in their
@@ -32,6 +33,9 @@ const CLUSTER_OPERATIONS: i32 = 8096;
 /// The endpoint types of KIP-919.
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
+
+/// The version of Metadata that kafkajs sends.
+const KAFKAJS_METADATA: i16 = 6;
 
 /// The listener that clients get unless another is configured.
 const DEFAULT_LISTENER: &str = "PLAINTEXT";
@@ -59,13 +63,13 @@ impl ClusterView<'_> {
                 ..ApiVersionsResponse::default()
             };
         }
-        let all = APIS.iter().map(|(key, (min, max))| range(*key, *min, *max));
+        let all = BROKER_APIS.iter().map(|(key, all)| range(*key, *all.start(), *all.end()));
         ApiVersionsResponse { api_keys: all.collect(), ..ApiVersionsResponse::default() }
     }
 
     /// Metadata, as from a broker, except that it never creates topics.
     pub(crate) fn metadata(&self, request: &MetadataRequest) -> MetadataResponse {
-        let topics = match &request.topics {
+        let mut topics: Vec<MetadataResponseTopic> = match &request.topics {
             // Version 0 asks for all topics with an empty list, later versions with null.
             Some(topics) if !(topics.is_empty() && self.version == 0) => {
                 // When a topic is requested by ID, its name is ignored.
@@ -78,6 +82,11 @@ impl ClusterView<'_> {
             }
             _ => self.directory.topics.values().map(|topic| self.topic(topic, request)).collect(),
         };
+        // kafkajs discards a response with an error, brokers included, and would ask here for ever.
+        // If its topic is left out, it asks a broker, which creates it.
+        if self.version == KAFKAJS_METADATA && request.allow_auto_topic_creation {
+            topics.retain(|topic| topic.error_code != ErrorCode::UnknownTopicOrPartition.code());
+        }
         let brokers = self.endpoints().map(|(id, endpoint, rack)| MetadataResponseBroker {
             node_id: id.0,
             host: endpoint.host.as_str().into(),
@@ -286,9 +295,14 @@ impl ClusterView<'_> {
         self.endpoints().next().is_some()
     }
 
+    /// Names another broker in place of a controller that clients cannot reach. They only send it
+    /// their administrative requests, which all brokers serve.
     fn controller_id(&self) -> i32 {
-        let controller = self.directory.controller;
-        controller.filter(|id| self.endpoint(*id).is_some()).map_or(-1, |id| id.0)
+        let listed = |id: BrokerId| match self.endpoint(id) {
+            Some(_) => Some(id),
+            None => self.endpoints().next().map(|(id, ..)| id),
+        };
+        self.directory.controller.and_then(listed).map_or(-1, |id| id.0)
     }
 
     /// The endpoint at which clients reach a broker.

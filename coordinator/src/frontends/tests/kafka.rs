@@ -173,6 +173,10 @@ async fn topics_are_found_by_name_and_id_and_none_is_created() {
         let response = call(member.address, 13, &request).await;
         assert_eq!(found(&response), (error, name.map(str::to_owned)));
     }
+    for (allow_auto_topic_creation, count) in [(true, 0), (false, 1)] {
+        let request = MetadataRequest { allow_auto_topic_creation, ..asking(Some("new"), 0) };
+        assert_eq!(call(member.address, 6, &request).await.topics.len(), count, "for kafkajs");
+    }
     // Changes are visible immediately. Nodes that not everyone may read never are.
     put_topic(&mut client, "new", 2, &[Some(1)]).await;
     let response = call(member.address, 13, &asking(Some("new"), 0)).await;
@@ -199,7 +203,11 @@ async fn the_listener_that_is_told_can_be_chosen() {
     put_broker(&mut client, 1, &[("PLAINTEXT", 9092), ("INTERNAL", 1)]).await;
     put_broker(&mut client, 3, &[("OTHER", 7)]).await;
     put_topic(&mut client, "t", 1, &[Some(1), Some(3)]).await;
+    let controller = ControllerRegistration { broker_id: BrokerId(3), since_ms: 0 };
+    put(&mut client, ControllerRegistration::PATH, controller.encode()).await;
+    let described = call(member.address, 1, &DescribeClusterRequest::default()).await;
     let response = call(member.address, 9, &asking(Some("t"), 0)).await;
+    assert_eq!((response.controller_id, described.controller_id), (1, 1), "one that is listed");
     assert_eq!((response.brokers.len(), response.brokers[0].port), (1, 1));
     let leaders = response.topics[0].partitions.iter().map(|p| (p.error_code, p.leader_id));
     let unreachable = (ErrorCode::ListenerNotFound.code(), -1);
@@ -250,7 +258,11 @@ async fn versions_are_told_and_unknown_ones_answered_so_that_clients_try_again()
     for version in 0..=5 {
         let response = call(member.address, version, &ApiVersionsRequest::default()).await;
         let keys: Vec<_> = response.api_keys.iter().map(|api| api.api_key).collect();
-        assert_eq!((response.error_code, keys), (0, vec![3, 10, 18, 22, 60]), "version {version}");
+        assert_eq!((response.error_code, &keys[..4]), (0, &[0, 1, 2, 3][..]), "version {version}");
+        for (key, (min, max)) in super::super::kafka::APIS {
+            let listed = response.api_keys.iter().find(|api| api.api_key == key.code()).unwrap();
+            assert!(min <= listed.min_version && listed.max_version <= max, "{key:?}");
+        }
     }
     let future = [0, 0, 0, 8, 0, 18, 0, 99, 0, 0, 0, 5];
     let mut stream = TcpStream::connect(member.address).await.unwrap();

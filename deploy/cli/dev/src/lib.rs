@@ -3,6 +3,8 @@
 //! Async functions are compiled in the crate that awaits them. This crate is optimized, and [`run`]
 //! is neither async nor generic, so that no code of the servers is compiled with the command line.
 
+pub mod container;
+
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -23,7 +25,7 @@ use ottla_coordinator::config::members::ConfiguredMember;
 use ottla_coordinator::server::{
     Config as CoordinatorConfig, Error as ServerError, RunningServer, Server,
 };
-use ottla_metadata::config::broker::BrokerConfig;
+use ottla_metadata::config::broker::{BrokerConfig, Variables, environment};
 
 /// How long the coordinator members may take to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -271,7 +273,11 @@ fn broker_config(
     for property in &options.config {
         settings.add_flag("--config", property)?;
     }
-    Ok(BrokerConfig::from_settings(&settings)?)
+    // Variables rank lowest here: those meant for another broker must not lead to its data.
+    let (mut variables, mut ours) = (Variables::read(&environment()), Settings::new());
+    ours.add_environment("OTTLA_BROKER_", std::env::vars_os())?;
+    variables.override_by(&ours);
+    Ok(variables.below(&settings)?)
 }
 
 fn path_text(path: &Path) -> anyhow::Result<String> {

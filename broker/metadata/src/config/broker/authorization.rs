@@ -7,10 +7,12 @@ use ottla_common::audit::AuditKind;
 
 use super::{Problem, Read};
 
-/// Kafka's authorizers for KRaft and for ZooKeeper mode. They decide alike.
-const CLASSES: [&str; 2] = [
+/// Kafka's authorizers for KRaft and for ZooKeeper mode, and the latter's older name. They decide
+/// alike.
+const CLASSES: [&str; 3] = [
     "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "kafka.security.authorizer.AclAuthorizer",
+    "kafka.security.auth.SimpleAclAuthorizer",
 ];
 
 const EVENTS: &str = "audit.log.events";
@@ -85,6 +87,13 @@ fn is_enabled(read: &Read<'_>) -> Result<bool, Problem> {
 #[cfg(test)]
 mod tests {
     use super::super::BrokerConfig;
+
+    #[test]
+    fn the_older_name_of_kafkas_authorizer_enforces_acls() {
+        let class = ("authorizer.class.name", "kafka.security.auth.SimpleAclAuthorizer");
+        let config = BrokerConfig::from_properties([("node.id", "1"), ("log.dirs", "/d"), class]);
+        assert!(config.unwrap().authorization.is_enabled);
+    }
 
     #[test]
     fn a_super_user_that_no_client_can_be_draws_a_warning() {

@@ -17,7 +17,7 @@ const SPELLINGS: [&[&str]; 6] = [
 ];
 
 /// Returns the same text for all names of a setting. Listener names are case-insensitive.
-fn meaning(key: &str) -> String {
+pub(super) fn meaning(key: &str) -> String {
     let spelling =
         SPELLINGS.iter().find(|names| names.contains(&key)).and_then(|names| names.first());
     match spelling {

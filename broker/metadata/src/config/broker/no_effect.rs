@@ -15,12 +15,12 @@ const OF_LISTENERS: [&str; 2] = ["max.connection.creation.rate", "max.connection
 const LEADER_SELECTOR: &str = "org.apache.kafka.common.replica.LeaderSelector";
 
 /// The settings without effect, grouped by reason.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct NoEffect {
     reasons: Vec<(String, Vec<Named>)>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Named {
     key: String,
     /// Where the key is set, such as `broker.properties line 3`.

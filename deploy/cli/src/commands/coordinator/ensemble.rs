@@ -11,6 +11,7 @@ use ottla_common::coordination::protocol::admin::{
     AdminRequest, MemberInfo, MemberStatus, StateDigest,
 };
 use ottla_common::types::{MemberId, Zxid};
+use ottla_coordinator::config::members::MEMBER_IDS;
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -38,7 +39,7 @@ pub(crate) struct AuthArguments {
 #[derive(Args, Debug)]
 pub(crate) struct AddArguments {
     /// The member's ID.
-    #[arg(value_parser = clap::value_parser!(u64).range(1..=255))]
+    #[arg(value_parser = clap::value_parser!(u64).range(MEMBER_IDS))]
     id: u64,
     /// The address for other members: HOST:PORT.
     #[arg(long, value_name = "ADDRESS")]

@@ -7,6 +7,7 @@ use clap::Args;
 use ottla_common::clock::Clock;
 use ottla_common::tasks;
 use ottla_common::types::MemberId;
+use ottla_coordinator::config::members::MEMBER_IDS;
 use ottla_coordinator::consensus::new_ensemble::{NewEnsemble, RecoverySource};
 use ottla_coordinator::consensus::raft::{Member, MemberRole, Membership};
 
@@ -22,7 +23,7 @@ pub(crate) struct NewEnsembleArguments {
     #[arg(long, value_name = "FOLDER")]
     dir: PathBuf,
     /// That member's number; needed if its ensemble had several members.
-    #[arg(long, value_parser = clap::value_parser!(u64).range(1..=255))]
+    #[arg(long, value_parser = clap::value_parser!(u64).range(MEMBER_IDS))]
     id: Option<u64>,
     /// Do not ask for confirmation.
     #[arg(long)]
@@ -47,7 +48,7 @@ pub(crate) struct RestoreArguments {
     #[arg(long, value_name = "FOLDER")]
     dir: PathBuf,
     /// The member's number.
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=255))]
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(MEMBER_IDS))]
     id: u64,
     /// Where the other members will reach it: HOST:PORT.
     #[arg(long, value_name = "ADDRESS", default_value = "")]

@@ -1,0 +1,239 @@
+//! Runs a coordinator member with the variables of ZooKeeper's images: `ZOO_*` of the official one
+//! and of Bitnami's, and `ZOOKEEPER_*` of Confluent's. They become the system properties of
+//! `ottla coordinator serve --zoo-cfg`.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use anyhow::{Context, bail};
+use clap::Parser;
+use ottla_common::config::{Settings, is_service_link};
+use ottla_coordinator::serve::{self, Serve};
+use ottla_metadata::config::broker::Environment;
+
+use super::own_settings;
+
+/// Variables that are one key of a `zoo.cfg`, without their prefix.
+const KEYS: [(&str, &str); 20] = [
+    ("4LW_COMMANDS_WHITELIST", "4lw.commands.whitelist"),
+    ("ADMINSERVER_ENABLED", "admin.enableServer"),
+    ("ADMIN_ENABLE_SERVER", "admin.enableServer"),
+    ("AUTOPURGE_PURGEINTERVAL", "autopurge.purgeInterval"),
+    ("AUTOPURGE_SNAPRETAINCOUNT", "autopurge.snapRetainCount"),
+    ("CLIENT_PORT", "clientPort"),
+    ("CLIENT_PORT_ADDRESS", "clientPortAddress"),
+    ("DATA_DIR", "dataDir"),
+    ("DATA_LOG_DIR", "dataLogDir"),
+    ("INIT_LIMIT", "initLimit"),
+    ("MAX_CLIENT_CNXNS", "maxClientCnxns"),
+    ("MAX_SESSION_TIMEOUT", "maxSessionTimeout"),
+    ("MIN_SESSION_TIMEOUT", "minSessionTimeout"),
+    ("PORT", "clientPort"),
+    ("PORT_NUMBER", "clientPort"),
+    ("QUORUM_LISTEN_ON_ALL_IPS", "quorumListenOnAllIPs"),
+    ("RECONFIG_ENABLED", "reconfigEnabled"),
+    ("STANDALONE_ENABLED", "standaloneEnabled"),
+    ("SYNC_LIMIT", "syncLimit"),
+    ("TICK_TIME", "tickTime"),
+];
+
+/// The variables with Java's options, among which are ZooKeeper's system properties.
+const JAVA_OPTIONS: [&str; 3] = ["JVMFLAGS", "SERVER_JVMFLAGS", "KAFKA_OPTS"];
+
+/// The settings of a `zoo.cfg`.
+type ZooSettings = BTreeMap<String, String>;
+
+#[derive(Parser)]
+struct MemberFlags {
+    #[command(flatten)]
+    serve: Serve,
+}
+
+/// Whether the variables are ZooKeeper's, and not a broker's that merely mention one.
+pub(super) fn is_meant(environment: &Environment) -> bool {
+    let others = ["ALLOW_ANONYMOUS_LOGIN", "ZOOKEEPER_CLIENT_PORT", "ZOOKEEPER_SECURE_CLIENT_PORT"];
+    let of_brokers = ["_LISTENERS", "_PROCESS_ROLES", "_CONNECT"];
+    let is_zookeepers = |name: &str| name.starts_with("ZOO_") || others.contains(&name);
+    let is_brokers = |name: &str| {
+        (name.starts_with("KAFKA_") || name.starts_with("OTTLA_BROKER_"))
+            && of_brokers.iter().any(|end| name.ends_with(end))
+    };
+    let mut variables = environment.iter().filter(|(name, value)| !is_service_link(name, value));
+    variables.any(|(name, _)| is_zookeepers(name)) && !environment.keys().any(|it| is_brokers(it))
+}
+
+pub(super) fn run(environment: &Environment) -> anyhow::Result<()> {
+    let Member { file, id, data_dir, properties, unused } = Member::read(environment)?;
+    if !unused.is_empty() {
+        let reason = file.as_ref().map_or("Ottla has no such setting".to_owned(), |file| {
+            format!("the settings come from {file}")
+        });
+        eprintln!("warning: ignoring {}: {reason}", unused.join(", "));
+    }
+    // As in ZooKeeper's image, the file of an earlier start wins.
+    let id_file = Path::new(&data_dir).join("myid");
+    if !id_file.exists() {
+        let written =
+            std::fs::create_dir_all(&data_dir).and_then(|()| std::fs::write(&id_file, id));
+        written.with_context(|| format!("cannot write {}", id_file.display()))?;
+    }
+    let flags = ["ottla", "--zoo-cfg", file.as_deref().unwrap_or("/dev/null")].map(str::to_owned);
+    serve::run(&MemberFlags::try_parse_from(flags.into_iter().chain(properties))?.serve)
+}
+
+/// What the variables say.
+struct Member {
+    /// A mounted `zoo.cfg`, which takes the place of the variables.
+    file: Option<String>,
+    id: String,
+    data_dir: String,
+    /// `-Dname=value` each; later ones win.
+    properties: Vec<String>,
+    /// The variables without effect.
+    unused: Vec<String>,
+}
+
+impl Member {
+    fn read(environment: &Environment) -> anyhow::Result<Self> {
+        let text = |name: &str| environment.get(name).map(|value| value.trim());
+        let file = format!("{}/zoo.cfg", text("ZOO_CONF_DIR").unwrap_or("/conf"));
+        let file = Path::new(&file).exists().then_some(file);
+        let (mut id, mut given, mut unused) = ("1", ZooSettings::new(), Vec::new());
+        for (name, value) in environment {
+            let rest = name.strip_prefix("ZOO_").or_else(|| name.strip_prefix("ZOOKEEPER_"));
+            let value = value.trim();
+            match rest.filter(|_| !value.is_empty() && !is_service_link(name, value)) {
+                None | Some("CONF_DIR") => {}
+                Some("MY_ID" | "SERVER_ID") => id = value,
+                Some(rest) if file.is_none() && add(&mut given, name, rest, value)? => {}
+                Some(_) => unused.push(format!("${name}")),
+            }
+        }
+        if id.parse::<u64>().is_err() {
+            bail!("expected a number in $ZOO_MY_ID or its like, not {id:?}");
+        }
+        let mut all = given.clone();
+        if let Some(file) = &file {
+            let mut settings = Settings::new();
+            settings.add_file(Path::new(file))?;
+            all.extend(settings.iter().map(|(key, it)| (key.to_owned(), it.value.clone())));
+        }
+        given.extend(defaults(&all, id, environment));
+        let data_dir = all.get("dataDir").or(given.get("dataDir")).cloned().unwrap_or_default();
+        let mut properties: Vec<String> =
+            given.iter().map(|(key, value)| format!("-Dzookeeper.{key}={value}")).collect();
+        let options = JAVA_OPTIONS.into_iter().filter_map(text).flat_map(str::split_whitespace);
+        properties.extend(options.filter(|word| word.starts_with("-D")).map(str::to_owned));
+        let own = own_settings(environment, "OTTLA_COORDINATOR_")?;
+        properties.extend(own.iter().map(|(key, it)| format!("-Dottla.{key}={}", it.value)));
+        Ok(Self { file, id: id.to_owned(), data_dir, properties, unused })
+    }
+}
+
+/// Adds the settings of the variable `name`, which is `rest` without its prefix. Returns whether it
+/// is known. Fails for an unknown one that asks for security, which the member would lack.
+fn add(given: &mut ZooSettings, name: &str, rest: &str, value: &str) -> anyhow::Result<bool> {
+    if let Some((_, key)) = KEYS.iter().find(|(known, _)| *known == rest) {
+        given.insert((*key).to_owned(), value.to_owned());
+    } else if rest == "CFG_EXTRA" || (rest == "SERVERS" && value.contains('=')) {
+        for entry in value.split_whitespace() {
+            let pair = entry.split_once('=');
+            let (key, value) = pair.with_context(|| format!("${name}: expected KEY=VALUE each"))?;
+            given.insert(key.trim_start_matches("zookeeper.").to_owned(), value.to_owned());
+        }
+    } else if rest == "SERVERS" {
+        // Confluent's and Bitnami's lists count from 1. The latter may end an entry with `::ID`.
+        let entries = value.split([',', ';', ' ']).filter(|entry| !entry.is_empty());
+        for (number, entry) in (1_u64..).zip(entries) {
+            let number = number.to_string();
+            let (line, id) = entry.rsplit_once("::").unwrap_or((entry, &number));
+            given.insert(format!("server.{id}"), line.to_owned());
+        }
+    } else {
+        let is_off = ["no", "false", "0"].contains(&value.to_ascii_lowercase().as_str());
+        let words = ["AUTH", "SASL", "SECURE", "SSL", "TLS"];
+        if !is_off && words.iter().any(|word| rest.contains(word)) {
+            bail!(
+                "${name} is not read, and the coordinator would lack the security that it asks \
+                 for; put the keys of a zoo.cfg into ZOO_CFG_EXTRA in its place"
+            );
+        }
+        return Ok(false);
+    }
+    Ok(true)
+}
+
+/// What the images do where nothing is `given`: they serve anyone, on all addresses.
+fn defaults(given: &ZooSettings, id: &str, environment: &Environment) -> ZooSettings {
+    let is_set = |name: &str| environment.contains_key(name);
+    let (data_dir, log_dir) = if is_set("ZOOKEEPER_CLIENT_PORT") {
+        ("/var/lib/zookeeper/data", "/var/lib/zookeeper/log")
+    } else if is_set("ALLOW_ANONYMOUS_LOGIN") {
+        ("/bitnami/zookeeper/data", "/bitnami/zookeeper/data")
+    } else {
+        ("/data", "/datalog")
+    };
+    let own_line = given.get(&format!("server.{id}"));
+    let own_client = own_line.and_then(|line| line.split_once(';')).map(|(_, client)| client);
+    let is_dynamic = given.contains_key("dynamicConfigFile");
+    let has_port = own_client.is_some() || is_dynamic || given.contains_key("secureClientPort");
+    let defaults = [
+        ("clientPort", "2181", !has_port),
+        ("clientPortAddress", "0.0.0.0", !own_client.is_some_and(|client| client.contains(':'))),
+        ("secureClientPortAddress", "0.0.0.0", given.contains_key("secureClientPort")),
+        ("dataDir", data_dir, true),
+        ("dataLogDir", log_dir, !given.contains_key("dataDir") || is_set("ZOO_DATA_DIR")),
+        ("tickTime", "2000", true),
+        ("ottla.insecure.listeners", "CLIENT,PEER", true),
+    ];
+    let defaults = defaults.into_iter().filter(|(key, _, fits)| *fits && !given.contains_key(*key));
+    defaults.map(|(key, value, _)| (key.to_owned(), value.to_owned())).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::environment_of;
+    use super::*;
+
+    fn read(variables: &str) -> anyhow::Result<Member> {
+        Member::read(&environment_of(&format!("ZOO_CONF_DIR=/dev/null\n{variables}")))
+    }
+
+    #[test]
+    fn a_broker_that_mentions_zookeeper_stays_a_broker() {
+        for (variables, expected) in [
+            ("ZOO_MY_ID=1", true),
+            ("ZOOKEEPER_CLIENT_PORT=2181\nKAFKA_OPTS=-Dx=y", true),
+            ("ZOO_MY_ID=1\nKAFKA_ZOOKEEPER_CONNECT=zoo:2181", false),
+            ("ZOO_SERVICE_HOST=192.0.2.1\nZOO_PORT=tcp://192.0.2.1:2181", false),
+            ("", false),
+        ] {
+            assert_eq!(is_meant(&environment_of(variables)), expected, "{variables}");
+        }
+    }
+
+    #[test]
+    fn the_servers_of_all_images_are_read() {
+        for servers in [
+            "ZOO_SERVERS=server.1=a:1:2 server.2=b:1:2",
+            "ZOOKEEPER_SERVERS=a:1:2;b:1:2",
+            "ZOO_SERVERS=b:1:2::2,a:1:2::1",
+        ] {
+            let properties = read(servers).unwrap().properties;
+            assert!(properties.contains(&"-Dzookeeper.server.2=b:1:2".to_owned()), "{servers}");
+        }
+    }
+
+    #[test]
+    fn an_address_for_clients_is_kept() {
+        let properties = read("ZOO_SERVERS=server.1=a:1:2;127.0.0.1:3").unwrap().properties;
+        assert!(!properties.concat().contains("clientPort"), "{properties:?}");
+    }
+
+    #[test]
+    fn unknown_variables_are_named_and_those_of_security_refused() {
+        let member = read("ZOO_LOG4J_PROP=INFO\nZOO_ENABLE_AUTH=no").unwrap();
+        assert_eq!(member.unused, ["$ZOO_ENABLE_AUTH", "$ZOO_LOG4J_PROP"]);
+        assert!(read("ZOO_ENABLE_AUTH=yes").is_err());
+    }
+}
