@@ -1,1 +1,3 @@
 //! Schema formats, their compatibility and decoders, and the state of a schema registry.
+
+pub mod formats;
