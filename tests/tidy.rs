@@ -147,9 +147,12 @@ const BROKER: Order = &[
 
 const CLI_BASE: Order = &[
     ("output", &[]),
-    ("key_values", &["output"]),
+    ("flag_values", &[]),
+    ("key_values", &["flag_values", "output"]),
     ("properties", &["output"]),
-    ("context", &["properties"]),
+    ("profiles", &["output"]),
+    ("waiting", &["output"]),
+    ("context", &["profiles", "properties", "waiting"]),
     ("commands", &["context", "key_values"]),
     ("kafka_tools", &["commands"]),
 ];
@@ -157,9 +160,11 @@ const CLI_BASE: Order = &[
 const CLI: Order = &[
     ("acl_flags", &[]),
     ("files", &[]),
+    ("keyboard", &[]),
+    ("offsets_file", &["files"]),
     ("partitions", &[]),
     ("secrets", &[]),
-    ("commands", &["acl_flags", "files", "partitions", "secrets"]),
+    ("commands", &["acl_flags", "keyboard", "offsets_file", "partitions", "secrets"]),
     ("container", &["commands"]),
     ("kafka_tools", &["commands"]),
 ];

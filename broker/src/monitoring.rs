@@ -10,6 +10,7 @@
 mod clients;
 mod server;
 mod transactions;
+mod unread;
 mod usage;
 
 use std::fmt;
@@ -349,7 +350,13 @@ fn lags(parts: &Parts) -> Vec<Lag> {
         for (group, partition, committed_offset) in committed.skip_commit() {
             let held = parts.replicas.partition(&partition.topic, partition.partition);
             let Ok(held) = held else { continue };
-            let lag = held.high_watermark().saturating_sub(committed_offset).max(0);
+            let lag = match lags.len() < METRICS_GROUP_SERIES_MAX {
+                true => {
+                    unread::unread_records(&held.log(), committed_offset, held.high_watermark())
+                }
+                // The series is left out.
+                false => 0,
+            };
             lags.push(Lag { group, partition, committed_offset, lag });
         }
     }
@@ -407,7 +414,7 @@ impl Figures {
     fn encode_lags(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
         type LagFigure = fn(&Lag) -> f64;
         let figures: [(&str, &str, LagFigure); 2] = [
-            ("consumer_group_lag", "Records behind the high watermark", |l| l.lag as f64),
+            ("consumer_group_lag", "Records after the committed offset", |l| l.lag as f64),
             ("consumer_group_offset", "Committed offset", |l| l.committed_offset as f64),
         ];
         for (name, help, figure) in figures {

@@ -9,8 +9,10 @@ pub(crate) mod coordinator;
 pub(crate) mod dev;
 mod examples;
 pub(crate) mod groups;
+mod help;
 pub(crate) mod kafka_links;
 pub(crate) mod man;
+mod profiles;
 pub(crate) mod quotas;
 pub(crate) mod secure;
 pub(crate) mod tokens;
@@ -25,6 +27,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use ottla_cli_base::commands as records;
 
 use crate::context::{Context, GlobalArguments, block_on};
+use crate::output::warn_of;
 
 /// Ottla: a Kafka-compatible broker with its own coordinator.
 #[derive(Debug, Parser)]
@@ -47,7 +50,7 @@ pub(crate) enum Command {
     Coordinator(coordinator::CoordinatorCommand),
     /// Write records to a topic.
     Produce(records::ProduceArguments),
-    /// Read records from a topic.
+    /// Read records from topics.
     Consume(records::ConsumeArguments),
     /// Create, list, describe, change and delete topics.
     #[command(subcommand)]
@@ -89,12 +92,19 @@ pub(crate) enum Command {
     /// Print log segments, indexes and snapshots.
     #[command(subcommand)]
     Log(records::LogCommand),
-    /// Print shell completions.
+    /// Keep the addresses and logins of several clusters, and switch between them.
+    #[command(subcommand)]
+    Profiles(profiles::ProfilesCommand),
+    /// Print shell completions, which also complete topics, groups and profiles.
     Completions(completions::CompletionsArguments),
     /// Write the manual pages.
     Man(man::ManArguments),
     /// Create links with the names of Kafka's tools, which take Kafka's flags.
     KafkaLinks(kafka_links::KafkaLinksArguments),
+    /// Print the help of a command.
+    Help(help::HelpArguments),
+    /// Print the version.
+    Version,
 }
 
 /// All commands and flags, with their examples.
@@ -104,7 +114,7 @@ fn definition() -> clap::Command {
 
 /// Parses the command line. Exits after printing the help, or a mistake.
 pub(crate) fn parse(line: Vec<OsString>) -> Arguments {
-    let mut matches = definition().get_matches_from(line);
+    let mut matches = definition().get_matches_from(topics::with_short_config(line));
     let parsed = Arguments::from_arg_matches_mut(&mut matches);
     parsed.unwrap_or_else(|error| error.format(&mut definition()).exit())
 }
@@ -128,7 +138,14 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
         Command::Topics(command) => block_on(topics::run(&context()?, command)),
         Command::Configs(command) => block_on(configs::run(&context()?, command)),
         Command::Quotas(command) => block_on(quotas::run(&context()?, command)),
-        Command::Secure(command) => secure::run(local_output()?, &command),
+        Command::Secure(command) => {
+            warn_of(
+                "--coordinators",
+                global.coordinators.is_some(),
+                "this command is not a client",
+            );
+            secure::run(local_output()?, &command)
+        }
         Command::Users(command) => block_on(users::run(&context()?, command)),
         Command::Acls(command) => block_on(acls::run(&context()?, command)),
         Command::Tokens(command) => block_on(tokens::run(&context()?, command)),
@@ -138,9 +155,12 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
         Command::Cluster(command) => block_on(cluster::run(&context()?, command)),
         Command::Top(arguments) => block_on(top::run(&context()?, &arguments)),
         Command::Bench(command) => records::run_bench(&context()?, command),
-        Command::Log(command) => records::run_log(global.output(), &command),
-        Command::Completions(arguments) => completions::run(&arguments),
-        Command::Man(arguments) => man::run(global.output(), definition(), &arguments),
-        Command::KafkaLinks(arguments) => kafka_links::run(global.output(), &arguments),
+        Command::Log(command) => records::run_log(global.local_output(), &command),
+        Command::Completions(arguments) => completions::run(global.local_output(), &arguments),
+        Command::Man(arguments) => man::run(global.local_output(), definition(), &arguments),
+        Command::KafkaLinks(arguments) => kafka_links::run(global.local_output(), &arguments),
+        Command::Profiles(command) => profiles::run(&global, command),
+        Command::Help(arguments) => help::run(global.local_output(), definition(), &arguments),
+        Command::Version => help::version(global.local_output()),
     }
 }

@@ -12,6 +12,8 @@ mod commands;
 mod container;
 mod files;
 mod kafka_tools;
+mod keyboard;
+mod offsets_file;
 mod partitions;
 mod secrets;
 

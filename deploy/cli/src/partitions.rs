@@ -1,9 +1,19 @@
-//! Flags that name topics or some of their partitions.
+//! Flags that name topics or some of their partitions, and warnings of partitions in trouble.
 
 use ottla_client::admin::Admin;
+use ottla_common::kafka_client::ClientError;
 use ottla_common::types::TopicPartition;
 
-use crate::output::misuse;
+use crate::output::{count_of, misuse, printable};
+
+/// Says that `result` is incomplete, if some partitions could not be asked.
+pub(crate) fn warn_of_failures(result: &str, failures: &[(TopicPartition, ClientError)]) {
+    if let Some((name, error)) = failures.first() {
+        let partitions = count_of(failures.len(), "partition");
+        let text = format!("{result} leaves out {partitions} ({name}: {error})");
+        eprintln!("Warning: {}", printable(&text));
+    }
+}
 
 /// The partitions of `topic` and `topic:partition,…`.
 pub(crate) async fn selected_partitions(

@@ -177,7 +177,7 @@ fn linked_kafka_tools_print_what_kafkas_tools_print() {
     let reading = [&reading[..], &["--formatter-property", "print.key=true"]].concat();
     let read = tool("kafka-console-consumer.sh", &reading, "");
     assert_eq!(printed(&read).unwrap(), "k\tv\n");
-    assert_eq!(String::from_utf8_lossy(&read.stderr), "Processed a total of 1 messages\n");
+    assert!(read.stderr.ends_with(b"Processed a total of 1 messages\n"), "{read:?}");
 }
 
 #[test]

@@ -99,7 +99,7 @@ fn a_group_reads_all_records_and_ends() {
     let file = fixture.file("fruit", b"a:apple\nb:banana\nc:cherry\nd:date\n");
     let output = fixture.run(&["produce", "fruit", "-K", ":", &file]);
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(stderr.starts_with("Wrote 4 records to fruit (partition "), "{stderr}");
+    assert!(stderr.contains("Wrote 4 records to fruit (partition "), "{stderr}");
     for protocol in ["classic", "consumer"] {
         let group = format!("of-{protocol}");
         let read = ["consume", "fruit", "-f", "-e", "--group", &group, "--protocol", protocol];

@@ -2,6 +2,7 @@
 
 pub(crate) mod bench;
 pub(crate) mod consume;
+mod encoding;
 pub(crate) mod log;
 pub(crate) mod produce;
 

@@ -1,5 +1,4 @@
-//! The global flags, the connection to the cluster, and the runtime of each command. The profile is
-//! the file of client properties that applies without --command-config.
+//! The global flags, the connection to the cluster, and the runtime of each command.
 
 use std::future::Future;
 use std::path::PathBuf;
@@ -11,8 +10,10 @@ use ottla_client::admin::Admin;
 use ottla_client::cluster::{Cluster, ClusterOptions};
 use ottla_common::kafka_client::ClientError;
 
-use crate::output::{Output, refuse};
+use crate::output::{Output, misuse, refuse, warn_of};
+use crate::profiles;
 use crate::properties::Properties;
+use crate::waiting::{announced, watch};
 
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Global options")]
@@ -20,21 +21,31 @@ pub struct GlobalArguments {
     /// Brokers to connect to first: HOST:PORT,HOST:PORT…
     /// [default: $OTTLA_BOOTSTRAP_SERVER, or 127.0.0.1:9092]
     #[arg(short, long, global = true, value_name = "ADDRESSES")]
-    bootstrap_server: Option<String>,
+    pub bootstrap_server: Option<String>,
     /// Coordinator members to connect to: HOST:PORT,HOST:PORT…
     /// [default: $OTTLA_COORDINATORS, or 127.0.0.1:2181]
     // Clap must not read the variable: it would pass it to the flag of this name that `ottla dev`
     // has, which is a number.
-    #[arg(short, long, global = true, value_name = "ADDRESSES")]
-    coordinators: Option<String>,
+    #[arg(short, long, global = true, value_name = "ADDRESSES", value_parser = coordinator_list)]
+    pub coordinators: Option<String>,
     /// Client properties, Java's or librdkafka's: TLS, login, bootstrap.servers,
-    /// coordinator.connect [default: $OTTLA_COMMAND_CONFIG, or ~/.config/ottla/client.properties if
-    /// it exists]
+    /// coordinator.connect [default: $OTTLA_COMMAND_CONFIG, or the current profile]
     #[arg(long, global = true, value_name = "FILE")]
-    command_config: Option<PathBuf>,
+    pub command_config: Option<PathBuf>,
+    /// Take the client properties from this profile; see "ottla profiles" [default: $OTTLA_PROFILE]
+    #[arg(long, global = true, value_name = "NAME", conflicts_with = "command_config")]
+    pub profile: Option<String>,
     /// Print JSON, one object per line
     #[arg(long, global = true)]
     json: bool,
+}
+
+/// Other tools have `-c` for a config.
+fn coordinator_list(text: &str) -> Result<String, String> {
+    match text.contains('=') {
+        true => Err("expected HOST:PORT; -c is --coordinators here, not --config".to_owned()),
+        false => Ok(text.to_owned()),
+    }
 }
 
 impl GlobalArguments {
@@ -57,7 +68,24 @@ impl GlobalArguments {
 
     /// Fails if --command-config was given to a command that is no client of a cluster.
     pub fn check_without_client(&self) -> anyhow::Result<()> {
-        refuse("--command-config", self.command_config.is_some(), "this command is not a client")
+        let advice = "this command is not a client";
+        refuse("--command-config", self.command_config.is_some(), advice)?;
+        refuse("--profile", self.profile.is_some(), advice)?;
+        warn_of("--bootstrap-server", self.bootstrap_server.is_some(), advice);
+        Ok(())
+    }
+
+    /// Warns of the flags for a cluster on a command that only works with files.
+    pub fn local_output(&self) -> Output {
+        for (flag, is_given) in [
+            ("--bootstrap-server", self.bootstrap_server.is_some()),
+            ("--coordinators", self.coordinators.is_some()),
+            ("--command-config", self.command_config.is_some()),
+            ("--profile", self.profile.is_some()),
+        ] {
+            warn_of(flag, is_given, "this command is not a client");
+        }
+        self.output()
     }
 
     pub fn output(&self) -> Output {
@@ -74,6 +102,10 @@ pub struct Context {
     pub properties: Arc<Properties>,
     /// The file of `properties`, if the command line does not name it.
     profile: Option<PathBuf>,
+    /// Where the brokers' addresses come from, if a flag names only coordinators.
+    brokers_place: Option<String>,
+    /// Whether a flag names brokers and none names coordinators.
+    names_only_brokers: bool,
 }
 
 /// Runs a command on its own runtime.
@@ -92,31 +124,70 @@ fn block_on_pinned(
 }
 
 impl Context {
-    /// Reads the client properties. Addresses come from the first of: their flag, the file of
-    /// --command-config, their environment variable, the profile.
+    /// Reads the client properties. Addresses come from the first of: their flag, a file or profile
+    /// that is named, their environment variable, the usual file. Without any for brokers, clients
+    /// ask the coordinators of the flag or the file.
     pub fn new(arguments: &GlobalArguments) -> anyhow::Result<Self> {
-        let profile = if arguments.command_config.is_some() { None } else { profile() };
-        let file = arguments.command_config.as_deref().or(profile.as_deref());
-        let properties = Properties::new(file, [])?;
-        let chosen = |flag: &Option<String>, key: &str, variable: &str, port| {
-            let (in_file, in_variable) = (properties.get(key), std::env::var(variable).ok());
-            let found = match profile {
-                Some(_) => in_variable.or(in_file),
-                None => in_file.or(in_variable),
-            };
-            addresses(flag.clone().or(found).as_deref().unwrap_or("127.0.0.1"), port)
+        let GlobalArguments { bootstrap_server, coordinators, command_config, .. } = arguments;
+        let name = arguments.profile.clone().or_else(profiles::in_environment);
+        let profile = match (command_config, &name) {
+            (Some(_), _) => None,
+            (None, Some(name)) => profiles::named(name)?,
+            (None, None) => profiles::usual()?,
         };
-        let GlobalArguments { bootstrap_server, coordinators, .. } = arguments;
-        let bootstrap_servers =
-            chosen(bootstrap_server, "bootstrap.servers", "OTTLA_BOOTSTRAP_SERVER", 9092);
-        let coordinators = chosen(coordinators, "coordinator.connect", "OTTLA_COORDINATORS", 2181);
-        let (output, properties) = (arguments.output(), Arc::new(properties));
-        Ok(Self { bootstrap_servers, coordinators, output, properties, profile })
+        let properties = Properties::new(command_config.as_deref().or(profile.as_deref()), [])?;
+        let is_named = command_config.is_some() || name.is_some();
+        // Each list comes with its place.
+        let in_file = |key: &str| properties.get(key).zip(properties.place(key));
+        let configured = |key: &str, variable: &str| {
+            let in_variable = std::env::var(variable).ok().filter(|list| !list.is_empty());
+            let in_variable = in_variable.map(|list| (list, format!("${variable}")));
+            if is_named { in_file(key).or(in_variable) } else { in_variable.or(in_file(key)) }
+        };
+        let flag = |list: &Option<String>, flag: &str| Some((list.clone()?, flag.to_owned()));
+        let brokers = flag(bootstrap_server, "--bootstrap-server")
+            .or_else(|| configured("bootstrap.servers", "OTTLA_BOOTSTRAP_SERVER"));
+        let members = flag(coordinators, "--coordinators")
+            .or_else(|| configured("coordinator.connect", "OTTLA_COORDINATORS"));
+        // A profile for another cluster must not lead to the local one by a misspelt key.
+        let is_for_cluster = |file: &&PathBuf| !file.ends_with("client.properties");
+        if let (Some(file), None, None) =
+            (profile.as_ref().filter(is_for_cluster), &brokers, &members)
+            && (name.is_some() || std::env::var_os("OTTLA_COMMAND_CONFIG").is_none())
+        {
+            properties.warn_of_unused(&[]);
+            return Err(misuse(format!("{} has no line bootstrap.servers=…", file.display())));
+        }
+        let checked = |found: &Option<(String, String)>, port| match found {
+            Some((list, place)) => checked_addresses(list, port, place),
+            None => Ok(addresses("127.0.0.1", port)),
+        };
+        let asks_members = coordinators.is_some() || in_file("coordinator.connect").is_some();
+        let bootstrap_servers = match brokers {
+            None if asks_members => checked(&members, 2181)?,
+            _ => checked(&brokers, 9092)?,
+        };
+        let names_only_members = coordinators.is_some() && bootstrap_server.is_none();
+        Ok(Self {
+            bootstrap_servers,
+            coordinators: checked(&members, 2181)?,
+            output: arguments.output(),
+            properties: Arc::new(properties),
+            profile,
+            brokers_place: brokers.map(|(_, place)| place).filter(|_| names_only_members),
+            names_only_brokers: bootstrap_server.is_some() && coordinators.is_none(),
+        })
     }
 
     /// The same context with other coordinator members.
     pub fn with_coordinators(&self, coordinators: Vec<String>) -> Self {
         Self { coordinators, ..self.clone() }
+    }
+
+    /// For commands that talk only to coordinators.
+    pub fn warn_of_brokers(&self) {
+        let advice = format!("this command asks the coordinators {}", self.coordinators.join(","));
+        warn_of("--bootstrap-server", self.names_only_brokers, &advice);
     }
 
     /// Connects to the cluster.
@@ -139,6 +210,9 @@ impl Context {
             let options = self.properties.cluster_options(defaults)?;
             // The list names keys that count as used besides those of the client: none here.
             self.properties.warn_of_unused(&[]);
+            if let Some(place) = &self.brokers_place {
+                eprintln!("Warning: the brokers are those of {place}, not of --coordinators");
+            }
             connect(&self.bootstrap_servers, options).await
         };
         // A profile is easy to forget.
@@ -147,18 +221,6 @@ impl Context {
             None => error,
         })
     }
-}
-
-/// The file of client properties that applies without --command-config. An empty
-/// OTTLA_COMMAND_CONFIG turns it off.
-fn profile() -> Option<PathBuf> {
-    let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
-    if std::env::var_os("OTTLA_COMMAND_CONFIG").is_some() {
-        return variable("OTTLA_COMMAND_CONFIG").map(PathBuf::from);
-    }
-    let in_home = || Some(PathBuf::from(variable("HOME")?).join(".config"));
-    let folder = variable("XDG_CONFIG_HOME").map(PathBuf::from).or_else(in_home)?;
-    Some(folder.join("ottla/client.properties")).filter(|file| file.exists())
 }
 
 /// How commands connect to a cluster.
@@ -177,7 +239,9 @@ pub async fn connect(
         eprintln!("Warning: {exposure}");
     }
     let has_login = options.client.security.sasl.is_some();
-    Cluster::connect(bootstrap_servers, options).await.map_err(|error| match error {
+    let subject = || format!("an answer from {}", bootstrap_servers.join(","));
+    let connected = announced(subject, Cluster::connect(bootstrap_servers, options)).await;
+    connected.inspect(|cluster| watch(cluster.clone())).map_err(|error| match error {
         ClientError::NoBootstrapServer { reason } => anyhow::anyhow!(
             "{reason} (--bootstrap-server names other addresses, \"ottla dev\" starts a cluster)"
         ),
@@ -190,11 +254,25 @@ pub async fn connect(
     })
 }
 
-/// Splits a list of addresses, and adds the default port where it is missing.
+/// [`addresses`] of a list that a user has written at `place`.
+pub fn checked_addresses(list: &str, port: u16, place: &str) -> anyhow::Result<Vec<String>> {
+    let found = addresses(list, port);
+    let is_foreign = |c: char| c.is_whitespace() || "\"'#;=".contains(c);
+    if found.is_empty() || found.iter().any(|address| address.contains(is_foreign)) {
+        return Err(misuse(format!(
+            "{place}: expected HOST:PORT,HOST:PORT… without quotes or a comment, not {list:?}"
+        )));
+    }
+    Ok(found)
+}
+
+/// Splits a list of addresses, leaves out protocols such as `PLAINTEXT://`, and adds the default
+/// port where it is missing.
 pub fn addresses(list: &str, port: u16) -> Vec<String> {
     let parts = list.split(',').map(str::trim).filter(|part| !part.is_empty());
     parts
         .map(|part| {
+            let part = part.split_once("://").map_or(part, |(_, address)| address);
             let has_port = part
                 .rsplit_once(':')
                 .is_some_and(|(host, port)| port.parse::<u16>().is_ok() && !host.ends_with(':'));
@@ -209,7 +287,7 @@ mod tests {
 
     #[test]
     fn addresses_get_the_default_port() {
-        let got = addresses("one, two:1,[::1],[::1]:2,", 9092);
+        let got = addresses("one, PLAINTEXT://two:1,[::1],[::1]:2,", 9092);
         assert_eq!(got, ["one:9092", "two:1", "[::1]:9092", "[::1]:2"]);
     }
 }

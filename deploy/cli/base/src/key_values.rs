@@ -1,5 +1,7 @@
 //! Flags whose values have the form `key=value`.
 
+use ottla_client::units::config_value;
+
 use crate::output::misuse;
 
 /// Splits `key=value` flags. An error gives only the position: the text may be a secret with the
@@ -10,6 +12,16 @@ pub fn pairs(flag: &str, texts: &[String]) -> anyhow::Result<Vec<(String, String
         None => Err(misuse(format!("{flag}: expected KEY=VALUE, but number {number} has no ="))),
     });
     split.collect()
+}
+
+/// Like [`pairs`], and replaces the units of times and sizes.
+pub fn config_pairs(flag: &str, texts: &[String]) -> anyhow::Result<Vec<(String, String)>> {
+    let mut pairs = pairs(flag, texts)?;
+    for (key, value) in &mut pairs {
+        let plain = config_value(key, value);
+        *value = plain.map_err(|reason| misuse(format!("{key}={value}: {reason}")))?;
+    }
+    Ok(pairs)
 }
 
 #[cfg(test)]

@@ -7,10 +7,13 @@
 
 pub mod commands;
 pub mod context;
+pub mod flag_values;
 pub mod kafka_tools;
 pub mod key_values;
 pub mod output;
+pub mod profiles;
 pub mod properties;
+pub mod waiting;
 
 /// Declared here, because the functions that every allocation calls are compiled with this crate.
 #[global_allocator]

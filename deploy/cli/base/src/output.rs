@@ -3,17 +3,35 @@
 //! Results go to standard output, everything else to standard error. A closed pipe
 //! (`ottla consume … | head`) ends the command without an error.
 
+mod color;
+mod table;
+
 use std::fmt::Display;
 use std::io::{self, BufRead, IsTerminal, Write};
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use comfy_table::{ContentArrangement, Table, presets};
 use ottla_client::operations::OperationError;
 use ottla_common::kafka_client::ClientError;
 pub use ottla_common::text::printable;
 use ottla_common::types::BrokerId;
 use ottla_protocol::error_code::ErrorCode;
 use serde::Serialize;
+
+pub use color::{Color, paint};
+
+/// Counts results, so that a command that prints is not taken for one that waits.
+static PRINTS: AtomicU64 = AtomicU64::new(0);
+
+/// Changes whenever [`Output`] prints.
+pub(crate) fn prints() -> u64 {
+    PRINTS.load(Ordering::Relaxed)
+}
+
+fn stdout() -> io::StdoutLock<'static> {
+    PRINTS.fetch_add(1, Ordering::Relaxed);
+    io::stdout().lock()
+}
 
 /// The command line is wrong. Its exit code differs from that of a failure.
 #[derive(Debug, thiserror::Error)]
@@ -33,6 +51,13 @@ pub fn misuse(message: impl Into<String>) -> anyhow::Error {
 /// Fails if a flag was given that would have no effect.
 pub fn refuse(flag: &str, is_given: bool, advice: &str) -> anyhow::Result<()> {
     if is_given { Err(misuse(format!("{flag} has no effect here: {advice}"))) } else { Ok(()) }
+}
+
+/// Warns if a flag was given that has no effect, where scripts must keep working with it.
+pub fn warn_of(flag: &str, is_given: bool, advice: &str) {
+    if is_given {
+        eprintln!("Warning: {flag} has no effect here: {advice}");
+    }
 }
 
 /// Asks for confirmation of something that cannot be undone.
@@ -62,16 +87,17 @@ impl Output {
     pub fn value(self, value: &impl Serialize) -> anyhow::Result<()> {
         let mut line = serde_json::to_vec(value)?;
         line.push(b'\n');
-        io::stdout().lock().write_all(&line)?;
+        stdout().write_all(&line)?;
         Ok(())
     }
 
     pub fn line(self, line: impl Display) -> anyhow::Result<()> {
-        writeln!(io::stdout().lock(), "{line}")?;
+        writeln!(stdout(), "{line}")?;
         Ok(())
     }
 
-    /// Prints a table; as JSON, an object for each row, with the headings as keys.
+    /// Prints a table, which on a terminal fits its width; as JSON, an object for each row, with
+    /// the headings as keys.
     pub fn rows<const N: usize>(
         self,
         head: [&str; N],
@@ -85,15 +111,10 @@ impl Output {
             }
             return Ok(());
         }
-        let mut table = Table::new();
-        table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
-        table.set_header(head.map(str::to_uppercase));
-        for row in rows {
-            table.add_row(row.iter().map(cell_text));
-        }
-        let mut stdout = io::stdout().lock();
-        for line in table.lines() {
-            writeln!(stdout, "{}", line.trim())?;
+        let rows = rows.into_iter().map(|row| row.iter().map(cell_text).collect());
+        let mut stdout = stdout();
+        for line in table::lines(&head, rows.collect(), table::terminal_width()) {
+            writeln!(stdout, "{line}")?;
         }
         Ok(())
     }
@@ -160,6 +181,7 @@ pub fn exit_code(program: &str, result: anyhow::Result<()>) -> ExitCode {
         return ExitCode::from(130);
     }
     let line = ottla_common::text::with_causes(&*error);
+    let program = color::paint_error(program);
     match advice(&error) {
         Some(advice) => eprintln!("{program}: {line} ({advice})"),
         None => eprintln!("{program}: {line}"),

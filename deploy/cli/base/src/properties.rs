@@ -1,11 +1,13 @@
-//! The properties of Kafka's clients, from the file of `--command-config` or the profile (the
-//! default file, see [`crate::context`]), and from the flags of Kafka's tools.
+//! The properties of Kafka's clients, from the file of `--command-config` or a profile, and from
+//! the flags of Kafka's tools.
 
 use std::path::Path;
 
 use ottla_client::cluster::ClusterOptions;
-use ottla_common::config::{Settings, Source, providers};
+use ottla_client::units::duration_ms;
+use ottla_common::config::{ConfigError, Settings, Source, providers};
 use ottla_common::kafka_client::{ClientSecurity, SASL_KEYS};
+use ottla_common::text::{lines, read_text};
 use ottla_common::tls::properties::{OTHER_KEYS, STORE_KEYS};
 
 use crate::output::misuse;
@@ -25,6 +27,24 @@ const CLIENT_KEYS: [&str; 8] = [
 /// The keys that `ottla coordinator` reads, from the same file.
 const COORDINATOR_PREFIX: &str = "coordinator.";
 
+/// Only librdkafka has these keys, and its files have no escapes.
+const VERBATIM_KEYS: [&str; 3] =
+    ["sasl.oauthbearer.client.secret", "sasl.password", "sasl.username"];
+
+/// Whether a line's value is read as it stands, without Java's escapes.
+pub fn is_verbatim(key: &str) -> bool {
+    VERBATIM_KEYS.contains(&key.trim())
+}
+
+/// Turns a file of either kind into Java's format.
+fn with_escapes(text: &str) -> String {
+    let escaped = |line: &str| match line.split_once('=') {
+        Some((key, _)) if is_verbatim(key) => line.replace('\\', "\\\\") + "\n",
+        _ => format!("{line}\n"),
+    };
+    lines(text).map(escaped).collect()
+}
+
 /// The properties of a file and of `--…-property key=value` flags. Flags override the file.
 #[derive(Debug, Default)]
 pub struct Properties(Settings);
@@ -36,7 +56,11 @@ impl Properties {
     ) -> anyhow::Result<Self> {
         let mut settings = Settings::new();
         if let Some(file) = file {
-            settings.add_file(file)?;
+            let path = file.display().to_string();
+            match read_text(file) {
+                Ok(text) => settings.add_properties(&path, &with_escapes(&text))?,
+                Err(error) => return Err(ConfigError::Unreadable { path, error }.into()),
+            }
         }
         for text in texts {
             let Some((key, value)) = text.split_once('=') else {
@@ -56,13 +80,23 @@ impl Properties {
         self.0.get(key).map(|setting| setting.value.clone())
     }
 
+    /// Where a key is set, for errors.
+    pub(crate) fn place(&self, key: &str) -> Option<String> {
+        self.0.get(key).map(|setting| setting.place.clone())
+    }
+
     pub fn text(&self, key: &str, default: &str) -> String {
         self.0.text(key, default)
     }
 
     /// Parses a boolean like Java: everything except `true` is false.
     pub(crate) fn is_true(&self, key: &str, default: bool) -> bool {
-        self.get(key).map_or(default, |value| value.trim().eq_ignore_ascii_case("true"))
+        let Some(value) = self.get(key) else { return default };
+        let is = |word| value.trim().eq_ignore_ascii_case(word);
+        if !is("true") && !is("false") {
+            eprintln!("Warning: {key}={value} counts as false: expected true or false");
+        }
+        is("true")
     }
 
     pub fn pairs(&self) -> Vec<(String, String)> {
@@ -71,10 +105,13 @@ impl Properties {
 
     /// Prints a warning that names the properties that neither the client nor the caller reads.
     pub(crate) fn warn_of_unused(&self, used: &[&str]) {
-        let unused = self.unused(used);
-        if !unused.is_empty() {
-            eprintln!("Warning: properties without effect here: {}", unused.join(", "));
-        }
+        warn_of_keys(&self.unused(used));
+    }
+
+    /// The same for properties that are not those of a client.
+    pub(crate) fn warn_of_others(&self, used: &[&str]) {
+        let keys = self.0.iter().map(|(key, _)| key);
+        warn_of_keys(&keys.filter(|key| !used.contains(key)).collect::<Vec<_>>());
     }
 
     fn unused(&self, used: &[&str]) -> Vec<&str> {
@@ -103,11 +140,18 @@ impl Properties {
             ("socket.connection.setup.timeout.ms", &mut client.connect_timeout_ms),
         ] {
             if let Some(text) = self.get(key) {
-                let number = text.trim().parse();
-                *value = number.map_err(|_| misuse(format!("{key}={text}: expected a number")))?;
+                let place = self.place(key).unwrap_or_default();
+                let invalid = |reason| misuse(format!("{place}: {key}={text}: {reason}"));
+                *value = duration_ms(&text).map_err(invalid)?;
             }
         }
         Ok(options)
+    }
+}
+
+fn warn_of_keys(unused: &[&str]) {
+    if !unused.is_empty() {
+        eprintln!("Warning: properties without effect here: {}", unused.join(", "));
     }
 }
 
@@ -121,6 +165,15 @@ mod tests {
         assert_eq!(Properties::new(None, &texts).unwrap().unused(&[]).len(), 2);
         texts.push("security.protocol=ssl".to_owned());
         assert_eq!(Properties::new(None, &texts).unwrap().unused(&[]), ["sasl.username"]);
+    }
+
+    #[test]
+    fn a_backslash_is_an_escape_only_in_the_keys_of_java() {
+        let mut settings = Settings::new();
+        let text = "sasl.password=a\\b\\u\\\r\nclient.id=a\\\\b\n";
+        settings.add_properties("file", &with_escapes(text)).unwrap();
+        assert_eq!(settings.text("sasl.password", ""), "a\\b\\u\\");
+        assert_eq!(settings.text("client.id", ""), "a\\b");
     }
 
     #[test]

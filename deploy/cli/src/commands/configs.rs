@@ -7,7 +7,7 @@ use ottla_client::admin::{
 use ottla_client::operations::configs::{alter, describe, source_name};
 
 use crate::context::Context;
-use crate::key_values::pairs;
+use crate::key_values::config_pairs;
 use crate::output::{Output, count_of, misuse};
 
 /// The resources that have configs.
@@ -43,7 +43,7 @@ pub(crate) enum ConfigsCommand {
         kind: ResourceKind,
         /// Its name or ID; for brokers, `default` means the defaults of all brokers.
         name: String,
-        /// The configs to set.
+        /// The configs to set. Times and sizes may have units: retention.ms=7d, segment.bytes=2MB.
         #[arg(required = true, value_name = "KEY=VALUE")]
         configs: Vec<String>,
     },
@@ -68,7 +68,7 @@ pub(crate) async fn run(context: &Context, command: ConfigsCommand) -> anyhow::R
             print(context.output, &entries, all)
         }
         ConfigsCommand::Set { kind, name, configs } => {
-            let changes = pairs("configs", &configs)?;
+            let changes = config_pairs("configs", &configs)?;
             let changes: Vec<ConfigChange> =
                 changes.into_iter().map(|(key, value)| ConfigChange::set(key, value)).collect();
             let set = changes.len();

@@ -15,10 +15,12 @@ use std::time::Duration;
 
 use anyhow::bail;
 use clap::Subcommand;
+use ottla_cli_base::waiting::announced;
 use ottla_common::coordination::client::{Client, ClientConfig};
 use ottla_common::coordination::login::CoordinatorLogin;
 
 use crate::context::Context;
+use crate::keyboard::until_quit;
 
 /// How long a command waits for a response from the coordinator.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
@@ -69,6 +71,21 @@ pub(crate) enum CoordinatorCommand {
 /// Runs a command of `ottla coordinator`, except `serve`, which needs a runtime of its own.
 pub(crate) async fn run(context: &Context, command: CoordinatorCommand) -> anyhow::Result<()> {
     use CoordinatorCommand as Do;
+    context.warn_of_brokers();
+    let members = format!("the coordinators at {}", context.coordinators.join(","));
+    let subject = match &command {
+        Do::Znode(znodes::ZnodeCommand::Watch { path, .. }) => {
+            format!("{members} to report changes of {path}")
+        }
+        Do::Import(_) => "the comparison of the two trees".to_owned(),
+        Do::Restore(_) | Do::NewEnsemble(_) => "the member's files to be written".to_owned(),
+        _ => members,
+    };
+    announced(|| subject, Box::pin(execute(context, command))).await
+}
+
+async fn execute(context: &Context, command: CoordinatorCommand) -> anyhow::Result<()> {
+    use CoordinatorCommand as Do;
     match command {
         Do::Status => ensemble::status(context).await,
         Do::Members => ensemble::members(context).await,
@@ -77,7 +94,7 @@ pub(crate) async fn run(context: &Context, command: CoordinatorCommand) -> anyho
         Do::TransferLeader(arguments) => ensemble::transfer_leader(context, arguments).await,
         Do::Snapshot(arguments) => ensemble::snapshot(context, arguments).await,
         Do::Verify => ensemble::verify(context).await,
-        Do::Top(arguments) => ensemble::top(context, &arguments).await,
+        Do::Top(arguments) => until_quit(ensemble::top(context, &arguments)).await,
         Do::Backup(arguments) => recovery::backup(context, arguments).await,
         Do::Restore(arguments) => recovery::restore(context, arguments).await,
         Do::NewEnsemble(arguments) => recovery::new_ensemble(context, arguments).await,

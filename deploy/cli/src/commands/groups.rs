@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use ottla_cli_base::flag_values::interval_ms;
 use ottla_client::admin::{Admin, GroupDescription};
 use ottla_client::operations::lag::{Lags, consumer_groups};
 use ottla_client::operations::offset_reset::group_state;
@@ -14,9 +16,14 @@ use ottla_common::types::TopicPartition;
 use serde_json::{Value, json};
 
 use crate::context::Context;
-use crate::output::{Output, count_of, printable};
+use crate::keyboard::until_quit;
+use crate::output::Output;
+use crate::partitions::warn_of_failures;
 
 pub(crate) use reset::ResetArguments;
+
+/// Groups are read side by side, so that a silent broker delays them only once.
+const GROUPS_AT_ONCE: usize = 32;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum GroupsCommand {
@@ -56,9 +63,21 @@ pub(crate) enum GroupsCommand {
 pub(crate) struct LagArguments {
     /// Only these groups; all by default.
     groups: Vec<String>,
-    /// Repeat at this interval.
-    #[arg(short, long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "2")]
-    watch: Option<u64>,
+    /// Repeat at this interval: seconds, or a duration such as 500ms.
+    #[arg(
+        short,
+        long,
+        value_name = "INTERVAL",
+        num_args = 0..=1,
+        default_missing_value = "2",
+        value_parser = watch_interval
+    )]
+    watch: Option<Duration>,
+}
+
+fn watch_interval(text: &str) -> Result<Duration, String> {
+    let seconds = text.parse().map(Duration::from_secs);
+    seconds.or_else(|_| interval_ms(text).map(Duration::from_millis))
 }
 
 /// Runs `ottla groups`.
@@ -97,16 +116,28 @@ async fn list(output: Output, admin: &Admin) -> anyhow::Result<()> {
     )
 }
 
-/// These groups, or all consumer groups if none are named.
-async fn chosen(admin: &Admin, groups: Vec<String>) -> anyhow::Result<Vec<String>> {
-    if groups.is_empty() { Ok(consumer_groups(admin).await?) } else { Ok(groups) }
+/// The lags of these groups, or of all consumer groups if none are named.
+async fn lags_of(admin: &Admin, groups: Vec<String>) -> anyhow::Result<Vec<(String, Lags)>> {
+    let groups = if groups.is_empty() { consumer_groups(admin).await? } else { groups };
+    let read = stream::iter(groups).map(|group| async move {
+        let lags = lags_with_warning(admin, &group).await?;
+        Ok((group, lags))
+    });
+    read.buffered(GROUPS_AT_ONCE).try_collect().await
+}
+
+/// Marks a partition whose end is unknown.
+fn lag_cell(output: Output, lags: &Lags, name: &TopicPartition) -> Value {
+    match lags.lag(name) {
+        None if !output.json && lags.committed.contains_key(name) => "unknown".into(),
+        lag => lag.into(),
+    }
 }
 
 async fn describe(output: Output, admin: &Admin, groups: Vec<String>) -> anyhow::Result<()> {
     let mut rows: Vec<[Value; 7]> = Vec::new();
-    for group in chosen(admin, groups).await? {
-        let described = admin.describe_group(&group).await?;
-        let lag = lags_with_warning(admin, &group).await?.total();
+    for (group, lags) in lags_of(admin, groups).await? {
+        let (described, lag) = (admin.describe_group(&group).await?, lags.total());
         rows.push([
             described.id.into(),
             described.kind.into(),
@@ -160,7 +191,7 @@ async fn offsets(output: Output, admin: &Admin, group: &str) -> anyhow::Result<(
                 name.partition.into(),
                 committed.into(),
                 lags.ends.get(name).copied().into(),
-                lags.lag(name).into(),
+                lag_cell(output, &lags, name),
                 readers.get(name).cloned().into(),
             ]
         }),
@@ -187,11 +218,7 @@ async fn delete_offsets(
 /// Reads the lags of a group, and tells the user if they are incomplete.
 async fn lags_with_warning(admin: &Admin, group: &str) -> anyhow::Result<Lags> {
     let lags = Lags::of(admin, group).await?;
-    if let Some((name, error)) = lags.failures.first() {
-        let partitions = count_of(lags.failures.len(), "partition");
-        let text = format!("the lag of group {group} leaves out {partitions} ({name}: {error})");
-        eprintln!("Warning: {}", printable(&text));
-    }
+    warn_of_failures(&format!("the lag of group {group}"), &lags.failures);
     Ok(lags)
 }
 
@@ -201,27 +228,33 @@ async fn exists(admin: &Admin, group: &str) -> anyhow::Result<bool> {
 
 /// Runs `ottla lag`.
 pub(crate) async fn lag(context: &Context, arguments: &LagArguments) -> anyhow::Result<()> {
-    let admin = context.admin().await?;
-    loop {
-        let mut rows: Vec<[Value; 5]> = Vec::new();
-        for group in chosen(&admin, arguments.groups.clone()).await? {
-            let lags = lags_with_warning(&admin, &group).await?;
-            if lags.committed.is_empty() && !exists(&admin, &group).await? {
-                bail!("group {group} does not exist (\"ottla groups list\" shows those that do)");
-            }
-            for (name, committed) in &lags.committed {
-                rows.push([
-                    group.clone().into(),
-                    json!(name.topic),
-                    name.partition.into(),
-                    (*committed).into(),
-                    lags.lag(name).into(),
-                ]);
-            }
+    let (admin, output) = (context.admin().await?, context.output);
+    let Some(interval) = arguments.watch else { return print_lag(output, &admin, arguments).await };
+    until_quit(async {
+        loop {
+            print_lag(output, &admin, arguments).await?;
+            tokio::time::sleep(interval).await;
+            output.done("")?;
         }
-        context.output.rows(["group", "topic", "partition", "offset", "lag"], rows)?;
-        let Some(seconds) = arguments.watch else { return Ok(()) };
-        tokio::time::sleep(Duration::from_secs(seconds)).await;
-        context.output.done("")?;
+    })
+    .await
+}
+
+async fn print_lag(output: Output, admin: &Admin, arguments: &LagArguments) -> anyhow::Result<()> {
+    let mut rows: Vec<[Value; 5]> = Vec::new();
+    for (group, lags) in lags_of(admin, arguments.groups.clone()).await? {
+        if lags.committed.is_empty() && !exists(admin, &group).await? {
+            bail!("group {group} does not exist (\"ottla groups list\" shows those that do)");
+        }
+        for (name, committed) in &lags.committed {
+            rows.push([
+                group.clone().into(),
+                json!(name.topic),
+                name.partition.into(),
+                (*committed).into(),
+                lag_cell(output, &lags, name),
+            ]);
+        }
     }
+    output.rows(["group", "topic", "partition", "offset", "lag"], rows)
 }

@@ -6,7 +6,7 @@ use ottla_client::operations::quotas::{describe, values};
 
 use super::users::user_name;
 use crate::context::Context;
-use crate::key_values::pairs;
+use crate::key_values::config_pairs;
 use crate::output::{Output, count_of, misuse};
 
 const DEFAULT: &str = "<default>";
@@ -102,7 +102,7 @@ pub(crate) async fn run(context: &Context, command: QuotasCommand) -> anyhow::Re
         QuotasCommand::Set { entity, quotas } => {
             let entity = entity.entity()?;
             let mut changes = Vec::with_capacity(quotas.len());
-            for (key, value) in pairs("quotas", &quotas)? {
+            for (key, value) in config_pairs("quotas", &quotas)? {
                 let rate = rate(&key, &value)?;
                 changes.push((key, Some(rate)));
             }

@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use clap::Subcommand;
 use ottla_client::admin::{Admin, DelegationToken, NewToken};
-use ottla_common::config::parse_duration_ms;
+use ottla_client::units::duration_ms;
 use ottla_common::principal::Principal;
 use serde_json::{Value, json};
 
@@ -29,7 +29,7 @@ pub(crate) enum TokensCommand {
         #[arg(long, value_name = "USER", value_parser = Principal::parse_user)]
         renewer: Vec<Principal>,
         /// How long the token can be renewed, such as 12h; by default as long as the brokers allow.
-        #[arg(long, value_name = "DURATION", value_parser = parse_duration_ms)]
+        #[arg(long, value_name = "DURATION", value_parser = duration_ms)]
         max_lifetime: Option<u64>,
     },
     /// Extend the life of a token.
@@ -38,7 +38,7 @@ pub(crate) enum TokensCommand {
         #[arg(allow_hyphen_values = true)]
         id: String,
         /// For how long from now; by default the brokers' delegation.token.expiry.time.ms.
-        #[arg(long, value_name = "DURATION", value_parser = parse_duration_ms)]
+        #[arg(long, value_name = "DURATION", value_parser = duration_ms)]
         period: Option<u64>,
     },
     /// End the life of a token. Administrators can end any.
@@ -47,7 +47,7 @@ pub(crate) enum TokensCommand {
         #[arg(allow_hyphen_values = true)]
         id: String,
         /// After this time; at once by default.
-        #[arg(long, value_name = "DURATION", value_parser = parse_duration_ms)]
+        #[arg(long, value_name = "DURATION", value_parser = duration_ms)]
         after: Option<u64>,
     },
 }

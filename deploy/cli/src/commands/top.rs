@@ -5,6 +5,8 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use clap::Args;
+use ottla_cli_base::flag_values::interval_ms;
+use ottla_cli_base::waiting::announced;
 use ottla_client::operations::lag::{self, GroupLag};
 use ottla_client::operations::rates::{Rate, Rates, TrafficReading};
 use ottla_client::operations::status::{Health, survey};
@@ -13,15 +15,19 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::context::Context;
-use crate::output::{Output, count_text, size_text};
+use crate::keyboard::until_quit;
+use crate::output::{Color, Output, count_text, paint, size_text};
+
+/// A person at a terminal does not wait for a whole interval.
+const FIRST_SCREEN_AFTER: Duration = Duration::from_millis(500);
 
 /// Flags of `ottla top`.
 #[derive(Args, Debug)]
 pub(crate) struct ClusterTopArguments {
-    /// The interval in milliseconds.
-    #[arg(long, default_value_t = 2_000, value_parser = clap::value_parser!(u64).range(100..))]
+    /// The interval, such as 500 or 5s.
+    #[arg(long, alias = "interval", default_value = "2s", value_parser = interval_ms)]
     interval_ms: u64,
-    /// Stop after this many intervals [default: 1 with --json, else no limit]
+    /// Stop after this many intervals [default: 1 with --json, else until q is typed]
     #[arg(short = 'n', long, value_name = "COUNT")]
     rounds: Option<u64>,
     /// How many topics, clients, groups and partitions to show.
@@ -40,6 +46,10 @@ struct Sample {
 }
 
 pub(crate) async fn run(context: &Context, arguments: &ClusterTopArguments) -> anyhow::Result<()> {
+    until_quit(show(context, arguments)).await
+}
+
+async fn show(context: &Context, arguments: &ClusterTopArguments) -> anyhow::Result<()> {
     let (admin, output) = (context.admin().await?, context.output);
     let clears = !output.json && std::io::stdout().is_terminal();
     let rounds = arguments.rounds.unwrap_or(if output.json { 1 } else { u64::MAX });
@@ -49,8 +59,15 @@ pub(crate) async fn run(context: &Context, arguments: &ClusterTopArguments) -> a
         "no broker reports its traffic: that needs Ottla's brokers, and the right Describe on the \
          cluster"
     );
-    for _ in 0..rounds {
-        tokio::time::sleep(Duration::from_millis(arguments.interval_ms)).await;
+    for round in 0..rounds {
+        let interval = Duration::from_millis(arguments.interval_ms);
+        if round > 0 {
+            tokio::time::sleep(interval).await;
+        } else if clears {
+            tokio::time::sleep(interval.min(FIRST_SCREEN_AFTER)).await;
+        } else {
+            announced(|| "the first sample".to_owned(), tokio::time::sleep(interval)).await;
+        }
         let counters = TrafficReading::read(&admin).await?;
         let rates = counters.rates_since(&earlier, arguments.limit);
         earlier = counters;
@@ -65,6 +82,9 @@ pub(crate) async fn run(context: &Context, arguments: &ClusterTopArguments) -> a
             // Moves the cursor to the top left and clears the screen.
             let start = if clears { "\x1b[H\x1b[J" } else { "" };
             print(output, start, &sample, arguments.limit)?;
+            if clears {
+                output.line(paint(Color::Dim, "\nq quits"))?;
+            }
         }
     }
     Ok(())
@@ -85,7 +105,7 @@ fn print(output: Output, start: &str, sample: &Sample, limit: usize) -> anyhow::
     for (what, names) in trouble.into_iter().filter(|(_, names)| !names.is_empty()) {
         let shown: Vec<&str> = names.iter().take(limit).map(String::as_str).collect();
         let more = if names.len() > limit { " …" } else { "" };
-        output.line(format_args!("{what}: {}{more}", shown.join(" ")))?;
+        output.line(format_args!("{}: {}{more}", paint(Color::Red, what), shown.join(" ")))?;
     }
     for broker in silent_brokers {
         output.line(format_args!("No answer from broker {broker}"))?;

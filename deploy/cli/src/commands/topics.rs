@@ -1,18 +1,20 @@
-//! `ottla topics`. Deletions, reassignments and leader elections are in the submodules.
+//! `ottla topics`: creates and lists topics. The other commands are in the submodules.
 
+mod alter;
 pub(crate) mod deletion;
+mod describe;
 mod elect;
 mod reassign;
+mod trim;
+
+use std::ffi::OsString;
 
 use clap::{Args, Subcommand};
-use ottla_client::admin::{Admin, ConfigResource, ConfigSource, NewTopic};
-use ottla_client::operations::configs;
-use ottla_client::operations::topics::{Partition, add_partitions, describe, leader};
+use ottla_client::admin::{Admin, NewTopic};
 use ottla_protocol::error_code::ErrorCode;
-use serde_json::{Value, json};
 
 use crate::context::Context;
-use crate::key_values::pairs;
+use crate::key_values::config_pairs;
 use crate::output::{Output, count_of};
 
 #[derive(Debug, Subcommand)]
@@ -25,19 +27,15 @@ pub(crate) enum TopicsCommand {
         #[arg(short, long)]
         all: bool,
     },
-    /// Print the partitions, replicas and configs of topics.
+    /// Print the partitions, replicas, offsets, sizes and configs of topics.
     Describe {
         /// Only these topics; all by default.
         topics: Vec<String>,
     },
-    /// Add partitions.
-    Alter {
-        /// The topic.
-        topic: String,
-        /// The new number of partitions.
-        #[arg(short, long)]
-        partitions: i32,
-    },
+    /// Add partitions, or change the replication factor.
+    Alter(alter::AlterArguments),
+    /// Delete the oldest records of partitions.
+    Trim(trim::TrimArguments),
     /// Move replicas to other brokers.
     Reassign(reassign::ReassignArguments),
     /// Elect preferred leaders, or any live replica.
@@ -62,7 +60,7 @@ pub(crate) struct CreateArguments {
     /// The replication factor [default: default.replication.factor of the brokers]
     #[arg(short, long, default_value_t = -1, hide_default_value = true)]
     replication_factor: i16,
-    /// A config of the topics; can be repeated.
+    /// A config of the topics, such as retention.ms=7d; can be repeated. -c KEY=VALUE is the same.
     #[arg(long, value_name = "KEY=VALUE")]
     config: Vec<String>,
     /// Ignore topics that exist already.
@@ -73,6 +71,19 @@ pub(crate) struct CreateArguments {
     dry_run: bool,
 }
 
+/// Lets `topics create -c KEY=VALUE` set a config, as in other tools. Any other `-c` is the global
+/// flag for the coordinators.
+pub(crate) fn with_short_config(mut line: Vec<OsString>) -> Vec<OsString> {
+    if line.windows(2).any(|pair| pair[0] == "topics" && pair[1] == "create") {
+        for at in 1..line.len() {
+            if line[at - 1] == "-c" && line[at].as_encoded_bytes().contains(&b'=') {
+                line[at - 1] = "--config".into();
+            }
+        }
+    }
+    line
+}
+
 /// Runs `ottla topics`.
 pub(crate) async fn run(context: &Context, command: TopicsCommand) -> anyhow::Result<()> {
     let admin = context.admin().await?;
@@ -80,11 +91,9 @@ pub(crate) async fn run(context: &Context, command: TopicsCommand) -> anyhow::Re
     match command {
         TopicsCommand::Create(arguments) => create(output, &admin, &arguments).await,
         TopicsCommand::List { all } => list(output, &admin, all).await,
-        TopicsCommand::Describe { topics } => print_topics(output, &admin, &topics).await,
-        TopicsCommand::Alter { topic, partitions } => {
-            add_partitions(&admin, &topic, partitions, None).await?;
-            output.done(format_args!("Topic {topic} now has {partitions} partitions"))
-        }
+        TopicsCommand::Describe { topics } => describe::run(output, &admin, &topics).await,
+        TopicsCommand::Alter(arguments) => alter::run(output, &admin, &arguments).await,
+        TopicsCommand::Trim(arguments) => trim::run(output, &admin, &arguments).await,
         TopicsCommand::Reassign(arguments) => reassign::run(output, &admin, &arguments).await,
         TopicsCommand::Elect(arguments) => elect::run(output, &admin, &arguments).await,
         TopicsCommand::Delete(arguments) => deletion::delete(output, &admin, &arguments).await,
@@ -100,7 +109,7 @@ fn fail_if_any(failures: &[String]) -> anyhow::Result<()> {
 }
 
 async fn create(output: Output, admin: &Admin, arguments: &CreateArguments) -> anyhow::Result<()> {
-    let configs = pairs("--config", &arguments.config)?;
+    let configs = config_pairs("--config", &arguments.config)?;
     let topics = arguments.topics.iter().map(|name| NewTopic {
         configs: configs.iter().cloned().collect(),
         ..NewTopic::new(name, arguments.partitions, arguments.replication_factor)
@@ -138,57 +147,4 @@ async fn list(output: Output, admin: &Admin, all: bool) -> anyhow::Result<()> {
             ]
         }),
     )
-}
-
-async fn print_topics(output: Output, admin: &Admin, names: &[String]) -> anyhow::Result<()> {
-    for topic in &describe(admin, names).await? {
-        let name = topic.name.as_deref().unwrap_or_default();
-        let configs = configs::describe(admin, ConfigResource::topic(name)).await?;
-        let set = configs.iter().filter(|entry| entry.source != ConfigSource::Default);
-        let set: Vec<(&str, &str)> =
-            set.map(|entry| (entry.name.as_str(), configs::value_text(entry))).collect();
-        if output.json {
-            let configs: serde_json::Map<String, Value> =
-                set.iter().map(|(key, value)| ((*key).to_owned(), (*value).into())).collect();
-            let partitions: Vec<Value> = topic.partitions.iter().map(partition_json).collect();
-            output.value(&json!({
-                "topic": name,
-                "id": topic.topic_id.to_string(),
-                "configs": configs,
-                "partitions": partitions,
-            }))?;
-            continue;
-        }
-        output.line(format_args!("{name} ({})", topic.topic_id))?;
-        for (key, value) in set {
-            output.line(format_args!("{key} = {value}"))?;
-        }
-        output.rows(
-            ["partition", "leader", "leader epoch", "replicas", "isr", "elr", "offline"],
-            topic.partitions.iter().map(|partition| {
-                [
-                    partition.partition_index.into(),
-                    leader(partition).into(),
-                    partition.leader_epoch.into(),
-                    partition.replica_nodes.clone().into(),
-                    partition.isr_nodes.clone().into(),
-                    partition.eligible_leader_replicas.clone().unwrap_or_default().into(),
-                    partition.offline_replicas.clone().into(),
-                ]
-            }),
-        )?;
-    }
-    Ok(())
-}
-
-fn partition_json(partition: &Partition) -> Value {
-    json!({
-        "partition": partition.partition_index,
-        "leader": leader(partition),
-        "leader_epoch": partition.leader_epoch,
-        "replicas": partition.replica_nodes,
-        "isr": partition.isr_nodes,
-        "elr": partition.eligible_leader_replicas,
-        "offline": partition.offline_replicas,
-    })
 }

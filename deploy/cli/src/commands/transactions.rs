@@ -10,8 +10,8 @@ use anyhow::anyhow;
 use clap::{Args, Subcommand};
 use ottla_client::admin::{Admin, HangingTransaction, TransactionDescription, TransactionFilter};
 use ottla_client::operations::producers::{partitions_of, producers_of};
+use ottla_client::units::duration_ms;
 use ottla_common::clock::wall_time_ms;
-use ottla_common::config::parse_duration_ms;
 use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_protocol::error_code::ErrorCode;
 use serde_json::{Value, json};
@@ -51,7 +51,7 @@ pub(crate) struct ListTransactionsArguments {
     #[arg(long = "producer", value_name = "ID")]
     producers: Vec<i64>,
     /// Only transactions that are open for longer than this: `30s`, `5min`.
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration_ms)]
+    #[arg(long, value_name = "DURATION", value_parser = duration_ms)]
     open_for: Option<u64>,
     /// Only transactional IDs that match this regular expression as a whole.
     #[arg(long, value_name = "REGEX")]
@@ -78,7 +78,7 @@ pub(crate) struct FindHangingArguments {
     #[arg(value_name = "TOPIC[:PARTITIONS]")]
     topics: Vec<String>,
     /// Only transactions whose producers have written nothing to the partition for this time.
-    #[arg(long, value_name = "DURATION", default_value = "15min", value_parser = parse_duration_ms)]
+    #[arg(long, value_name = "DURATION", default_value = "15min", value_parser = duration_ms)]
     idle_for: u64,
 }
 

@@ -16,7 +16,7 @@ use ottla_common::principal::{InvalidPrincipal, Principal};
 use super::client_options::CommonArguments;
 use super::{check_options, print};
 use crate::acl_flags::{OperationArguments, Resource, ResourceArguments, or_all};
-use crate::output::{misuse, printable};
+use crate::output::{misuse, printable, refuse, warn_of};
 
 /// This tool helps to manage acls on kafka.
 #[derive(Debug, Parser)]
@@ -109,6 +109,17 @@ impl Acls {
                 ("deny-principal", !self.deny_principal.is_empty(), changes),
                 ("principal", !self.principal.is_empty(), &["list"]),
             ],
+        )?;
+        let has_operation = !self.operations.operation.is_empty();
+        warn_of("--operation", self.list && has_operation, "--list shows all operations");
+        let has_pattern = self.resource_pattern_type != PatternFilter::Only(PatternType::Literal);
+        let is_unused = self.list && has_pattern && self.resources.named().is_empty();
+        warn_of("--resource-pattern-type", is_unused, "without a resource, --list shows all");
+        let has_principal = !self.allow_principal.is_empty() || !self.deny_principal.is_empty();
+        refuse(
+            "--operation, --producer or --consumer",
+            self.remove && !self.operations.is_empty() && !has_principal,
+            "without --allow-principal or --deny-principal, all ACLs of the resource would go",
         )?;
         Ok(action)
     }

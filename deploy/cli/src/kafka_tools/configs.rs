@@ -9,6 +9,7 @@ use ottla_client::admin::{
     Admin, ConfigChange, ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource,
 };
 use ottla_client::operations::configs::{self, source_name};
+use ottla_client::units::config_value;
 use ottla_common::config::Settings;
 use ottla_common::kafka_client::ClientError;
 
@@ -342,7 +343,8 @@ fn changes(arguments: &Configs) -> anyhow::Result<Vec<ConfigChange>> {
         };
         let value = value.trim();
         let grouped = value.strip_prefix('[').and_then(|value| value.strip_suffix(']'));
-        let value = grouped.unwrap_or(value).to_owned();
+        let value = config_value(key.trim(), grouped.unwrap_or(value));
+        let value = value.map_err(|reason| misuse(format!("{}: {reason}", text.trim())))?;
         changes.push(ConfigChange::set(key.trim().to_owned(), value));
     }
     let removed = arguments.delete_config.iter().flat_map(|keys| keys.split(','));

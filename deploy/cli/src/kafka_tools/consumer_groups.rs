@@ -8,6 +8,7 @@ use std::path::PathBuf;
 
 use clap::Parser;
 use ottla_client::admin::{Admin, ListedGroup};
+use ottla_client::units::duration_ms;
 use ottla_common::kafka_client::ClientError;
 use ottla_common::types::TopicPartition;
 
@@ -54,13 +55,13 @@ pub(crate) struct ConsumerGroups {
     #[arg(long, group = "action", value_name = "REGEX")]
     validate_regex: Option<String>,
     /// The consumer group to act on; can be given more than once.
-    #[arg(long, conflicts_with_all = ["all_groups", "list"])]
+    #[arg(long, conflicts_with_all = ["all_groups", "list", "validate_regex"])]
     group: Vec<String>,
     /// Apply to all consumer groups.
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["list", "delete_offsets", "validate_regex"])]
     all_groups: bool,
     /// A topic, or topic:0,1,2 for some of its partitions; can be given more than once.
-    #[arg(long, conflicts_with_all = ["list", "describe"])]
+    #[arg(long, conflicts_with_all = ["list", "describe", "all_topics", "validate_regex"])]
     topic: Vec<String>,
     /// Consider all topics assigned to a group when offsets are reset.
     #[arg(long)]
@@ -81,7 +82,7 @@ pub(crate) struct ConsumerGroups {
     #[arg(long)]
     verbose: bool,
     /// Milliseconds that the command may take.
-    #[arg(long, default_value_t = 30_000)]
+    #[arg(long, default_value_t = 30_000, value_parser = duration_ms)]
     timeout: u64,
     #[command(flatten)]
     reset: ResetFlags,
@@ -168,8 +169,8 @@ pub(crate) async fn run(arguments: &ConsumerGroups) -> anyhow::Result<()> {
         return Err(error);
     }
     let message = match client_error(&error) {
-        Some(error) => exception_with_message(error),
-        None => error.to_string(),
+        Some(error @ ClientError::Refused { .. }) => exception_with_message(error),
+        _ => format!("{error:#}"),
     };
     print_error(format_args!("Executing consumer group command failed due to {message}"))
 }
@@ -179,8 +180,10 @@ async fn run_action(arguments: &ConsumerGroups, admin: &Admin) -> anyhow::Result
         return list(arguments, admin).await;
     }
     if arguments.delete_offsets {
-        let group = arguments.group.first().cloned().unwrap_or_default();
-        return delete_offsets(admin, &group, &arguments.topic).await;
+        for group in &arguments.group {
+            delete_offsets(admin, group, &arguments.topic).await?;
+        }
+        return Ok(());
     }
     let groups = match arguments.all_groups {
         true => consumer_groups(admin).await?.into_iter().map(|group| group.id).collect(),
@@ -393,6 +396,8 @@ mod tests {
             "--reset-offsets --group g --topic t --to-earliest --execute --dry-run",
             "--delete-offsets --group g",
             "--delete --group g --topic t",
+            "--list --all-groups",
+            "--reset-offsets --group g --topic t --all-topics --to-earliest",
         ] {
             assert!(parse(flags).is_err(), "{flags}");
         }

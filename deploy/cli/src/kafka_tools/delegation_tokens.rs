@@ -77,6 +77,9 @@ impl DelegationTokens {
                 ("hmac", self.hmac.is_some(), &["renew", "expire"]),
             ],
         )?;
+        if self.create && self.owner_principal.len() > 1 {
+            return Err(misuse("a token has one owner: give --owner-principal once"));
+        }
         Ok(action)
     }
 

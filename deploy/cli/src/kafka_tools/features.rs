@@ -13,7 +13,7 @@ use ottla_protocol::messages::update_features::request::FeatureUpdateKey;
 
 use super::AlreadyPrinted;
 use super::client_options::CommonArguments;
-use crate::output::{Output, misuse};
+use crate::output::{Output, misuse, refuse};
 
 /// The upgrade types of UpdateFeatures.
 const UPGRADE: i8 = 1;
@@ -96,6 +96,7 @@ pub(crate) async fn run(arguments: &Features) -> anyhow::Result<()> {
     match &arguments.command {
         Command::Describe => describe(&arguments.common.cluster().await?).await,
         Command::Upgrade(change) => {
+            refuse("--unsafe", change.is_unsafe, "only a downgrade can lose metadata")?;
             let levels = change.levels(false)?;
             update(arguments, change, "upgrade", UPGRADE, levels).await
         }

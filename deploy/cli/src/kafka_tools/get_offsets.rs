@@ -5,8 +5,9 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use clap::Parser;
+use ottla_cli_base::flag_values::time;
 use ottla_client::admin::Admin;
-use ottla_client::cluster::Isolation;
+use ottla_client::operations::lag::offsets_now;
 use ottla_common::types::TopicPartition;
 
 use super::client_options::CommonArguments;
@@ -46,7 +47,8 @@ pub(crate) async fn run(arguments: &GetOffsets) -> anyhow::Result<()> {
         "max-timestamp" => -3,
         "earliest-local" => -4,
         "latest-tiered" => -5,
-        text => text.parse().map_err(|_| misuse(format!("Malformed time argument {text}")))?,
+        text => (text.parse().or_else(|_| time(text)))
+            .map_err(|_| misuse(format!("Malformed time argument {text}")))?,
     };
     let admin = Admin::new(arguments.common.cluster().await?);
     let chosen = chosen_partitions(arguments, &admin).await?;
@@ -56,21 +58,21 @@ pub(crate) async fn run(arguments: &GetOffsets) -> anyhow::Result<()> {
         );
         return Err(AlreadyPrinted.into());
     }
-    let wanted: Vec<_> = chosen.into_iter().map(|partition| (partition, timestamp)).collect();
+    // Like Kafka's tool, omits partitions without a record of such a late timestamp.
+    let (offsets, failures) = offsets_now(&admin, &chosen, timestamp).await;
     let mut lines = Vec::new();
-    for (partition, listed) in admin.list_offsets(&wanted, Isolation::ReadUncommitted).await {
-        // Kafka's tool omits partitions without a record of such a late timestamp.
-        if let Some(offset) = listed?.offset {
-            let number = partition.partition.to_string();
-            lines.push((partition.topic, number, offset));
-        }
+    for (partition, offset) in offsets {
+        lines.push((partition.topic, partition.partition.to_string(), offset));
     }
     // Kafka's tool sorts the numbers as text: 10 comes before 2.
     lines.sort();
     for (topic, number, offset) in lines {
         print(format_args!("{topic}:{number}:{offset}"))?;
     }
-    Ok(())
+    for (partition, error) in &failures {
+        eprintln!("Skip getting offsets for topic-partition {partition} due to error: {error}");
+    }
+    if failures.is_empty() { Ok(()) } else { Err(AlreadyPrinted.into()) }
 }
 
 async fn chosen_partitions(

@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::Parser;
 use ottla_client::admin::Admin;
 use ottla_client::operations::reassignment::{self, Plan, Progress, log_dirs, throttles};
+use ottla_client::units::size_bytes;
 use ottla_common::types::TopicPartition;
 use serde::Deserialize;
 
@@ -55,11 +56,11 @@ pub(crate) struct ReassignPartitions {
     #[arg(long)]
     preserve_throttles: bool,
     /// The movement of partitions between brokers will be throttled to this value (bytes/sec).
-    #[arg(long)]
+    #[arg(long, value_parser = size_bytes)]
     throttle: Option<u64>,
     /// The movement of replicas between the log directories of a broker will be throttled to this
     /// value (bytes/sec).
-    #[arg(long)]
+    #[arg(long, value_parser = size_bytes)]
     replica_alter_log_dirs_throttle: Option<u64>,
     /// How long to wait for new replicas before they are moved to their log directories, in
     /// milliseconds.

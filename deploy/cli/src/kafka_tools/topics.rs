@@ -17,7 +17,7 @@ use ottla_protocol::error_code::ErrorCode;
 
 use super::client_options::CommonArguments;
 use super::{AlreadyPrinted, TopicPattern, check_options, message_of};
-use crate::key_values::pairs;
+use crate::key_values::config_pairs;
 use crate::output::{Output, id_list, misuse, refuse};
 
 const COLLISION_WARNING: &str = "WARNING: Due to limitations in metric names, topics with a period \
@@ -131,6 +131,12 @@ fn check(arguments: &Topics) -> anyhow::Result<()> {
     let advice = "responses of any size are read; leave it out";
     let limit = arguments.partition_size_limit_per_response;
     refuse("--partition-size-limit-per-response", limit.is_some(), advice)?;
+    let filters = arguments.under_replicated_partitions
+        || arguments.unavailable_partitions
+        || arguments.under_min_isr_partitions
+        || arguments.at_min_isr_partitions;
+    let advice = "it lists topics, and the other filters list partitions";
+    refuse("--topics-with-overrides", arguments.topics_with_overrides && filters, advice)?;
     // The assignment says how many partitions and replicas there are.
     let counts = arguments.partitions.is_some() || arguments.replication_factor.is_some();
     if *create && has_assignment && counts {
@@ -190,7 +196,7 @@ async fn create_topic(arguments: &Topics, admin: &Admin) -> anyhow::Result<()> {
     let partitions = arguments.partitions.unwrap_or(-1);
     let topic = NewTopic {
         assignments: (0..).zip(assigned.unwrap_or_default()).collect(),
-        configs: pairs("--config", &arguments.config)?.into_iter().collect(),
+        configs: config_pairs("--config", &arguments.config)?.into_iter().collect(),
         ..NewTopic::new(&name, partitions, arguments.replication_factor.unwrap_or(-1))
     };
     match admin.create_topic(&topic).await {
@@ -458,6 +464,7 @@ mod tests {
         for flags in [
             "--describe --partitions 3",
             "--delete --config a=b",
+            "--describe --topics-with-overrides --unavailable-partitions",
             "--alter --partitions 3 --replication-factor 2",
             "--list --unavailable-partitions",
             "--create --replica-assignment 1:2 --partitions 3",

@@ -86,7 +86,7 @@ struct Abort {
     partition: i32,
     /// Start offset of the transaction to abort. Replaces --producer-id, --producer-epoch and
     /// --coordinator-epoch.
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["producer_id", "producer_epoch", "coordinator_epoch"])]
     start_offset: Option<i64>,
     /// Producer id.
     #[arg(long)]

@@ -20,12 +20,13 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use ottla_client::admin::NewTopic;
-use ottla_common::config::{parse_duration_ms, parse_size_bytes};
+use ottla_client::units::{duration_ms, size_bytes};
 use ottla_protocol::compression::Compression;
 
 use crate::context::Context;
-use crate::key_values::pairs;
-use crate::output::misuse;
+use crate::key_values::config_pairs;
+use crate::output::{misuse, warn_of};
+use crate::waiting::announced;
 
 pub(crate) use plan::{ConsumePlan, ProducePlan};
 pub(crate) use report::{Counters, Summary};
@@ -64,7 +65,7 @@ pub(crate) struct TopicArguments {
 impl TopicArguments {
     fn new_topic(&self) -> anyhow::Result<NewTopic> {
         Ok(NewTopic {
-            configs: pairs("--config", &self.config)?.into_iter().collect(),
+            configs: config_pairs("--config", &self.config)?.into_iter().collect(),
             ..NewTopic::new(&self.topic, self.partitions, self.replication_factor)
         })
     }
@@ -99,7 +100,7 @@ pub(crate) struct SendArguments {
     #[arg(long, default_value = "16KiB", value_parser = size)]
     pub batch_size: usize,
     /// How long a batch waits for more records, if there is a rate.
-    #[arg(long, default_value_t = 5)]
+    #[arg(long, default_value_t = 5, value_parser = duration_ms)]
     pub linger_ms: u64,
     /// The codec: none, gzip, snappy, lz4 or zstd.
     #[arg(short = 'z', long, default_value = "none")]
@@ -196,6 +197,22 @@ pub struct LatencyArguments {
 
 /// Runs `ottla bench`.
 pub(crate) async fn run(context: &Context, command: BenchCommand) -> anyhow::Result<()> {
+    if let BenchCommand::Produce(BenchProduceArguments { topic, .. })
+    | BenchCommand::Latency(LatencyArguments { topic, .. }) = &command
+        && !topic.config.is_empty()
+    {
+        let exists = context.cluster().await?.topic(&topic.topic).await.is_ok();
+        warn_of("--config", exists, "the topic exists; \"ottla configs set\" changes it");
+    }
+    announced(measurement, measure(context, command)).await
+}
+
+/// What a benchmark waits for.
+pub(crate) fn measurement() -> String {
+    "the end of the measurement".to_owned()
+}
+
+async fn measure(context: &Context, command: BenchCommand) -> anyhow::Result<()> {
     match command {
         BenchCommand::Produce(arguments) => {
             let sent =
@@ -214,12 +231,12 @@ pub(crate) async fn run(context: &Context, command: BenchCommand) -> anyhow::Res
 }
 
 fn size(text: &str) -> Result<usize, String> {
-    let bytes = parse_size_bytes(text)?;
+    let bytes = size_bytes(text)?;
     usize::try_from(bytes).ok().filter(|size| *size <= 1 << 30).ok_or("at most 1GiB".to_owned())
 }
 
 fn duration(text: &str) -> Result<Duration, String> {
-    parse_duration_ms(text).map(Duration::from_millis)
+    duration_ms(text).map(Duration::from_millis)
 }
 
 fn acks(text: &str) -> Result<i16, String> {

@@ -1,52 +1,76 @@
-//! `ottla consume`: prints the records of a topic.
+//! `ottla consume`: prints the records of topics.
 
 mod format;
 mod group;
+mod partitions;
+mod reading;
+mod subscription;
 
-use std::collections::BTreeMap;
 use std::io::{BufWriter, Write};
-use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use ottla_client::admin::Admin;
-use ottla_client::cluster::{Cluster, Isolation};
-use ottla_client::consumer::{Consumer, ConsumerOptions, FetchedPartition, OffsetReset, Position};
+use ottla_client::cluster::{Cluster, Isolation, LATEST_TIMESTAMP};
+use ottla_client::consumer::{FetchedPartition, Position};
 use ottla_client::membership::GroupProtocol;
+use ottla_client::units::duration_ms;
 use ottla_common::types::TopicPartition;
 use ottla_protocol::record_batch::BatchHeader;
 use ottla_protocol::records::{RecordLimits, RecordView};
-use tokio::time::Instant;
 
+use super::encoding::Encoding;
 use crate::context::Context;
-use crate::output::misuse;
+use crate::flag_values::time;
+use crate::output::{misuse, refuse};
+use partitions::Partitions;
+use subscription::Subscription;
 
 pub(crate) use format::Template;
 pub(crate) use group::{GroupRole, read as read_as_member};
+pub(crate) use reading::{Reading, Reset, Start, Topics};
 
 /// Flags of `ottla consume`.
 #[derive(Args, Debug)]
 pub struct ConsumeArguments {
-    /// The topic.
-    topic: String,
+    /// The topics. One that does not exist yet is waited for.
+    #[arg(required = true)]
+    topics: Vec<String>,
+    /// Take the topics as regular expressions, which also match topics that are created later.
+    #[arg(short, long, conflicts_with = "partition")]
+    regex: bool,
     /// Only this partition; can be repeated.
     #[arg(short, long)]
     partition: Vec<i32>,
     /// Start at the first record.
-    #[arg(short, long, conflicts_with = "offset")]
+    #[arg(short, long, group = "start")]
     from_beginning: bool,
     /// Where to start: earliest, latest, an offset, -N for the last N records of each partition, or
-    /// @MILLISECONDS since 1970 for a time.
-    #[arg(short, long, default_value = "latest", allow_hyphen_values = true)]
-    offset: Start,
+    /// a time as in --from [default: latest]
+    #[arg(short, long, group = "start", allow_hyphen_values = true)]
+    offset: Option<Start>,
+    /// Start at a time: 2h (ago), yesterday, 2026-01-31, '2026-01-31 12:00' (local time),
+    /// 2026-01-31T12:00:00Z, or @MILLISECONDS since 1970.
+    #[arg(
+        long,
+        alias = "since",
+        value_name = "TIME",
+        group = "start",
+        allow_hyphen_values = true,
+        value_parser = time
+    )]
+    from: Option<i64>,
+    /// Stop before the first record of this time or later, or else at the present end. Without
+    /// another start, reads from the beginning.
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = time)]
+    until: Option<i64>,
     /// Stop after this many records.
     #[arg(short = 'n', long)]
     max_records: Option<u64>,
     /// Stop at the end of the records that exist at the start.
     #[arg(short, long)]
     exit_at_end: bool,
-    /// Stop when no record has arrived for this time.
-    #[arg(long, value_name = "MILLISECONDS")]
+    /// Stop when no record has arrived for this time, such as 500 or 10s.
+    #[arg(long, alias = "timeout", value_name = "DURATION", value_parser = duration_ms)]
     timeout_ms: Option<u64>,
     /// Print the key before the value, with a tab between them.
     #[arg(short, long, conflicts_with = "format")]
@@ -55,9 +79,18 @@ pub struct ConsumeArguments {
     /// %h headers, %K key length, %S value length, %% percent sign, \n, \t.
     #[arg(long, value_name = "TEXT")]
     format: Option<String>,
-    /// Join this consumer group, and commit the offsets of printed records. --from-beginning and
-    /// --offset then apply to partitions without a committed offset only, and --exit-at-end to the
-    /// partitions that this member is assigned.
+    /// How to print keys [default: raw]
+    #[arg(long, value_name = "ENCODING")]
+    key_encoding: Option<Encoding>,
+    /// How to print values [default: raw]
+    #[arg(long, value_name = "ENCODING")]
+    value_encoding: Option<Encoding>,
+    /// What to print for the value of a tombstone, and for a missing key [default: nothing]
+    #[arg(long, value_name = "TEXT")]
+    null: Option<String>,
+    /// Join this consumer group, and commit the offsets of printed records. The start then applies
+    /// to partitions without a committed offset only, and --exit-at-end to the partitions that this
+    /// member is assigned.
     #[arg(short, long, conflicts_with = "partition")]
     group: Option<String>,
     /// The group protocol, classic or consumer [default: the newest that the broker offers]
@@ -68,62 +101,57 @@ pub struct ConsumeArguments {
     committed: bool,
 }
 
-/// Where to start in each partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Start {
-    At(Position),
-    /// This many records before the end.
-    Last(i64),
-}
-
-impl std::str::FromStr for Start {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let wanted = || "expected earliest, latest, an offset, -N or @MILLISECONDS".to_owned();
-        let number = |text: &str| text.parse::<i64>().map_err(|_| wanted());
-        match text {
-            "earliest" | "beginning" => Ok(Self::At(Position::Earliest)),
-            "latest" | "end" => Ok(Self::At(Position::Latest)),
-            _ => match text.strip_prefix('@') {
-                Some(time) => Ok(Self::At(Position::Timestamp(number(time)?))),
-                None => match number(text)? {
-                    last if last < 0 => Ok(Self::Last(last.saturating_neg())),
-                    offset => Ok(Self::At(Position::Offset(offset))),
-                },
-            },
+impl ConsumeArguments {
+    fn template(&self, is_json: bool) -> anyhow::Result<Template> {
+        for (flag, is_given) in [
+            ("--format", self.format.is_some()),
+            ("--key-encoding", self.key_encoding.is_some()),
+            ("--value-encoding", self.value_encoding.is_some()),
+            ("--null", self.null.is_some()),
+        ] {
+            let advice = "--json prints all parts of a record, and binary ones in base64";
+            refuse(flag, is_given && is_json, advice)?;
         }
+        let usual = if self.keys { "%k\\t%s\\n" } else { "%s\\n" };
+        let mut template =
+            Template::new(self.format.as_deref().unwrap_or(usual)).map_err(misuse)?;
+        let is_unused = self.key_encoding.is_some() && !template.has_key();
+        refuse("--key-encoding", is_unused, "print keys with --keys, or %k in --format")?;
+        let is_unused = self.value_encoding.is_some() && !template.has_value();
+        refuse("--value-encoding", is_unused, "--format has no %s")?;
+        template.key_encoding = self.key_encoding.unwrap_or_default();
+        template.value_encoding = self.value_encoding.unwrap_or_default();
+        template.null = self.null.clone().unwrap_or_default();
+        Ok(template)
     }
-}
 
-/// The default of Kafka's consumer.
-pub(crate) const PARTITION_FETCH_BYTES: i32 = 1 << 20;
-
-/// What to read and when to stop. Also used by the Kafka-compatible tools.
-#[derive(Clone, Debug)]
-pub(crate) struct Reading {
-    pub topics: Vec<String>,
-    /// Only these partitions; all if empty.
-    pub partitions: Vec<i32>,
-    pub start: Start,
-    pub records_max: Option<u64>,
-    /// Stop at the end of the records that exist at the start.
-    pub exit_at_end: bool,
-    /// Stop when no record has arrived for this time.
-    pub idle_timeout: Option<Duration>,
-    pub isolation: Isolation,
-    /// The largest part of a partition in a fetch response.
-    pub partition_fetch_bytes: i32,
-}
-
-impl Reading {
-    fn consumer_options(&self) -> ConsumerOptions {
-        ConsumerOptions {
-            isolation: self.isolation,
-            partition_fetch_bytes: self.partition_fetch_bytes,
-            reset: OffsetReset::Earliest,
-            ..ConsumerOptions::default()
+    fn reading(&self) -> anyhow::Result<Reading> {
+        let start = match (self.offset, self.from) {
+            (Some(start), _) => start,
+            (_, Some(time)) => Start::At(Position::Timestamp(time)),
+            _ if self.from_beginning || self.until.is_some() => Start::At(Position::Earliest),
+            _ => Start::At(Position::Latest),
+        };
+        if let (Start::At(Position::Timestamp(from)), Some(until)) = (start, self.until)
+            && from > until
+        {
+            return Err(misuse("the start is later than --until"));
         }
+        let topics = match self.regex {
+            true => Topics::matching(&self.topics.join("|"))?,
+            false => Topics::Named(self.topics.clone()),
+        };
+        Ok(Reading {
+            partitions: self.partition.clone(),
+            records_max: self.max_records,
+            end: self.until.or(self.exit_at_end.then_some(LATEST_TIMESTAMP)),
+            idle_timeout: self.timeout_ms.map(Duration::from_millis),
+            isolation: match self.committed {
+                true => Isolation::ReadCommitted,
+                false => Isolation::ReadUncommitted,
+            },
+            ..Reading::new(topics, start)
+        })
     }
 }
 
@@ -146,40 +174,24 @@ pub(crate) struct Shown<'a> {
 
 /// Runs `ottla consume`.
 pub(crate) async fn run(context: &Context, arguments: &ConsumeArguments) -> anyhow::Result<()> {
-    let template = match (&arguments.format, arguments.keys) {
-        (Some(format), _) => Template::new(format).map_err(misuse)?,
-        (None, true) => Template::new("%k\\t%s\\n").map_err(misuse)?,
-        (None, false) => Template::values(),
-    };
+    let template = arguments.template(context.output.json)?;
+    let reading = arguments.reading()?;
     let cluster = context.cluster().await?;
-    let start =
-        if arguments.from_beginning { Start::At(Position::Earliest) } else { arguments.offset };
-    let reading = Reading {
-        topics: vec![arguments.topic.clone()],
-        partitions: arguments.partition.clone(),
-        start,
-        records_max: arguments.max_records,
-        exit_at_end: arguments.exit_at_end,
-        idle_timeout: arguments.timeout_ms.map(Duration::from_millis),
-        isolation: if arguments.committed {
-            Isolation::ReadCommitted
-        } else {
-            Isolation::ReadUncommitted
-        },
-        partition_fetch_bytes: PARTITION_FETCH_BYTES,
-    };
     let write = |to: &mut dyn Write, shown: &Shown<'_>| match context.output.json {
         true => format::write_json(to, shown),
         false => template.write(to, shown),
     };
-    match &arguments.group {
+    let finished = match &arguments.group {
         Some(group) => {
-            let role =
-                GroupRole { group: group.clone(), protocol: arguments.protocol, instance_id: None };
-            read_as_member(&cluster, &reading, role, write).await?;
+            let role = GroupRole::new(group, arguments.protocol);
+            read_as_member(&cluster, &reading, role, write).await?
         }
-        None => {
-            read(&cluster, &reading, write).await?;
+        None => read(&cluster, &reading, write).await?,
+    };
+    if let (true, Topics::Named(names)) = (finished.timed_out, &reading.topics) {
+        // Fails if a topic has not appeared in time.
+        for name in names {
+            cluster.topic(name).await?;
         }
     }
     Ok(())
@@ -189,31 +201,43 @@ pub(crate) async fn run(context: &Context, arguments: &ConsumeArguments) -> anyh
 pub(crate) async fn read(
     cluster: &Cluster,
     reading: &Reading,
+    write: impl FnMut(&mut dyn Write, &Shown<'_>) -> std::io::Result<()>,
+) -> anyhow::Result<Finished> {
+    let subscription = Subscription::open(cluster, reading).await?;
+    tokio::select! {
+        finished = read_all(cluster, reading, subscription, write) => finished,
+        never = subscription::refresh(cluster, reading) => match never {},
+    }
+}
+
+async fn read_all(
+    cluster: &Cluster,
+    reading: &Reading,
+    mut subscription: Subscription<'_>,
     mut write: impl FnMut(&mut dyn Write, &Shown<'_>) -> std::io::Result<()>,
 ) -> anyhow::Result<Finished> {
-    let mut consumer = Consumer::new(cluster.clone(), reading.consumer_options());
-    let partitions = partitions(cluster, reading).await?;
-    let ends = begin(cluster, &mut consumer, reading, &partitions).await?;
+    let mut partitions = Partitions::new(cluster, reading);
+    for name in subscription.partitions() {
+        partitions.add(name.clone(), reading.start);
+    }
     let mut to = BufWriter::with_capacity(1 << 20, std::io::stdout().lock());
     let mut finished = Finished::default();
     let left_max = reading.records_max.unwrap_or(u64::MAX);
-    let mut last_record = Instant::now();
-    while finished.records < left_max && !is_at_end(&consumer, &ends) {
-        let fetched = consumer.poll(poll_timeout(reading, last_record)).await?;
-        for partition in &fetched {
-            let end = ends.get(&partition.partition).copied();
-            let left = left_max - finished.records;
-            finished.records += print(partition, end, left, &mut to, &mut write)?.0;
+    while finished.records < left_max && !partitions.is_at_end() {
+        for added in subscription.update() {
+            partitions.remove(&added.name);
+            partitions.add(added.name, reading.start.for_new_partition());
         }
-        if !fetched.is_empty() {
-            to.flush()?;
-            last_record = Instant::now();
-        } else if reading.idle_timeout.is_some_and(|limit| last_record.elapsed() >= limit) {
+        let Some(fetched) = partitions.poll().await? else {
             finished.timed_out = true;
             break;
+        };
+        for partition in &fetched {
+            let (end, left) = (partitions.end(&partition.partition), left_max - finished.records);
+            finished.records += print(partition, end, left, &mut to, &mut write)?.0;
         }
+        to.flush()?;
     }
-    to.flush()?;
     Ok(finished)
 }
 
@@ -243,127 +267,6 @@ fn print(
             write(to, &Shown { partition: &fetched.partition, batch: &batch.header, record })?;
         }
     }
-    Ok((printed, fetched.next_offset))
-}
-
-/// How long to wait for the next records.
-fn poll_timeout(reading: &Reading, last_record: Instant) -> Duration {
-    // Often enough to see that a partition without visible records is at its end.
-    let usual = Duration::from_millis(100);
-    match reading.idle_timeout {
-        Some(limit) => limit.saturating_sub(last_record.elapsed()).min(usual),
-        None => usual,
-    }
-}
-
-async fn partitions(cluster: &Cluster, reading: &Reading) -> anyhow::Result<Vec<TopicPartition>> {
-    let mut partitions = Vec::new();
-    for name in &reading.topics {
-        let topic = cluster.topic(name).await?;
-        for &number in &reading.partitions {
-            topic.partition(number)?;
-        }
-        let numbers = topic.partitions.iter().map(|partition| partition.partition);
-        let wanted =
-            numbers.filter(|n| reading.partitions.is_empty() || reading.partitions.contains(n));
-        partitions
-            .extend(wanted.map(|number| TopicPartition::new(Arc::clone(&topic.name), number)));
-    }
-    Ok(partitions)
-}
-
-/// Assigns the partitions. Returns their end offsets, if reading is to stop there.
-async fn begin(
-    cluster: &Cluster,
-    consumer: &mut Consumer,
-    reading: &Reading,
-    partitions: &[TopicPartition],
-) -> anyhow::Result<BTreeMap<TopicPartition, i64>> {
-    if let (Start::At(position), false) = (reading.start, reading.exit_at_end) {
-        for partition in partitions {
-            consumer.assign(partition.clone(), position);
-        }
-        return Ok(BTreeMap::new());
-    }
-    let ends = offsets(cluster, partitions, LATEST, reading.isolation).await?;
-    for (partition, offset) in starts(cluster, reading, partitions, &ends).await? {
-        consumer.assign(partition, Position::Offset(offset));
-    }
-    Ok(if reading.exit_at_end { ends } else { BTreeMap::new() })
-}
-
-/// The offset at which reading starts in each partition. It must be known beforehand: an empty
-/// partition is at its end although no fetch will ever return a record that says so.
-async fn starts(
-    cluster: &Cluster,
-    reading: &Reading,
-    partitions: &[TopicPartition],
-    ends: &BTreeMap<TopicPartition, i64>,
-) -> anyhow::Result<BTreeMap<TopicPartition, i64>> {
-    let firsts = offsets(cluster, partitions, EARLIEST, reading.isolation).await?;
-    let timed = match reading.start {
-        Start::At(Position::Timestamp(time)) => {
-            offsets(cluster, partitions, time, reading.isolation).await?
-        }
-        _ => BTreeMap::new(),
-    };
-    let start = |partition: &TopicPartition| {
-        let at = |offsets: &BTreeMap<_, i64>| offsets.get(partition).copied();
-        let (first, end) = (at(&firsts).unwrap_or(0), at(ends).unwrap_or(0));
-        let offset = match reading.start {
-            Start::At(Position::Earliest) => first,
-            Start::At(Position::Latest) => end,
-            Start::At(Position::Offset(offset)) => offset,
-            Start::At(Position::Timestamp(_)) => at(&timed).unwrap_or(end),
-            Start::Last(count) => end.saturating_sub(count),
-        };
-        (partition.clone(), offset.max(first))
-    };
-    Ok(partitions.iter().map(start).collect())
-}
-
-/// ListOffsets: the offset after the last record.
-const LATEST: i64 = -1;
-/// ListOffsets: the first offset.
-const EARLIEST: i64 = -2;
-
-/// The offsets that ListOffsets returns; a partition without records after `timestamp` has none.
-pub(crate) async fn offsets(
-    cluster: &Cluster,
-    partitions: &[TopicPartition],
-    timestamp: i64,
-    isolation: Isolation,
-) -> anyhow::Result<BTreeMap<TopicPartition, i64>> {
-    let wanted: Vec<_> = partitions.iter().map(|each| (each.clone(), timestamp)).collect();
-    let mut offsets = BTreeMap::new();
-    let listed = Admin::new(cluster.clone()).list_offsets(&wanted, isolation).await;
-    for (partition, listed) in listed {
-        if let Some(offset) = listed?.offset {
-            offsets.insert(partition, offset);
-        }
-    }
-    Ok(offsets)
-}
-
-/// Whether every partition was read up to its end.
-fn is_at_end(consumer: &Consumer, ends: &BTreeMap<TopicPartition, i64>) -> bool {
-    let reached = |(partition, end): (&TopicPartition, &i64)| {
-        consumer.position(partition).is_some_and(|position| position >= *end)
-    };
-    !ends.is_empty() && ends.iter().all(reached)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_start_is_a_word_an_offset_a_count_or_a_time() {
-        let parse = |text: &str| text.parse::<Start>();
-        assert_eq!(parse("beginning"), Ok(Start::At(Position::Earliest)));
-        assert_eq!(parse("17"), Ok(Start::At(Position::Offset(17))));
-        assert_eq!(parse("-5"), Ok(Start::Last(5)));
-        assert_eq!(parse("@1700000000000"), Ok(Start::At(Position::Timestamp(1_700_000_000_000))));
-        assert!(parse("soon").is_err());
-    }
+    // Records past the end were fetched but not printed.
+    Ok((printed, fetched.next_offset.min(end.unwrap_or(i64::MAX))))
 }

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
+use ottla_client::units::size_bytes;
 use serde::Serialize;
 
 use crate::output::{Output, misuse};
@@ -33,7 +34,7 @@ pub struct DumpArguments {
     #[arg(long, requires = "records")]
     no_contents: bool,
     /// Stop after this many bytes of each log segment.
-    #[arg(long, default_value_t = u64::MAX, hide_default_value = true)]
+    #[arg(long, default_value_t = u64::MAX, hide_default_value = true, value_parser = size_bytes)]
     max_bytes: u64,
 }
 

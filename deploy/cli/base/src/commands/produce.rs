@@ -8,22 +8,27 @@ mod json;
 mod sender;
 mod transactions;
 
+use std::borrow::Cow;
+use std::io::IsTerminal;
 use std::path::PathBuf;
 
 use anyhow::Context as _;
 use bytes::Bytes;
-use clap::Args;
+use clap::{Args, ValueEnum};
 use ottla_client::producer::{Acks, ProducerOptions, ProducerRecord, TransactionError};
-use ottla_common::config::parse_size_bytes;
+use ottla_client::units::{config_value, duration_ms, size_bytes};
 use ottla_common::kafka_client::ClientError;
 use ottla_protocol::compression::Compression;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::records::RecordHeader;
 use tokio::io::AsyncReadExt as _;
 
+use super::encoding::Encoding;
 use crate::context::Context;
+use crate::flag_values::timestamp_ms;
 use crate::key_values::pairs;
-use crate::output::{Output, count_of, misuse};
+use crate::output::{Output, count_of, misuse, refuse};
+use crate::waiting::announced;
 use json::JsonRecord;
 use transactions::TransactionArguments;
 
@@ -37,6 +42,9 @@ pub struct ProduceArguments {
     topic: String,
     /// Files to read [default: standard input]
     files: Vec<PathBuf>,
+    /// What a line of the input is [default: json with --json, else lines]
+    #[arg(long, value_name = "FORMAT", conflicts_with = "whole")]
+    input_format: Option<InputFormat>,
     /// The key of every record.
     #[arg(short, long, conflicts_with = "key_separator")]
     key: Option<String>,
@@ -49,8 +57,8 @@ pub struct ProduceArguments {
     /// The partition of every record [default: chosen by the key]
     #[arg(short, long)]
     partition: Option<i32>,
-    /// The timestamp of every record, in milliseconds since 1970 [default: now]
-    #[arg(long)]
+    /// The timestamp of every record, in milliseconds since 1970 or as a date [default: now]
+    #[arg(long, alias = "timestamp", value_name = "TIME", value_parser = timestamp_ms)]
     timestamp_ms: Option<i64>,
     /// The delimiter after each record [default: the end of a line, as any system writes it]
     #[arg(long, value_name = "TEXT", value_parser = unescaped)]
@@ -58,6 +66,15 @@ pub struct ProduceArguments {
     /// Write each file as one record.
     #[arg(long, conflicts_with_all = ["delimiter", "key_separator"])]
     whole: bool,
+    /// Write an empty value as a tombstone, which deletes its key from a compacted topic.
+    #[arg(short = 'Z', long, alias = "tombstones")]
+    tombstone: bool,
+    /// How keys are written in the input and in --key [default: raw]
+    #[arg(long, value_name = "ENCODING")]
+    key_encoding: Option<Encoding>,
+    /// How values are written in the input [default: raw]
+    #[arg(long, value_name = "ENCODING")]
+    value_encoding: Option<Encoding>,
     /// Do not print how many records were written.
     #[arg(short, long)]
     quiet: bool,
@@ -65,6 +82,52 @@ pub struct ProduceArguments {
     sending: SendingArguments,
     #[command(flatten)]
     transactions: TransactionArguments,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum InputFormat {
+    /// The value of a record, whatever it contains.
+    Lines,
+    /// A whole record, as "ottla consume --json" or "kcat -J" prints it: an object with value (or
+    /// value_base64), and optionally key (or key_base64), headers, partition and timestamp_ms.
+    Json,
+}
+
+impl ProduceArguments {
+    /// Whether lines are whole records. Refuses the flags that the format has no use for.
+    fn reads_json(&self, output: Output) -> anyhow::Result<bool> {
+        let is_implied = self.input_format.is_none() && output.json && !self.whole;
+        let is_json = is_implied || self.input_format == Some(InputFormat::Json);
+        for (flag, is_given) in [
+            ("--key-separator", self.key_separator.is_some()),
+            ("--tombstone", self.tombstone),
+            ("--key-encoding", self.key_encoding.is_some()),
+            ("--value-encoding", self.value_encoding.is_some()),
+        ] {
+            let advice = "each line is a record in JSON; --input-format lines reads plain values";
+            refuse(flag, is_given && is_json, advice)?;
+        }
+        let has_keys = self.key.is_some() || self.key_separator.is_some();
+        let advice = "name keys with --key or --key-separator";
+        refuse("--key-encoding", self.key_encoding.is_some() && !has_keys, advice)?;
+        if is_implied && !self.quiet {
+            eprintln!(
+                "Note: with --json, each line is read as a whole record; --input-format json says \
+                 so, and --input-format lines takes each line as a value"
+            );
+        }
+        Ok(is_json)
+    }
+
+    fn key<'a>(&self, text: Option<&'a [u8]>) -> anyhow::Result<Option<Cow<'a, [u8]>>> {
+        let encoding = self.key_encoding.unwrap_or_default();
+        text.map(|text| encoding.decode(text).context("the key")).transpose()
+    }
+
+    fn value<'a>(&self, text: &'a [u8]) -> anyhow::Result<Option<Cow<'a, [u8]>>> {
+        let value = self.value_encoding.unwrap_or_default().decode(text).context("the value")?;
+        Ok(Some(value).filter(|value| !(self.tombstone && value.is_empty())))
+    }
 }
 
 #[derive(Args, Clone, Debug)]
@@ -79,14 +142,14 @@ pub(crate) struct SendingArguments {
     #[arg(long, default_value = "64KiB", value_parser = parse_size)]
     batch_size: usize,
     /// How long a batch waits for more records.
-    #[arg(long, default_value_t = 5)]
+    #[arg(long, default_value_t = 5, value_parser = duration_ms)]
     linger_ms: u64,
     /// Disable idempotence: retries may write a record twice.
     #[arg(long)]
     no_idempotence: bool,
 }
 
-pub(crate) fn parse_acks(text: &str) -> Result<Acks, String> {
+fn parse_acks(text: &str) -> Result<Acks, String> {
     match text {
         "0" => Ok(Acks::None),
         "1" => Ok(Acks::Leader),
@@ -96,7 +159,7 @@ pub(crate) fn parse_acks(text: &str) -> Result<Acks, String> {
 }
 
 fn parse_size(text: &str) -> Result<usize, String> {
-    usize::try_from(parse_size_bytes(text)?).map_err(|_| "too large".to_owned())
+    usize::try_from(size_bytes(text)?).map_err(|_| "too large".to_owned())
 }
 
 /// Replaces the escapes `\t`, `\n`, `\0` and `\\`.
@@ -127,6 +190,9 @@ impl SendingArguments {
 /// Runs `ottla produce`.
 pub(crate) async fn run(context: &Context, arguments: &ProduceArguments) -> anyhow::Result<()> {
     let headers = headers(&arguments.header)?;
+    let is_json = arguments.reads_json(context.output)?;
+    let key = arguments.key(arguments.key.as_deref().map(str::as_bytes));
+    let key = key.map_err(|error| misuse(format!("{error:#}")))?;
     let options = arguments.transactions.apply(arguments.sending.options())?;
     let topic = &arguments.topic;
     // Asked on a connection that creates no topics, so that we can report a creation below.
@@ -144,14 +210,14 @@ pub(crate) async fn run(context: &Context, arguments: &ProduceArguments) -> anyh
     let template = ProducerRecord {
         topic,
         partition: arguments.partition,
-        key: arguments.key.as_deref().map(str::as_bytes),
+        key: key.as_deref(),
         value: None,
         headers: &headers,
         timestamp_ms: arguments.timestamp_ms,
     };
     let sending = async |sender: &mut Sender| match arguments.whole {
-        true => send_files(sender, &arguments.files, template).await,
-        false => send_lines(sender, arguments, template, context.output.json).await,
+        true => send_files(sender, arguments, template).await,
+        false => send_lines(sender, arguments, template, is_json).await,
     };
     let sent = sender.run(sending).await;
     if !arguments.quiet {
@@ -160,20 +226,32 @@ pub(crate) async fn run(context: &Context, arguments: &ProduceArguments) -> anyh
     sent.map_err(with_advice)
 }
 
+/// Waits for the first input, and says so: a forgotten pipe or file must not look like a hang.
+async fn from_stdin<T>(input: impl Future<Output = T>) -> T {
+    if std::io::stdin().is_terminal() {
+        eprintln!("Type the records; Ctrl-D ends");
+        return input.await;
+    }
+    announced(|| "records on standard input".to_owned(), input).await
+}
+
 async fn send_files(
     sender: &mut Sender,
-    files: &[PathBuf],
+    arguments: &ProduceArguments,
     template: ProducerRecord<'_>,
 ) -> anyhow::Result<()> {
-    if files.is_empty() {
+    let mut send = async |bytes: &[u8]| {
+        let value = arguments.value(bytes)?;
+        sender.send(ProducerRecord { value: value.as_deref(), ..template }).await
+    };
+    if arguments.files.is_empty() {
         let mut value = Vec::new();
-        tokio::io::stdin().read_to_end(&mut value).await.context("standard input")?;
-        return sender.send(ProducerRecord { value: Some(&value), ..template }).await;
+        from_stdin(tokio::io::stdin().read_to_end(&mut value)).await.context("standard input")?;
+        return send(&value).await;
     }
-    for file in files {
+    for file in &arguments.files {
         let name = || file.display().to_string();
-        let value = std::fs::read(file).with_context(name)?;
-        sender.send(ProducerRecord { value: Some(&value), ..template }).await.with_context(name)?;
+        send(&std::fs::read(file).with_context(name)?).await.with_context(name)?;
     }
     Ok(())
 }
@@ -192,7 +270,11 @@ async fn send_lines(
     let mut number = 0;
     // Lines without the separator: how many, and where the first one is.
     let mut unsplit: Option<(u64, String)> = None;
-    while let Some(chunk) = chunks.next().await? {
+    let mut next = match arguments.files.is_empty() {
+        true => from_stdin(chunks.next()).await?,
+        false => chunks.next().await?,
+    };
+    while let Some(chunk) = next {
         number = if chunk.is_first { 0 } else { number };
         for line in chunk.records() {
             number += 1;
@@ -208,14 +290,17 @@ async fn send_lines(
             }
             let (key, value) = match &arguments.key_separator {
                 Some(separator) => split_key(line, separator.as_bytes()),
-                None => (template.key, line),
+                None => (None, line),
             };
             if arguments.key_separator.is_some() && key.is_none() {
                 unsplit.get_or_insert_with(|| (0, place())).0 += 1;
             }
-            let record = ProducerRecord { key, value: Some(value), ..template };
-            sender.send(record).await.with_context(place)?;
+            let key = arguments.key(key).with_context(place)?;
+            let value = arguments.value(value).with_context(place)?;
+            let (key, value) = (key.as_deref().or(template.key), value.as_deref());
+            sender.send(ProducerRecord { key, value, ..template }).await.with_context(place)?;
         }
+        next = chunks.next().await?;
     }
     if let Some((count, first)) = unsplit.filter(|_| !arguments.quiet) {
         eprintln!(
@@ -313,11 +398,18 @@ pub(crate) fn options_from_properties(
     let mut options = defaults;
     let mut idempotence_set = false;
     for (key, value) in properties {
-        let number = || {
-            value.parse::<u64>().map_err(|_| misuse(format!("{key}={value}: expected a number")))
+        let invalid = |reason: &str| misuse(format!("{key}={value}: {reason}"));
+        let number = || match key.as_str() {
+            "batch.size" | "buffer.memory" | "max.request.size" => {
+                size_bytes(value).map_err(|reason| invalid(&reason))
+            }
+            _ => {
+                let plain = config_value(key, value.trim()).map_err(|reason| invalid(&reason))?;
+                plain.parse::<u64>().map_err(|_| invalid("expected a number"))
+            }
         };
         match key.as_str() {
-            "acks" => options.acks = parse_acks(value).map_err(misuse)?,
+            "acks" => options.acks = parse_acks(value).map_err(|reason| invalid(&reason))?,
             "compression.type" => options.compression = value.parse().map_err(misuse_of)?,
             "batch.size" => options.batch_bytes = usize::try_from(number()?.max(1))?,
             "linger.ms" => options.linger_ms = number()?,
@@ -328,7 +420,9 @@ pub(crate) fn options_from_properties(
                 options.in_flight_max = usize::try_from(number()?)?;
             }
             "enable.idempotence" => {
-                (options.idempotent, idempotence_set) = (value == "true", true);
+                let is_on = value.trim().to_lowercase().parse();
+                options.idempotent = is_on.map_err(|_| invalid("expected true or false"))?;
+                idempotence_set = true;
             }
             "metadata.max.age.ms" => options.metadata_max_age_ms = number()?,
             "transaction.timeout.ms" => options.transaction_timeout_ms = i32::try_from(number()?)?,

@@ -53,8 +53,12 @@ impl CommonArguments {
         let Some(servers) = self.bootstrap_server.clone().or(listed) else {
             return Err(misuse("--bootstrap-server must be specified"));
         };
+        let place =
+            properties.place("bootstrap.servers").filter(|_| self.bootstrap_server.is_none());
+        let place = place.as_deref().unwrap_or("--bootstrap-server");
+        let servers = context::checked_addresses(&servers, 9092, place)?;
         let options = properties.cluster_options(defaults)?;
         properties.warn_of_unused(used);
-        context::connect(&context::addresses(&servers, 9092), options).await
+        context::connect(&servers, options).await
     }
 }

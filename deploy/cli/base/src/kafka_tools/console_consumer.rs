@@ -8,15 +8,17 @@ use std::io::{ErrorKind, Write};
 use std::time::Duration;
 
 use clap::Parser;
-use ottla_client::cluster::{Cluster, Isolation};
+use ottla_client::cluster::Isolation;
 use ottla_client::consumer::Position;
 use ottla_client::membership::GroupProtocol;
+use ottla_client::units::{duration_ms, size_bytes};
+use ottla_common::clock::wall_time_ms;
 use ottla_common::shutdown::signalled;
 
 use super::TopicPattern;
 use super::client_options::CommonArguments;
 use crate::commands::consume::{
-    GroupRole, PARTITION_FETCH_BYTES, Reading, Shown, Start, read, read_as_member,
+    GroupRole, Reading, Reset, Shown, Start, Topics, read, read_as_member,
 };
 use crate::output::{Output, misuse};
 use crate::properties::Properties;
@@ -32,13 +34,13 @@ pub(crate) struct ConsoleConsumer {
     #[arg(long)]
     topic: Option<String>,
     /// Regular expression of the topics to consume.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "partition")]
     include: Option<String>,
     /// The partition to consume from.
     #[arg(long)]
     partition: Option<i32>,
     /// The offset to consume from, or 'earliest', or 'latest'.
-    #[arg(long, requires = "partition")]
+    #[arg(long, requires = "partition", conflicts_with = "from_beginning")]
     offset: Option<String>,
     /// Start with the earliest message present in the log.
     #[arg(long)]
@@ -47,7 +49,7 @@ pub(crate) struct ConsoleConsumer {
     #[arg(long)]
     max_messages: Option<u64>,
     /// Exit if no message is available for this many milliseconds.
-    #[arg(long)]
+    #[arg(long, value_parser = duration_ms)]
     timeout_ms: Option<u64>,
     /// read_committed or read_uncommitted.
     #[arg(long)]
@@ -67,7 +69,7 @@ pub(crate) struct ConsoleConsumer {
     #[arg(long, conflicts_with = "partition")]
     group: Option<String>,
     /// A property of the consumer: group.id, group.protocol, group.instance.id, auto.offset.reset,
-    /// isolation.level, max.partition.fetch.bytes.
+    /// enable.auto.commit, isolation.level, max.partition.fetch.bytes, metadata.max.age.ms.
     #[arg(long, value_name = "KEY=VALUE")]
     command_property: Vec<String>,
     /// The old name of --command-property.
@@ -88,16 +90,14 @@ pub(crate) struct ConsoleConsumer {
 }
 
 /// The properties of the consumer that this tool reads.
-const CONSUMER_KEYS: [&str; 6] = [
-    "auto.offset.reset",
-    "group.id",
-    "group.instance.id",
-    "group.protocol",
-    "isolation.level",
-    FETCH_BYTES,
-];
+const CONSUMER_KEYS: [&str; 4] = [RESET, "isolation.level", FETCH_BYTES, METADATA_AGE];
+/// Those that it reads in a group.
+const GROUP_KEYS: [&str; 4] =
+    ["enable.auto.commit", "group.id", "group.instance.id", "group.protocol"];
 
 const FETCH_BYTES: &str = "max.partition.fetch.bytes";
+const METADATA_AGE: &str = "metadata.max.age.ms";
+const RESET: &str = "auto.offset.reset";
 
 pub(crate) async fn run(arguments: &ConsoleConsumer) -> anyhow::Result<()> {
     if !arguments.property.is_empty() {
@@ -116,9 +116,10 @@ pub(crate) async fn run(arguments: &ConsoleConsumer) -> anyhow::Result<()> {
     let properties = Properties::new(arguments.formatter_config.as_deref(), texts)?;
     let formatter = Formatter::new(arguments.formatter.as_deref(), &properties)?;
     let consumer = consumer_properties(arguments)?;
-    let cluster = arguments.common.connect(&consumer, &CONSUMER_KEYS).await?;
-    let topics = topics(arguments, &cluster).await?;
-    let reading = reading(arguments, &consumer, topics)?;
+    let role = group(arguments, &consumer)?;
+    let reading = reading(arguments, &consumer)?;
+    let used = [CONSUMER_KEYS.as_slice(), if role.is_some() { &GROUP_KEYS } else { &[] }].concat();
+    let cluster = arguments.common.connect(&consumer, &used).await?;
     let count = Cell::new(0_u64);
     let write = |to: &mut dyn Write, shown: &Shown<'_>| {
         count.set(count.get() + 1);
@@ -132,7 +133,7 @@ pub(crate) async fn run(arguments: &ConsoleConsumer) -> anyhow::Result<()> {
             written => written,
         }
     };
-    let done = match group(arguments, &consumer)? {
+    let done = match role {
         // It handles signals itself, to leave its group.
         Some(role) => {
             let reads = read_as_member(&cluster, &reading, role, write);
@@ -159,10 +160,17 @@ fn group(
     let Some(group) = arguments.group.clone().or_else(|| properties.get("group.id")) else {
         return Ok(None);
     };
+    if let Some(other) = properties.get("group.id").filter(|other| *other != group) {
+        return Err(misuse(format!("--group {group} and group.id={other} name different groups")));
+    }
+    if arguments.partition.is_some() {
+        return Err(misuse("Options group and partition cannot be specified together."));
+    }
     let protocol = properties.text("group.protocol", "classic").to_lowercase();
     let protocol: GroupProtocol = protocol.parse().map_err(misuse)?;
     let instance_id = properties.get("group.instance.id");
-    Ok(Some(GroupRole { group, protocol: Some(protocol), instance_id }))
+    let commits = properties.is_true("enable.auto.commit", true);
+    Ok(Some(GroupRole { group, protocol: Some(protocol), instance_id, commits }))
 }
 
 fn consumer_properties(arguments: &ConsoleConsumer) -> anyhow::Result<Properties> {
@@ -170,31 +178,50 @@ fn consumer_properties(arguments: &ConsoleConsumer) -> anyhow::Result<Properties
     Properties::new(arguments.common.command_config.as_deref(), texts)
 }
 
-async fn topics(arguments: &ConsoleConsumer, cluster: &Cluster) -> anyhow::Result<Vec<String>> {
+fn topics(arguments: &ConsoleConsumer) -> anyhow::Result<Topics> {
     match (&arguments.topic, &arguments.include) {
-        (Some(topic), None) => Ok(vec![topic.clone()]),
-        (None, Some(include)) => {
-            let pattern = TopicPattern::new(include)?;
-            let metadata = cluster.refresh_all().await?;
-            let names = metadata.topics().map(|topic| topic.name.to_string());
-            Ok(names.filter(|name| pattern.matches(name)).collect())
-        }
+        (Some(topic), None) => Ok(Topics::Named(vec![topic.clone()])),
+        (None, Some(include)) => Ok(Topics::Matching(TopicPattern::new(include)?.0)),
         _ => Err(misuse("Exactly one of the following arguments is required: [topic], [include]")),
     }
 }
 
-fn reading(
-    arguments: &ConsoleConsumer,
-    properties: &Properties,
-    topics: Vec<String>,
-) -> anyhow::Result<Reading> {
-    let starts_early = properties.text("auto.offset.reset", "latest") == "earliest";
-    let position = match arguments.offset.as_deref() {
-        None if arguments.from_beginning || starts_early => Position::Earliest,
-        None | Some("latest") => Position::Latest,
-        Some("earliest") => Position::Earliest,
+/// The position that `auto.offset.reset` names; `None` for `none`.
+fn reset(arguments: &ConsoleConsumer, properties: &Properties) -> anyhow::Result<Option<Position>> {
+    let usual = if arguments.from_beginning { "earliest" } else { "latest" };
+    let text = properties.text(RESET, usual).trim().to_lowercase();
+    let ago_ms = text.strip_prefix("by_duration:").and_then(|text| duration_ms(text).ok());
+    let position = match (text.as_str(), ago_ms) {
+        // The further names are librdkafka's.
+        ("earliest" | "smallest" | "beginning", _) => Some(Position::Earliest),
+        ("latest" | "largest" | "end", _) => Some(Position::Latest),
+        ("none" | "error", _) => None,
+        (_, Some(ms)) => {
+            Some(Position::Timestamp(wall_time_ms().saturating_sub_unsigned(ms).max(0)))
+        }
+        _ => {
+            let expected = "expected earliest, latest, none or by_duration:PT1H";
+            return Err(misuse(format!("{RESET}={text}: {expected}")));
+        }
+    };
+    if arguments.from_beginning && position != Some(Position::Earliest) {
+        return Err(misuse(format!(
+            "Can't simultaneously specify --from-beginning and '{RESET}={text}', please remove one \
+             option"
+        )));
+    }
+    Ok(position)
+}
+
+fn reading(arguments: &ConsoleConsumer, properties: &Properties) -> anyhow::Result<Reading> {
+    let reset = reset(arguments, properties)?;
+    let position = match arguments.offset.as_deref().map(str::to_lowercase).as_deref() {
+        // For one partition, Kafka's tool seeks to the end, and needs no committed offset.
+        None => reset.or(arguments.partition.map(|_| Position::Latest)),
+        Some("latest") => Some(Position::Latest),
+        Some("earliest") => Some(Position::Earliest),
         Some(text) => match text.parse() {
-            Ok(offset) if offset >= 0 => Position::Offset(offset),
+            Ok(offset) if offset >= 0 => Some(Position::Offset(offset)),
             _ => {
                 return Err(misuse(format!(
                     "The provided offset value '{text}' is incorrect. Valid values are 'earliest', \
@@ -206,7 +233,7 @@ fn reading(
     let isolation_level = arguments.isolation_level.clone();
     let isolation_level =
         isolation_level.unwrap_or_else(|| properties.text("isolation.level", "read_uncommitted"));
-    let isolation = match isolation_level.as_str() {
+    let isolation = match isolation_level.to_lowercase().as_str() {
         "read_committed" => Isolation::ReadCommitted,
         "read_uncommitted" => Isolation::ReadUncommitted,
         other => {
@@ -214,18 +241,24 @@ fn reading(
             return Err(misuse(format!("isolation level {other:?}: {expected}")));
         }
     };
-    let fetch_bytes = properties.text(FETCH_BYTES, &PARTITION_FETCH_BYTES.to_string());
-    let partition_fetch_bytes = fetch_bytes
-        .parse()
-        .map_err(|_| misuse(format!("{FETCH_BYTES}={fetch_bytes}: expected a number")))?;
-    Ok(Reading {
-        topics,
+    let mut reading = Reading {
         partitions: arguments.partition.into_iter().collect(),
-        start: Start::At(position),
+        reset: reset.map_or(Reset::Fail, Reset::To),
         records_max: arguments.max_messages,
-        exit_at_end: false,
         idle_timeout: arguments.timeout_ms.map(Duration::from_millis),
         isolation,
-        partition_fetch_bytes,
-    })
+        ..Reading::new(topics(arguments)?, position.map_or(Start::Committed, Start::At))
+    };
+    let number = |key: &str, parse: fn(&str) -> Result<u64, String>| {
+        let parsed =
+            |text: String| parse(&text).map_err(|why| misuse(format!("{key}={text}: {why}")));
+        properties.get(key).map(parsed).transpose()
+    };
+    if let Some(bytes) = number(FETCH_BYTES, size_bytes)? {
+        reading.partition_fetch_bytes = i32::try_from(bytes).unwrap_or(i32::MAX);
+    }
+    if let Some(ms) = number(METADATA_AGE, duration_ms)? {
+        reading.metadata_max_age = Duration::from_millis(ms);
+    }
+    Ok(reading)
 }

@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use clap::Parser;
 use ottla_client::producer::{ProducerOptions, ProducerRecord};
+use ottla_client::units::{duration_ms, size_bytes};
 use ottla_protocol::records::RecordHeader;
 
 use super::client_options::CommonArguments;
-use crate::commands::produce::{
-    Chunks, Delimiter, PRODUCER_KEYS, Sender, options_from_properties, parse_acks,
-};
+use crate::commands::produce::{Chunks, Delimiter, PRODUCER_KEYS, Sender, options_from_properties};
 use crate::output::{Output, misuse, refuse};
 use crate::properties::Properties;
 
@@ -46,10 +45,10 @@ pub(crate) struct ConsoleProducer {
     #[arg(long, allow_hyphen_values = true)]
     request_required_acks: Option<String>,
     /// Bytes of a batch.
-    #[arg(long)]
-    batch_size: Option<usize>,
+    #[arg(long, value_parser = size_bytes)]
+    batch_size: Option<u64>,
     /// How long messages wait for a batch, in milliseconds.
-    #[arg(long)]
+    #[arg(long, value_parser = duration_ms)]
     timeout: Option<u64>,
     /// Wait for each message before the next.
     #[arg(long)]
@@ -58,19 +57,19 @@ pub(crate) struct ConsoleProducer {
     #[arg(long)]
     line_reader: Option<String>,
     /// Bytes that may wait to be sent.
-    #[arg(long, alias = "buffer-memory")]
-    max_memory_bytes: Option<usize>,
+    #[arg(long, alias = "buffer-memory", value_parser = size_bytes)]
+    max_memory_bytes: Option<u64>,
     /// How long brokers may take to acknowledge a request.
-    #[arg(long)]
-    request_timeout_ms: Option<i32>,
+    #[arg(long, value_parser = duration_ms)]
+    request_timeout_ms: Option<u64>,
     /// Refused: a message is retried until its delivery timeout expires.
     #[arg(long, hide = true)]
     message_send_max_retries: Option<u32>,
     /// The time between two attempts to send a message, in milliseconds.
-    #[arg(long)]
+    #[arg(long, value_parser = duration_ms)]
     retry_backoff_ms: Option<u64>,
     /// How long to wait for room in the buffer, in milliseconds.
-    #[arg(long, default_value_t = 60_000)]
+    #[arg(long, default_value_t = 60_000, value_parser = duration_ms)]
     max_block_ms: u64,
 }
 
@@ -105,7 +104,9 @@ pub(crate) async fn run(arguments: &ConsoleProducer) -> anyhow::Result<()> {
     let reader = LineReader::new(&Properties::new(arguments.reader_config.as_deref(), texts)?);
     let properties = producer_properties(arguments)?;
     let options = options(arguments, &properties)?;
-    let cluster = arguments.common.connect_producer(&properties, &PRODUCER_KEYS).await?;
+    let mut used = PRODUCER_KEYS.to_vec();
+    used.retain(|key| *key != "transaction.timeout.ms");
+    let cluster = arguments.common.connect_producer(&properties, &used).await?;
     let block_max = Duration::from_millis(arguments.max_block_ms);
     let mut sender = Sender::new(&cluster, options)?.with_block_max(block_max);
     sender.run(async |sender| send_lines(sender, arguments, &reader).await).await
@@ -148,11 +149,21 @@ fn prompt(prompts: bool) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The properties of the producer, including those that were set by flags.
+/// The properties of the producer, including those that flags set. As in Kafka's tool, flags win.
 fn producer_properties(arguments: &ConsoleProducer) -> anyhow::Result<Properties> {
-    let backoff = arguments.retry_backoff_ms.map(|ms| format!("retry.backoff.ms={ms}"));
+    let text = |number: Option<u64>| number.map(|number| number.to_string());
+    let flags = [
+        ("acks", arguments.request_required_acks.clone()),
+        ("batch.size", text(arguments.batch_size)),
+        ("buffer.memory", text(arguments.max_memory_bytes)),
+        ("compression.type", arguments.compression_codec.clone()),
+        ("linger.ms", text(arguments.timeout)),
+        ("retry.backoff.ms", text(arguments.retry_backoff_ms)),
+    ];
+    let flags = flags.into_iter().filter_map(|(key, value)| Some(format!("{key}={}", value?)));
+    let flags: Vec<String> = flags.collect();
     let texts = arguments.producer_property.iter().chain(&arguments.command_property);
-    Properties::new(arguments.common.command_config.as_deref(), backoff.iter().chain(texts))
+    Properties::new(arguments.common.command_config.as_deref(), texts.chain(&flags))
 }
 
 fn options(
@@ -169,18 +180,8 @@ fn options(
     let retries = arguments.message_send_max_retries.is_some();
     refuse("--message-send-max-retries", retries, advice)?;
     let mut options = ProducerOptions { linger_ms: 5, ..ProducerOptions::default() };
-    options.batch_bytes = arguments.batch_size.unwrap_or(options.batch_bytes).max(1);
-    options.linger_ms = arguments.timeout.unwrap_or(options.linger_ms);
-    options.buffer_bytes = arguments.max_memory_bytes.unwrap_or(options.buffer_bytes);
-    options.replication_timeout_ms =
-        arguments.request_timeout_ms.unwrap_or(options.replication_timeout_ms);
-    if let Some(codec) = &arguments.compression_codec {
-        options.compression = codec.parse().map_err(|_| {
-            misuse(format!("--compression-codec {codec}: expected none, gzip, snappy, lz4 or zstd"))
-        })?;
-    }
-    if let Some(acks) = &arguments.request_required_acks {
-        options.acks = parse_acks(acks).map_err(misuse)?;
+    if let Some(ms) = arguments.request_timeout_ms {
+        options.replication_timeout_ms = i32::try_from(ms).unwrap_or(i32::MAX);
     }
     let options = options_from_properties(options, &properties.pairs())?;
     let advice = "this tool writes no transactions, but \"ottla produce --transactional-id\" does";
@@ -190,7 +191,8 @@ fn options(
 
 impl LineReader {
     fn new(properties: &Properties) -> Self {
-        Self {
+        let mut used = vec!["ignore.error", "null.marker", "parse.headers", "parse.key"];
+        let reader = Self {
             parse_key: properties.is_true("parse.key", false),
             key_separator: properties.text("key.separator", "\t"),
             parse_headers: properties.is_true("parse.headers", false),
@@ -199,7 +201,15 @@ impl LineReader {
             headers_key_separator: properties.text("headers.key.separator", ":"),
             ignore_error: properties.is_true("ignore.error", false),
             null_marker: properties.get("null.marker"),
+        };
+        if reader.parse_key {
+            used.push("key.separator");
         }
+        if reader.parse_headers {
+            used.extend(["headers.delimiter", "headers.key.separator", "headers.separator"]);
+        }
+        properties.warn_of_others(&used);
+        reader
     }
 
     fn parse<'a>(&self, text: &'a [u8], number: u64) -> anyhow::Result<Line<'a>> {
@@ -284,7 +294,8 @@ mod tests {
             let properties = producer_properties(&arguments).unwrap();
             options(&arguments, &properties).map(|options| (options, properties))
         };
-        let (options_, properties) = options("--retry-backoff-ms 7 --timeout 9").unwrap();
+        let (options_, properties) =
+            options("--retry-backoff-ms 7 --timeout 9 --command-property linger.ms=1").unwrap();
         assert_eq!(options_.linger_ms, 9);
         assert_eq!(properties.get("retry.backoff.ms").as_deref(), Some("7"));
         let refused = options("--message-send-max-retries 3").unwrap_err().to_string();

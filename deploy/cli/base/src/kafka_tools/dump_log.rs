@@ -56,6 +56,10 @@ impl DumpLog {
         let contents = self.print_data_log
             || self.key_decoder_class.is_some()
             || self.value_decoder_class.is_some();
+        let is_unused = self.skip_record_metadata && !contents && !self.deep_iteration;
+        refuse("--skip-record-metadata", is_unused, "--print-data-log prints records")?;
+        let has_both = self.index_sanity_check && self.verify_index_only;
+        refuse("--verify-index-only", has_both, "--index-sanity-check takes its place")?;
         Ok(DumpOptions {
             records: self.deep_iteration || contents,
             contents,
@@ -102,7 +106,12 @@ mod tests {
         assert!(decoded.records && decoded.contents);
         assert_eq!(options("--verify-index-only").unwrap().index, IndexDump::Verify);
         assert_eq!(options("--index-sanity-check").unwrap().index, IndexDump::SanityCheck);
-        for refused in ["--max-message-size 5", "--key-decoder-class com.example.Avro"] {
+        for refused in [
+            "--max-message-size 5",
+            "--skip-record-metadata",
+            "--verify-index-only --index-sanity-check",
+            "--key-decoder-class com.example.Avro",
+        ] {
             let error = options(refused).unwrap_err().to_string();
             let flag = refused.split(' ').next().unwrap();
             assert!(error.starts_with(flag), "{error}");

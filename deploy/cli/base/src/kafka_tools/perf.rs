@@ -9,18 +9,23 @@ use std::time::Duration;
 use clap::Parser;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use ottla_client::cluster::{Cluster, Isolation};
+use ottla_client::cluster::Cluster;
 use ottla_client::consumer::Position;
 use ottla_client::membership::GroupProtocol;
 
 use super::client_options::CommonArguments;
-use crate::commands::bench::{ConsumePlan, Counters, ProducePlan, Summary};
-use crate::commands::consume::{GroupRole, Reading, Shown, Start, read_as_member};
+use crate::commands::bench::{ConsumePlan, Counters, ProducePlan, Summary, measurement};
+use crate::commands::consume::{GroupRole, Reading, Shown, Start, Topics, read_as_member};
 use crate::commands::produce::PRODUCER_KEYS;
 use crate::output::{Output, refuse};
 use crate::properties::Properties;
+use crate::waiting::announced;
 
 const METRICS_ADVICE: &str = "the brokers serve metrics (http.listen, /metrics); leave it out here";
+
+/// The producer's properties that mean nothing to the load generator.
+const UNUSED_KEYS: [&str; 4] =
+    ["buffer.memory", "delivery.timeout.ms", "max.request.size", "metadata.max.age.ms"];
 
 /// The default of `--transaction-duration-ms`.
 const TRANSACTION_MS: u64 = 3_000;
@@ -76,7 +81,7 @@ pub(crate) struct ConsumerPerf {
     #[arg(long, required_unless_present = "messages")]
     num_records: Option<u64>,
     /// The old name of --num-records.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "num_records")]
     messages: Option<u64>,
     /// The maximum amount of data to fetch from a single partition per request.
     #[arg(long, default_value_t = 1_048_576)]
@@ -107,7 +112,9 @@ pub(crate) async fn producer(arguments: &ProducerPerf) -> anyhow::Result<()> {
     // Later texts override earlier ones, so `--transactional-id` comes last.
     let texts = arguments.producer_props.iter().chain(&arguments.command_property).chain(&id);
     let properties = Properties::new(arguments.common.command_config.as_deref(), texts)?;
-    let cluster = arguments.common.connect_producer(&properties, &PRODUCER_KEYS).await?;
+    let mut used = PRODUCER_KEYS.to_vec();
+    used.retain(|key| !UNUSED_KEYS.contains(key));
+    let cluster = arguments.common.connect_producer(&properties, &used).await?;
     let plan = ProducePlan {
         topic: arguments.topic.clone(),
         records: arguments.num_records,
@@ -118,7 +125,7 @@ pub(crate) async fn producer(arguments: &ProducerPerf) -> anyhow::Result<()> {
     };
     let counters = Arc::new(Counters::default());
     let summary = tokio::select! {
-        summary = plan.run(&cluster, Arc::clone(&counters)) => summary?,
+        summary = announced(measurement, plan.run(&cluster, Arc::clone(&counters))) => summary?,
         error = print_progress(arguments, &counters) => return Err(error),
     };
     let payload = summary.records as f64 * arguments.record_size as f64;
@@ -196,7 +203,7 @@ pub(crate) async fn consumer(arguments: &ConsumerPerf) -> anyhow::Result<()> {
                 partition_fetch_bytes: arguments.fetch_size,
                 idle_timeout: Duration::from_millis(arguments.timeout),
             };
-            let summary = plan.run(&cluster).await?;
+            let summary = announced(measurement, plan.run(&cluster)).await?;
             let Summary { records, bytes, .. } = summary;
             Consumed { records, bytes, join_time: Duration::ZERO }
         }
@@ -237,21 +244,14 @@ async fn consume_in_group(
     group: &str,
     records_max: u64,
 ) -> anyhow::Result<Consumed> {
+    let topics = Topics::Named(vec![arguments.topic.clone()]);
     let reading = Reading {
-        topics: vec![arguments.topic.clone()],
-        partitions: Vec::new(),
-        start: Start::At(Position::Earliest),
         records_max: Some(records_max),
-        exit_at_end: false,
         idle_timeout: Some(Duration::from_millis(arguments.timeout)),
-        isolation: Isolation::ReadUncommitted,
         partition_fetch_bytes: i32::try_from(arguments.fetch_size)?,
+        ..Reading::new(topics, Start::At(Position::Earliest))
     };
-    let role = GroupRole {
-        group: group.to_owned(),
-        protocol: Some(GroupProtocol::Classic),
-        instance_id: None,
-    };
+    let role = GroupRole::new(group, Some(GroupProtocol::Classic));
     let bytes = Cell::new(0_u64);
     let count = |_: &mut dyn Write, shown: &Shown<'_>| {
         let size = |part: Option<&[u8]>| part.map_or(0, |part| part.len() as u64);

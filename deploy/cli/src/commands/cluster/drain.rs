@@ -1,9 +1,11 @@
 //! `ottla cluster drain`, `undrain` and `remove`.
 
 use anyhow::ensure;
+use ottla_cli_base::waiting::announced;
 use ottla_client::admin::Admin;
 use ottla_client::operations::drain;
 use ottla_client::operations::reassignment::PROGRESS_PAUSE;
+use ottla_common::coordination::client::Client;
 use ottla_common::types::BrokerId;
 use serde_json::json;
 
@@ -23,7 +25,7 @@ async fn ensure_known(context: &Context, admin: &Admin, broker: BrokerId) -> any
     if drain::is_up(admin, broker).await? || drain::has_replicas(admin, broker).await? {
         return Ok(());
     }
-    let client = coordinator::connect(context).await?;
+    let client = connect(context).await?;
     let has_configs = drain::has_configs(&client, broker).await;
     client.close().await;
     ensure!(
@@ -67,7 +69,7 @@ pub(crate) async fn remove(context: &Context, broker: BrokerId) -> anyhow::Resul
         let next = "is drained; stop it, then run this command again to remove it";
         return print_state("drained", format!("Broker {broker} {next}"));
     }
-    let client = coordinator::connect(context).await?;
+    let client = connect(context).await?;
     let removed = drain::remove(&admin, &client, broker).await;
     client.close().await;
     removed?;
@@ -75,6 +77,11 @@ pub(crate) async fn remove(context: &Context, broker: BrokerId) -> anyhow::Resul
 }
 
 /// Waits until a broker has no replicas, whichever command started to move them.
+async fn connect(context: &Context) -> anyhow::Result<Client> {
+    let subject = || format!("the coordinators at {}", context.coordinators.join(","));
+    announced(subject, coordinator::connect(context)).await
+}
+
 async fn wait(output: Output, admin: &Admin, broker: BrokerId) -> anyhow::Result<()> {
     let mut printed = None;
     loop {

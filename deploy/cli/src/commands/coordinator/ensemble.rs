@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 use clap::Args;
+use ottla_cli_base::flag_values::interval_ms;
 use ottla_common::coordination::protocol::admin::{
     AdminRequest, MemberInfo, MemberStatus, StateDigest,
 };
@@ -86,8 +87,8 @@ pub(crate) struct SnapshotArguments {
 /// Flags of `ottla coordinator top`.
 #[derive(Args, Debug)]
 pub(crate) struct TopArguments {
-    /// The interval in milliseconds.
-    #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(100..))]
+    /// The interval, such as 500 or 5s.
+    #[arg(long, alias = "interval", default_value = "1s", value_parser = interval_ms)]
     interval_ms: u64,
     /// Stop after this many intervals.
     #[arg(short = 'n', long, value_name = "COUNT")]

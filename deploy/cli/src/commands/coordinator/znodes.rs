@@ -88,7 +88,7 @@ pub(crate) struct CreateZnodeArguments {
     #[arg(long, conflicts_with_all = ["sequential", "ttl_ms"])]
     container: bool,
     /// Delete the znode after this many milliseconds without a change and without children.
-    #[arg(long)]
+    #[arg(long, value_parser = ottla_client::units::duration_ms)]
     ttl_ms: Option<u64>,
 }
 

@@ -41,7 +41,7 @@ pub(crate) struct ReassignArguments {
     additional: bool,
     /// With --execute: limit the bytes per second that each broker sends, and fetches, for the
     /// reassignment. --wait, --cancel, and --verify after completion remove the limit.
-    #[arg(long, value_name = "BYTES_PER_SECOND", requires = "execute")]
+    #[arg(long, value_name = "BYTES_PER_SECOND", requires = "execute", value_parser = ottla_client::units::size_bytes)]
     throttle: Option<u64>,
     /// With --verify, --cancel or --wait: keep the limit of --throttle.
     #[arg(long)]
@@ -54,6 +54,9 @@ pub(crate) async fn run(
     admin: &Admin,
     arguments: &ReassignArguments,
 ) -> anyhow::Result<()> {
+    let clears = arguments.wait || arguments.verify.is_some() || arguments.cancel.is_some();
+    let advice = "only --wait, --verify and --cancel remove throttles";
+    crate::output::warn_of("--preserve-throttles", arguments.preserve_throttles && !clears, advice);
     if let Some(file) = &arguments.execute {
         return execute(output, admin, arguments, &files::plan(file)?).await;
     }

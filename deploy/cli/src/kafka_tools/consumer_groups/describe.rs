@@ -10,6 +10,7 @@ use ottla_client::operations::lag::end_offsets;
 use ottla_common::types::TopicPartition;
 
 use super::{ConsumerGroups, print, print_error};
+use crate::partitions::warn_of_failures;
 
 pub(crate) async fn run(
     arguments: &ConsumerGroups,
@@ -90,7 +91,8 @@ async fn offsets(admin: &Admin, group: &GroupDescription, verbose: bool) -> anyh
     let unread = committed.keys().filter(|name| !read.contains(name));
     rows.extend(unread.map(|name| Row { name, reader: None }));
     let partitions: Vec<_> = rows.iter().map(|row| row.name.clone()).collect();
-    let (ends, _) = end_offsets(admin, &partitions).await;
+    let (ends, failures) = end_offsets(admin, &partitions).await;
+    warn_of_failures(&format!("the lag of group {}", group.id), &failures);
     if !announce(group, rows.len())? {
         return Ok(());
     }

@@ -7,11 +7,12 @@ use ottla_client::operations::lag::{Offsets, committed_offsets};
 use ottla_client::operations::offset_reset::{
     Target, clamped, commit, group_state, is_inactive, target_offsets,
 };
+use ottla_client::units::duration_ms;
 use ottla_common::clock;
 use ottla_common::types::TopicPartition;
 
 use super::{ConsumerGroups, ResetFlags, print, print_error};
-use crate::files;
+use crate::offsets_file::OffsetsFile;
 use crate::output::misuse;
 use crate::partitions::selected_partitions;
 
@@ -23,6 +24,15 @@ pub(crate) async fn run(
     admin: &Admin,
     groups: &[String],
 ) -> anyhow::Result<()> {
+    let file = arguments.reset.from_file.as_deref().map(OffsetsFile::read).transpose()?;
+    if let Some(file) = &file {
+        if !file.has_groups() && arguments.group.len() != 1 {
+            return Err(misuse(
+                "for several groups, --from-file needs group,topic,partition,offset",
+            ));
+        }
+        file.warn_of_other_groups(groups);
+    }
     let mut results = BTreeMap::new();
     for group in groups.iter().collect::<BTreeSet<_>>() {
         let state = group_state(admin, group).await?;
@@ -34,7 +44,14 @@ pub(crate) async fn run(
             results.insert(group, Offsets::new());
             continue;
         }
-        let offsets = planned(arguments, admin, group).await?;
+        let offsets = match &file {
+            Some(file) => {
+                let names = selected_partitions(admin, &arguments.topic).await?;
+                let only = (!names.is_empty()).then_some(names.as_slice());
+                clamped(admin, &file.offsets(admin, group, only).await?).await?
+            }
+            None => planned(arguments, admin, group).await?,
+        };
         if arguments.reset.execute {
             commit(admin, group, &offsets).await?;
         }
@@ -52,14 +69,7 @@ async fn planned(
     admin: &Admin,
     group: &str,
 ) -> anyhow::Result<Offsets> {
-    let flags = &arguments.reset;
-    if let Some(file) = &flags.from_file {
-        let single = arguments.group.len() == 1;
-        let only = single.then_some(group);
-        let offsets = plan_of(&files::text(file)?, only)?.remove(group);
-        return Ok(clamped(admin, &offsets.unwrap_or_default()).await?);
-    }
-    let target = target(flags)?;
+    let target = target(&arguments.reset)?;
     let committed = committed_offsets(admin, group).await?;
     let names = if arguments.all_topics {
         committed.keys().cloned().collect()
@@ -117,31 +127,8 @@ fn time_of(text: &str) -> anyhow::Result<i64> {
 
 /// Subtracts a duration from `now_ms`.
 fn before(text: &str, now_ms: i64) -> anyhow::Result<i64> {
-    let problem = |error: jiff::Error| misuse(format!("{text:?} is not a duration: {error}"));
-    let span: jiff::Span = text.parse().map_err(problem)?;
-    let days = jiff::SpanRelativeTo::days_are_24_hours();
-    let time_ms = span.to_duration(days).map_err(problem)?.as_millis();
-    Ok(now_ms.saturating_sub(i64::try_from(time_ms)?))
-}
-
-/// Parses a CSV file with lines of `[group,]topic,partition,offset`. Lines without a group belong
-/// to `only`.
-fn plan_of(text: &str, only: Option<&str>) -> anyhow::Result<BTreeMap<String, Offsets>> {
-    let mut plan: BTreeMap<String, Offsets> = BTreeMap::new();
-    for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
-        // From the end, since only a group's name may contain commas.
-        let fields: Vec<String> = line.rsplitn(4, ',').map(unquoted).collect();
-        let parts: Vec<&str> = fields.iter().rev().map(String::as_str).collect();
-        let (group, topic, partition, offset) = match (parts.as_slice(), only) {
-            ([topic, partition, offset], Some(group)) => (group, *topic, partition, offset),
-            ([group, topic, partition, offset], _) => (*group, *topic, partition, offset),
-            _ => return Err(misuse(format!("{line:?} is not [group,]topic,partition,offset"))),
-        };
-        let problem = |_| misuse(format!("{line:?} has no numbers for partition and offset"));
-        let name = TopicPartition::new(topic, partition.parse().map_err(problem)?);
-        plan.entry(group.to_owned()).or_default().insert(name, offset.parse().map_err(problem)?);
-    }
-    Ok(plan)
+    let ms = duration_ms(text).map_err(|reason| misuse(format!("{text:?}: {reason}")))?;
+    Ok(now_ms.saturating_sub_unsigned(ms).max(0))
 }
 
 fn show(results: &BTreeMap<&String, Offsets>) -> anyhow::Result<()> {
@@ -171,14 +158,6 @@ fn quoted(text: &str) -> String {
     if is_plain { text.to_owned() } else { format!("\"{}\"", text.replace('"', "\"\"")) }
 }
 
-fn unquoted(field: &str) -> String {
-    let field = field.trim();
-    match field.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
-        Some(inner) => inner.replace("\"\"", "\""),
-        None => field.to_owned(),
-    }
-}
-
 fn export(results: &BTreeMap<&String, Offsets>, is_single: bool) -> anyhow::Result<()> {
     for (group, offsets) in results {
         for (name, offset) in offsets {
@@ -206,20 +185,8 @@ mod tests {
     }
 
     #[test]
-    fn an_exported_group_is_read_back_whatever_its_name() {
-        for group in ["plain", "a,b", "say \"so\"", " spaced "] {
-            let plan = plan_of(&format!("{},t,1,5", quoted(group)), None).unwrap();
-            assert_eq!(plan.keys().collect::<Vec<_>>(), [group]);
-        }
-    }
-
-    #[test]
-    fn a_plan_names_the_group_unless_there_is_one_only() {
-        let name = |topic| TopicPartition::new(topic, 1);
-        let plan = plan_of("t,1,5\n\"u\",1,7\n", Some("g")).unwrap();
-        assert_eq!(plan["g"], BTreeMap::from([(name("t"), 5), (name("u"), 7)]));
-        let plan = plan_of("g,t,1,5\nh,t,1,6\n", None).unwrap();
-        assert_eq!(plan["h"], BTreeMap::from([(name("t"), 6)]));
-        assert!(plan_of("t,1,5", None).is_err() && plan_of("g,t,x,5", None).is_err());
+    fn exported_names_are_quoted_where_needed() {
+        let names = ["plain", "a,b", "say \"so\""].map(quoted);
+        assert_eq!(names, ["plain", "\"a,b\"", "\"say \"\"so\"\"\""]);
     }
 }

@@ -19,6 +19,7 @@ use ottla_client::admin::{Admin, NewTopic};
 use ottla_client::cluster::Cluster;
 use ottla_client::membership::{GroupProtocol, Membership, MembershipOptions};
 use ottla_client::operations::topics;
+use ottla_client::units::duration_ms;
 use ottla_common::kafka_client::{ClientOptions, Connection};
 use serde::Serialize;
 use tokio::sync::watch;
@@ -28,6 +29,7 @@ use self::member::{Counted, Intervals, Task};
 use self::tracker::GroupTracker;
 use super::histogram::{Histogram, Percentiles};
 use crate::context::Context;
+use crate::flag_values::seconds;
 use crate::output::{Output, count_text, misuse};
 
 /// The time allowed for a rebalance.
@@ -58,23 +60,23 @@ pub struct GroupsArguments {
     #[arg(short, long, default_value_t = -1, allow_hyphen_values = true)]
     replication_factor: i16,
     /// How long to measure heartbeats and commits once all groups are stable.
-    #[arg(short, long, default_value_t = 10)]
+    #[arg(short, long, default_value_t = 10, value_parser = seconds)]
     seconds: u64,
     /// The group protocol: classic or consumer.
     #[arg(long, default_value = "consumer")]
     protocol: GroupProtocol,
     /// The heartbeat interval of a member; by default 3,000 ms in the classic protocol, and what
     /// the broker asks for in the consumer protocol.
-    #[arg(long)]
+    #[arg(long, value_parser = duration_ms)]
     heartbeat_ms: Option<u64>,
     /// The commit interval of a member; 0 means no commits.
-    #[arg(long, default_value_t = 5_000)]
+    #[arg(long, default_value_t = 5_000, value_parser = duration_ms)]
     commit_ms: u64,
     /// The number of rebalances to measure: a member of the first group leaves, another joins.
     #[arg(long, default_value_t = 1)]
     rebalances: usize,
     /// The heartbeat interval during rebalances.
-    #[arg(long, default_value_t = 200)]
+    #[arg(long, default_value_t = 200, value_parser = duration_ms)]
     prompt_ms: u64,
 }
 

@@ -15,7 +15,7 @@ use futures_util::FutureExt;
 use ottla_client::cluster::Cluster;
 use ottla_client::operations::topics;
 use ottla_client::producer::{Delivered, Delivery, Producer, ProducerOptions, ProducerRecord};
-use ottla_common::config::parse_duration_ms;
+use ottla_client::units::duration_ms;
 use ottla_common::kafka_client::ClientError;
 use serde_json::json;
 use tokio::task::JoinSet;
@@ -42,9 +42,9 @@ pub(crate) struct CommitArguments {
     /// The cluster aborts a transaction that is open for longer [default: 60000]
     #[arg(
         long,
-        value_name = "MILLISECONDS",
+        value_name = "DURATION",
         requires = "transactions",
-        value_parser = clap::value_parser!(i32).range(1..)
+        value_parser = crate::flag_values::timeout_ms
     )]
     pub transaction_timeout_ms: Option<i32>,
 }
@@ -62,7 +62,7 @@ impl FromStr for CommitInterval {
     fn from_str(text: &str) -> Result<Self, String> {
         let interval = match text.parse() {
             Ok(records) => Self::Records(records),
-            Err(_) => Self::Time(Duration::from_millis(parse_duration_ms(text).unwrap_or(0))),
+            Err(_) => Self::Time(Duration::from_millis(duration_ms(text).unwrap_or(0))),
         };
         match interval {
             Self::Records(0) | Self::Time(Duration::ZERO) => {

@@ -7,11 +7,16 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::{Map, Value, json};
 
 use super::Shown;
+use crate::commands::encoding::Encoding;
 
 /// A format with placeholders for the parts of a record.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Template {
     pieces: Vec<Piece>,
+    pub key_encoding: Encoding,
+    pub value_encoding: Encoding,
+    /// Stands for a null key or value.
+    pub null: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,11 +34,6 @@ enum Piece {
 }
 
 impl Template {
-    /// Values only, one per line.
-    pub(crate) fn values() -> Self {
-        Self { pieces: vec![Piece::Value, Piece::Text(b"\n".to_vec())] }
-    }
-
     /// Parses the value of `--format`. An unknown placeholder is an error; an unknown backslash
     /// escape stands for the escaped character.
     pub(crate) fn new(text: &str) -> Result<Self, String> {
@@ -76,18 +76,30 @@ impl Template {
         if !plain.is_empty() {
             pieces.push(Piece::Text(plain));
         }
-        Ok(Self { pieces })
+        Ok(Self { pieces, ..Self::default() })
     }
 
-    /// Prints a record. A null key or value prints as nothing, and its size as -1.
+    pub(crate) fn has_key(&self) -> bool {
+        self.pieces.contains(&Piece::Key)
+    }
+
+    pub(crate) fn has_value(&self) -> bool {
+        self.pieces.contains(&Piece::Value)
+    }
+
+    /// Prints a record. The size of a null key or value is -1.
     pub(crate) fn write(&self, to: &mut dyn Write, shown: &Shown<'_>) -> io::Result<()> {
         let record = &shown.record;
         let size = |part: Option<&[u8]>| part.map_or(-1, |bytes| bytes.len() as i64);
+        let write_part = |to: &mut dyn Write, part: Option<&[u8]>, encoding: Encoding| match part {
+            Some(bytes) => encoding.write(to, bytes),
+            None => to.write_all(self.null.as_bytes()),
+        };
         for piece in &self.pieces {
             match piece {
                 Piece::Text(text) => to.write_all(text)?,
-                Piece::Value => to.write_all(record.value.unwrap_or_default())?,
-                Piece::Key => to.write_all(record.key.unwrap_or_default())?,
+                Piece::Value => write_part(to, record.value, self.value_encoding)?,
+                Piece::Key => write_part(to, record.key, self.key_encoding)?,
                 Piece::Topic => write!(to, "{}", shown.partition.topic)?,
                 Piece::Partition => write!(to, "{}", shown.partition.partition)?,
                 Piece::Offset => write!(to, "{}", record.offset)?,
@@ -135,7 +147,7 @@ fn write_headers(to: &mut dyn Write, shown: &Shown<'_>) -> io::Result<()> {
     Ok(())
 }
 
-/// Prints a record as one line of JSON, which `ottla produce --json` reads.
+/// Prints a record as one line of JSON, which `ottla produce --input-format json` reads.
 pub(crate) fn write_json(to: &mut dyn Write, shown: &Shown<'_>) -> io::Result<()> {
     let record = &shown.record;
     let mut object = Map::new();

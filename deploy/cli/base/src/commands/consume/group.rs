@@ -5,12 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufWriter, Write};
-use std::pin::pin;
 use std::time::Duration;
 
 use ottla_client::admin::Admin;
 use ottla_client::cluster::Cluster;
-use ottla_client::consumer::{Consumer, Position};
+use ottla_client::consumer::Position;
 use ottla_client::membership::{GroupProtocol, HeartbeatResult, Membership, MembershipOptions};
 use ottla_common::kafka_client::{ClientError, ClientOptions, Connection};
 use ottla_common::shutdown::signalled;
@@ -19,23 +18,28 @@ use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use tokio::time::Instant;
 
-use super::{Finished, LATEST, Reading, Shown, Start, offsets, partitions, print, starts};
-use crate::output::{misuse, printable};
+use super::partitions::Partitions;
+use super::subscription::{self, Subscription};
+use super::{Finished, Reading, Shown, Start, print};
+use crate::output::{count_of, misuse, printable};
+use crate::waiting::{SILENCE_MAX, announce, announced};
 
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long --exit-at-end waits for an assignment.
 const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(10);
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-struct Reader {
-    cluster: Cluster,
-    group: String,
+struct Reader<'a> {
+    cluster: &'a Cluster,
+    reading: &'a Reading,
+    role: GroupRole,
     member: Membership,
-    consumer: Consumer,
-    /// Where to start in partitions without a committed offset.
-    start: Position,
-    /// Set if reading stops at the ends of partitions.
-    until: Option<Until>,
+    subscription: Subscription<'a>,
+    /// The topics with which the member has joined.
+    subscribed: Vec<String>,
+    partitions: Partitions<'a>,
+    /// Whether the user knows that committed offsets take the place of the start.
+    has_warned: bool,
     /// The offset to commit for each partition: all records before it are printed. A partition has
     /// none until its first fetch.
     next: BTreeMap<TopicPartition, i64>,
@@ -45,13 +49,6 @@ struct Reader {
     heartbeat_at: Instant,
 }
 
-/// The end offsets of all partitions when reading started.
-struct Until {
-    reading: Reading,
-    ends: BTreeMap<TopicPartition, i64>,
-    began: Instant,
-}
-
 /// How to take part in a group.
 pub(crate) struct GroupRole {
     pub group: String,
@@ -59,6 +56,14 @@ pub(crate) struct GroupRole {
     pub protocol: Option<GroupProtocol>,
     /// The name of a static member (KIP-345).
     pub instance_id: Option<String>,
+    /// Whether to commit the offsets of printed records.
+    pub commits: bool,
+}
+
+impl GroupRole {
+    pub(crate) fn new(group: &str, protocol: Option<GroupProtocol>) -> Self {
+        Self { group: group.to_owned(), protocol, instance_id: None, commits: true }
+    }
 }
 
 /// Reads records as a member of a group, and prints each with `write`, until a signal arrives or
@@ -69,45 +74,37 @@ pub(crate) async fn read(
     role: GroupRole,
     write: impl FnMut(&mut dyn Write, &Shown<'_>) -> std::io::Result<()>,
 ) -> anyhow::Result<Finished> {
-    let Start::At(start) = reading.start else {
+    if let Start::Last(_) = reading.start {
         return Err(misuse("--offset -N cannot be used with --group"));
-    };
-    let until = match reading.exit_at_end {
-        true => {
-            let all = partitions(cluster, reading).await?;
-            let ends = offsets(cluster, &all, LATEST, reading.isolation).await?;
-            Some(Until { reading: reading.clone(), ends, began: Instant::now() })
-        }
-        false => None,
-    };
-    let GroupRole { group, protocol, instance_id } = role;
-    let connection = connect(cluster, &group).await?;
+    }
+    let subscription = Subscription::open(cluster, reading).await?;
+    let connection = connect(cluster, &role.group).await?;
     let offers = connection.version_of::<ConsumerGroupHeartbeatRequest>(i16::MAX).is_ok();
     let usual = if offers { GroupProtocol::Consumer } else { GroupProtocol::Classic };
-    let topics = reading.topics.clone();
+    let protocol = role.protocol.unwrap_or(usual);
     let options = MembershipOptions {
-        instance_id,
-        ..MembershipOptions::new(&group, topics, protocol.unwrap_or(usual))
+        instance_id: role.instance_id.clone(),
+        ..MembershipOptions::new(&role.group, Vec::new(), protocol)
     };
     let mut reader = Reader {
-        cluster: cluster.clone(),
-        group,
+        cluster,
+        reading,
+        role: GroupRole { protocol: Some(protocol), ..role },
         member: Membership::new(cluster.clone(), connection, options),
-        consumer: Consumer::new(cluster.clone(), reading.consumer_options()),
-        start,
-        until,
+        subscription,
+        subscribed: Vec::new(),
+        partitions: Partitions::new(cluster, reading),
+        has_warned: false,
         next: BTreeMap::new(),
         committed: BTreeMap::new(),
         committed_at: Instant::now(),
         heartbeat_at: Instant::now(),
     };
     let mut finished = Finished::default();
-    let done = {
-        let reading = pin!(reader.run(reading, &mut finished, write));
-        tokio::select! {
-            done = reading => done,
-            stopped = signalled() => stopped.map_err(Into::into),
-        }
+    let done = tokio::select! {
+        done = reader.run(&mut finished, write) => done,
+        stopped = signalled() => stopped.map_err(Into::into),
+        never = subscription::refresh(cluster, reading) => match never {},
     };
     // Leave in any case, so that the group need not wait for the session timeout.
     let left = tokio::time::timeout(LEAVE_TIMEOUT, reader.leave()).await;
@@ -135,10 +132,9 @@ async fn connect(cluster: &Cluster, group: &str) -> Result<Connection, ClientErr
         .await
 }
 
-impl Reader {
+impl Reader<'_> {
     async fn run(
         &mut self,
-        reading: &Reading,
         finished: &mut Finished,
         mut write: impl FnMut(&mut dyn Write, &Shown<'_>) -> std::io::Result<()>,
     ) -> anyhow::Result<()> {
@@ -146,33 +142,38 @@ impl Reader {
         let began = Instant::now();
         self.join().await?;
         finished.join_time = began.elapsed();
-        let mut last_record = Instant::now();
-        let left_max = reading.records_max.unwrap_or(u64::MAX);
-        while finished.records < left_max && !self.is_at_end() {
+        self.partitions.restart_timeout();
+        let left_max = self.reading.records_max.unwrap_or(u64::MAX);
+        let mut may_announce = true;
+        while finished.records < left_max && !self.partitions.is_at_end() {
+            self.follow().await?;
             if Instant::now() >= self.heartbeat_at {
                 self.heartbeat().await?;
             }
-            let timeout = super::poll_timeout(reading, last_record);
-            let fetched = self.consumer.poll(timeout).await?;
+            if self.partitions.is_empty() {
+                if self.reading.end.is_some() && began.elapsed() >= ASSIGNMENT_TIMEOUT {
+                    break;
+                }
+                if began.elapsed() >= SILENCE_MAX && std::mem::take(&mut may_announce) {
+                    announce(&format!("group {} to assign partitions", self.role.group));
+                }
+            }
+            let Some(fetched) = self.partitions.poll().await? else {
+                finished.timed_out = true;
+                break;
+            };
             for partition in &fetched {
-                let left = left_max - finished.records;
-                let end =
-                    self.until.as_ref().and_then(|until| until.ends.get(&partition.partition));
-                let end = end.copied();
-                let (printed, next) = print(partition, end, left, &mut to, &mut write)?;
-                // Records past the end were fetched but not printed: do not commit them.
-                let next = end.map_or(next, |end| next.min(end));
-                finished.records += printed;
-                self.next.insert(partition.partition.clone(), next);
+                let (name, left) = (&partition.partition, left_max - finished.records);
+                // A later fetch must not commit past records that the limit has cut off.
+                if left > 0 {
+                    let end = self.partitions.end(name);
+                    let (printed, next) = print(partition, end, left, &mut to, &mut write)?;
+                    finished.records += printed;
+                    self.next.insert(name.clone(), next);
+                }
             }
             // Before any commit, so that a committed record is never only in the buffer.
             to.flush()?;
-            if !fetched.is_empty() {
-                last_record = Instant::now();
-            } else if reading.idle_timeout.is_some_and(|limit| last_record.elapsed() >= limit) {
-                finished.timed_out = true;
-                break;
-            }
             if self.committed_at.elapsed() >= COMMIT_INTERVAL {
                 self.commit().await?;
             }
@@ -180,10 +181,34 @@ impl Reader {
         Ok(())
     }
 
+    /// Joins again after a change of the topics. In the consumer protocol the broker assigns new
+    /// partitions by itself.
+    async fn follow(&mut self) -> anyhow::Result<()> {
+        let added = self.subscription.update();
+        if added.is_empty() {
+            return Ok(());
+        }
+        let mut must_join = self.role.protocol == Some(GroupProtocol::Classic)
+            || self.subscribed != self.subscription.topics();
+        for replaced in added.iter().filter(|added| added.is_replacement) {
+            // The offset belongs to the deleted topic.
+            self.next.remove(&replaced.name);
+            must_join = true;
+        }
+        if must_join {
+            self.commit().await?;
+            self.join().await?;
+        }
+        Ok(())
+    }
+
     /// Gives up all partitions, joins the group, and starts to read the new assignment.
     async fn join(&mut self) -> anyhow::Result<()> {
         self.release(&BTreeSet::new());
-        while let Err(error) = self.member.join().await {
+        self.subscribed = self.subscription.topics();
+        self.member.subscribe(self.subscribed.clone());
+        let subject = format!("group {} to rebalance", self.role.group);
+        while let Err(error) = announced(|| subject.clone(), self.member.join()).await {
             self.recover(error).await?;
         }
         self.take().await
@@ -216,26 +241,24 @@ impl Reader {
         self.commit().await?;
         let assigned: BTreeSet<TopicPartition> = self.member.assignment().iter().cloned().collect();
         self.release(&assigned);
-        if assigned.iter().any(|name| !self.next.contains_key(name)) {
+        if assigned.iter().any(|name| !self.partitions.contains(name)) {
             let committed = loop {
                 match self.member.committed().await {
                     Ok(committed) => break committed,
                     Err(error) => self.recover(error).await?,
                 }
             };
-            let news: Vec<&TopicPartition> =
-                assigned.iter().filter(|name| !self.is_read(name)).collect();
-            let fresh = news.iter().filter(|name| !committed.contains_key(**name));
-            let fresh: Vec<TopicPartition> = fresh.map(|name| (*name).clone()).collect();
-            // `is_at_end` needs an offset even for a partition that never returns a record.
-            let begun = match &self.until {
-                Some(until) => starts(&self.cluster, &until.reading, &fresh, &until.ends).await?,
-                None => BTreeMap::new(),
-            };
-            for name in news {
-                let known = committed.get(name).or_else(|| begun.get(name)).copied();
-                let position = known.map_or(self.start, Position::Offset);
-                self.consumer.assign(name.clone(), position);
+            self.warn_of_start(committed.len());
+            for name in assigned {
+                let start = match committed.get(&name) {
+                    _ if self.partitions.contains(&name) => continue,
+                    Some(offset) => Start::At(Position::Offset(*offset)),
+                    None if self.subscription.is_new(&name) => {
+                        self.reading.start.for_new_partition()
+                    }
+                    None => self.reading.start,
+                };
+                self.partitions.add(name, start);
             }
         }
         // Report released partitions, and catch up on overdue heartbeats.
@@ -243,27 +266,23 @@ impl Reader {
         Ok(())
     }
 
-    fn is_at_end(&self) -> bool {
-        let Some(until) = &self.until else { return false };
-        let mut assigned = self.consumer.assignment().peekable();
-        if assigned.peek().is_none() {
-            return until.began.elapsed() >= ASSIGNMENT_TIMEOUT;
+    /// Says once that an offset or a time does not apply to `committed` partitions.
+    fn warn_of_start(&mut self, committed: usize) {
+        let is_exact =
+            matches!(self.reading.start, Start::At(Position::Offset(_) | Position::Timestamp(_)));
+        if !std::mem::replace(&mut self.has_warned, true) && is_exact && committed > 0 {
+            eprintln!(
+                "Warning: in {} the group continues at its committed offset, not at the given \
+                 start (\"ottla groups reset\" moves offsets)",
+                count_of(committed, "partition")
+            );
         }
-        assigned.all(|name| {
-            let end = until.ends.get(name).copied().unwrap_or(0);
-            self.consumer.position(name).is_some_and(|position| position >= end)
-        })
-    }
-
-    fn is_read(&self, name: &TopicPartition) -> bool {
-        self.consumer.assignment().any(|read| read == name)
     }
 
     /// Stops reading all partitions but these.
     fn release(&mut self, kept: &BTreeSet<TopicPartition>) {
-        let read: Vec<TopicPartition> = self.consumer.assignment().cloned().collect();
-        for name in read.iter().filter(|name| !kept.contains(name)) {
-            self.consumer.unassign(name);
+        for name in self.partitions.names().iter().filter(|name| !kept.contains(name)) {
+            self.partitions.remove(name);
         }
         self.next.retain(|name, _| kept.contains(name));
         self.committed.retain(|name, _| kept.contains(name));
@@ -277,7 +296,7 @@ impl Reader {
             |(name, next): &(&TopicPartition, &i64)| self.committed.get(*name) != Some(*next);
         let news = self.next.iter().filter(is_new).map(|(name, next)| (name.clone(), *next));
         let news: BTreeMap<TopicPartition, i64> = news.collect();
-        if news.is_empty() {
+        if news.is_empty() || !self.role.commits {
             return Ok(());
         }
         match self.member.commit(&news).await {
@@ -301,7 +320,7 @@ impl Reader {
         }
         tracing::debug!(%error, "looking for the group's coordinator");
         tokio::time::sleep(self.cluster.backoff().next(fastrand::f64())).await;
-        let connection = connect(&self.cluster, &self.group).await?;
+        let connection = connect(self.cluster, &self.role.group).await?;
         self.member.reconnect(connection);
         Ok(())
     }

@@ -94,7 +94,10 @@ fn explain(error: &serde_json::Error) -> anyhow::Error {
     let (text, column) = (error.to_string(), error.column());
     let place = format!(" at line {} column {column}", error.line());
     let cause = text.strip_suffix(&place).unwrap_or(&text);
-    let advice = if error.is_data() { "" } else { "; expected one JSON object per line" };
+    let advice = match error.is_data() {
+        true => "; without --json, or with --input-format lines, each line is a value",
+        false => "; expected one JSON object per line",
+    };
     anyhow::anyhow!("{cause} (column {column}){advice}")
 }
 

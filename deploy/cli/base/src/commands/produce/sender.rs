@@ -13,12 +13,14 @@ use ottla_common::shutdown::signalled;
 
 use super::transactions::{InputTransactions, TransactionArguments};
 use crate::output::Interrupted;
+use crate::waiting::announced;
 
 /// The number of pending deliveries after which the sender waits for the oldest.
 const DELIVERIES_MAX: usize = 1 << 16;
 
 /// Sends records without waiting for their delivery, which it tracks.
 pub(crate) struct Sender {
+    cluster: Cluster,
     producer: Producer,
     /// The records whose result is not counted yet, oldest first.
     deliveries: VecDeque<Delivery>,
@@ -33,6 +35,7 @@ impl Sender {
     pub(crate) fn new(cluster: &Cluster, options: ProducerOptions) -> Result<Self, ClientError> {
         let producer = Producer::new(cluster.clone(), options)?;
         Ok(Self {
+            cluster: cluster.clone(),
             producer,
             deliveries: VecDeque::new(),
             delivered: BTreeMap::new(),
@@ -66,7 +69,8 @@ impl Sender {
         };
         self.deliveries.push_back(delivery);
         if self.deliveries.len() >= DELIVERIES_MAX {
-            self.settle_oldest().await?;
+            let cluster = self.cluster.clone();
+            announced(|| acknowledgements(&cluster), self.settle_oldest()).await?;
             while let Some(settled) = self.deliveries.front_mut().and_then(|d| d.now_or_never()) {
                 self.count(settled.map(drop))?;
             }
@@ -81,7 +85,7 @@ impl Sender {
         &self,
         record: ProducerRecord<'_>,
     ) -> anyhow::Result<Delivery> {
-        let sent = self.producer.send(record);
+        let sent = announced(|| acknowledgements(&self.cluster), self.producer.send(record));
         let Some(block_max) = self.block_max else { return Ok(sent.await?) };
         match tokio::time::timeout(block_max, sent).await {
             Ok(sent) => Ok(sent?),
@@ -115,7 +119,7 @@ impl Sender {
     /// # Errors
     /// The first failure.
     pub(crate) async fn settle(&mut self) -> anyhow::Result<()> {
-        self.producer.flush().await;
+        announced(|| acknowledgements(&self.cluster), self.producer.flush()).await;
         let mut first = Ok(());
         while !self.deliveries.is_empty() {
             first = first.and(self.settle_oldest().await);
@@ -178,6 +182,16 @@ impl Sender {
     pub(crate) fn committed_transactions(&self) -> Option<u64> {
         self.transactions.as_ref().map(InputTransactions::committed)
     }
+}
+
+/// What a sender waits for, with the likely cause.
+fn acknowledgements(cluster: &Cluster) -> String {
+    let metadata = cluster.metadata();
+    let cause = metadata.topics().find_map(|topic| {
+        topic.partitions.iter().find_map(|partition| topic.leader(partition.partition).err())
+    });
+    let cause = cause.map(|error| format!(": {error}")).unwrap_or_default();
+    format!("the brokers to acknowledge records{cause}")
 }
 
 async fn until_interrupted(work: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {

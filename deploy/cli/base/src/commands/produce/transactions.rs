@@ -25,9 +25,9 @@ pub(crate) struct TransactionArguments {
     /// The cluster aborts a transaction that is open for longer [default: 60000]
     #[arg(
         long,
-        value_name = "MILLISECONDS",
+        value_name = "DURATION",
         requires = "transactional_id",
-        value_parser = clap::value_parser!(i32).range(1..)
+        value_parser = crate::flag_values::timeout_ms
     )]
     transaction_timeout_ms: Option<i32>,
 }

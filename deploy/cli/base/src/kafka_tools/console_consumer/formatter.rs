@@ -9,6 +9,25 @@ use crate::commands::consume::Shown;
 use crate::output::misuse;
 use crate::properties::Properties;
 
+/// The properties that [`Formatter::new`] reads.
+const KEYS: [&str; 15] = [
+    "headers.deserializer",
+    "headers.separator",
+    "key.deserializer",
+    "key.separator",
+    "line.separator",
+    "null.literal",
+    "print.delivery",
+    "print.epoch",
+    "print.headers",
+    "print.key",
+    "print.offset",
+    "print.partition",
+    "print.timestamp",
+    "print.value",
+    "value.deserializer",
+];
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Default,
@@ -60,8 +79,10 @@ impl Formatter {
             Some(class) => Deserializer::of_class(&class),
             None => Ok(Deserializer::Bytes),
         };
+        let kind = class.map_or(Ok(Kind::Default), Kind::of_class)?;
+        properties.warn_of_others(if kind == Kind::Default { &KEYS } else { &[] });
         Ok(Self {
-            kind: class.map_or(Ok(Kind::Default), Kind::of_class)?,
+            kind,
             timestamp: properties.is_true("print.timestamp", false),
             partition: properties.is_true("print.partition", false),
             offset: properties.is_true("print.offset", false),

@@ -1,0 +1,91 @@
+//! `ottla topics alter`: adds partitions, or changes the replication factor.
+
+use anyhow::ensure;
+use clap::{ArgGroup, Args};
+use ottla_client::admin::{Admin, ConfigResource};
+use ottla_client::operations::reassignment::{self, Counts, PROGRESS_PAUSE};
+use ottla_client::operations::topics::add_partitions;
+use ottla_client::operations::{configs, replication_factor};
+
+use crate::output::{Output, count_of};
+
+/// Flags of `ottla topics alter`.
+#[derive(Args, Debug)]
+#[command(group = ArgGroup::new("change").required(true))]
+pub(crate) struct AlterArguments {
+    /// The topic.
+    topic: String,
+    /// The new number of partitions.
+    #[arg(short, long, group = "change")]
+    partitions: Option<i32>,
+    /// The new number of replicas of each partition. Leaders stay where they are.
+    #[arg(short, long, group = "change", value_parser = clap::value_parser!(u16).range(1..))]
+    replication_factor: Option<u16>,
+    /// Return as soon as the replicas have started to change.
+    #[arg(long, conflicts_with = "partitions")]
+    no_wait: bool,
+    /// Only print the new replicas, as a file for "ottla topics reassign --execute".
+    #[arg(long, conflicts_with_all = ["partitions", "no_wait"])]
+    dry_run: bool,
+}
+
+pub(crate) async fn run(
+    output: Output,
+    admin: &Admin,
+    arguments: &AlterArguments,
+) -> anyhow::Result<()> {
+    let topic = &arguments.topic;
+    if let Some(partitions) = arguments.partitions {
+        add_partitions(admin, topic, partitions, None).await?;
+        output.done(format_args!("Topic {topic} now has {partitions} partitions"))?;
+    }
+    match arguments.replication_factor {
+        Some(factor) => change_factor(output, admin, arguments, factor.into()).await,
+        None => Ok(()),
+    }
+}
+
+async fn change_factor(
+    output: Output,
+    admin: &Admin,
+    arguments: &AlterArguments,
+    factor: usize,
+) -> anyhow::Result<()> {
+    let topic = &arguments.topic;
+    let moving = admin.list_partition_reassignments().await?;
+    ensure!(
+        moving.iter().all(|each| *each.partition.topic != **topic),
+        "replicas of {topic} are being moved; wait until \"ottla cluster status\" shows none"
+    );
+    let plan = replication_factor::plan(admin, topic, factor).await?;
+    if plan.partitions.is_empty() {
+        return output.done(format_args!("Topic {topic} has replication factor {factor} already"));
+    }
+    let configs = configs::describe(admin, ConfigResource::topic(topic)).await?;
+    let minimum = configs.iter().find(|entry| entry.name == "min.insync.replicas");
+    let minimum = minimum.and_then(|entry| configs::value_text(entry).parse::<usize>().ok());
+    if let Some(minimum) = minimum.filter(|minimum| *minimum > factor) {
+        eprintln!("Warning: min.insync.replicas is {minimum}, more than the topic will have");
+    }
+    if arguments.dry_run {
+        return output.line(plan.json()?);
+    }
+    reassignment::start(admin, &plan).await?;
+    let partitions = count_of(plan.partitions.len(), "partition");
+    output.done(format_args!("Changing the replicas of {partitions}"))?;
+    if arguments.no_wait {
+        return Ok(());
+    }
+    let mut printed = 0;
+    loop {
+        let Counts { done, moving, elsewhere } = Counts::read(admin, &plan).await?;
+        if moving == 0 {
+            ensure!(elsewhere == 0, "another reassignment moved {elsewhere} of the partitions");
+            return output.done(format_args!("Topic {topic} now has replication factor {factor}"));
+        }
+        if std::mem::replace(&mut printed, done) != done {
+            output.done(format_args!("Changed {done} of {partitions}"))?;
+        }
+        tokio::time::sleep(PROGRESS_PAUSE).await;
+    }
+}

@@ -1,0 +1,149 @@
+//! `ottla topics describe`: configs, replicas, offsets and sizes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use ottla_client::admin::{Admin, ConfigResource, ConfigSource};
+use ottla_client::cluster::{EARLIEST_TIMESTAMP, Isolation, LATEST_TIMESTAMP};
+use ottla_client::operations::lag::Offsets;
+use ottla_client::operations::topics::{Partition, Topic, describe, leader};
+use ottla_client::operations::{configs, record_offsets};
+use ottla_common::types::{BrokerId, TopicPartition};
+use serde_json::{Value, json};
+use tokio::time::timeout;
+
+use crate::output::{Color, Output, paint, size_text};
+use crate::partitions::warn_of_failures;
+
+/// How long the leaders may take. The description matters most while one of them hangs.
+const LEADER_TIMEOUT: Duration = Duration::from_millis(1_200);
+
+/// What the leaders report of their logs.
+struct Logs {
+    starts: Offsets,
+    ends: Offsets,
+    sizes: BTreeMap<TopicPartition, i64>,
+}
+
+pub(crate) async fn run(output: Output, admin: &Admin, names: &[String]) -> anyhow::Result<()> {
+    let topics = describe(admin, names).await?;
+    let logs = Logs::read(admin, &topics).await;
+    for (number, topic) in topics.iter().enumerate() {
+        let name = topic.name.as_deref().unwrap_or_default();
+        let configs = configs::describe(admin, ConfigResource::topic(name)).await?;
+        let set = configs.iter().filter(|entry| entry.source != ConfigSource::Default);
+        let set: Vec<(&str, &str)> =
+            set.map(|entry| (entry.name.as_str(), configs::value_text(entry))).collect();
+        if output.json {
+            let configs: serde_json::Map<String, Value> =
+                set.iter().map(|(key, value)| ((*key).to_owned(), (*value).into())).collect();
+            let partitions = topic.partitions.iter().map(|partition| logs.json(name, partition));
+            output.value(&json!({
+                "topic": name,
+                "id": topic.topic_id.to_string(),
+                "configs": configs,
+                "partitions": partitions.collect::<Vec<_>>(),
+            }))?;
+            continue;
+        }
+        let gap = if number == 0 { "" } else { "\n" };
+        output.line(format_args!("{gap}{} ({})", paint(Color::Bold, name), topic.topic_id))?;
+        for (key, value) in set {
+            output.line(format_args!("{key} = {value}"))?;
+        }
+        output.rows(
+            [
+                "partition",
+                "leader",
+                "epoch",
+                "replicas",
+                "isr",
+                "elr",
+                "offline",
+                "start",
+                "end",
+                "size",
+            ],
+            topic.partitions.iter().map(|partition| logs.row(name, partition)),
+        )?;
+    }
+    Ok(())
+}
+
+impl Logs {
+    async fn read(admin: &Admin, topics: &[Topic]) -> Self {
+        let mut leaders = BTreeMap::new();
+        for topic in topics {
+            for partition in &topic.partitions {
+                let name = topic.name.as_deref().unwrap_or_default();
+                let name = TopicPartition::new(name, partition.partition_index);
+                leaders.insert(name, leader(partition));
+            }
+        }
+        let names: Vec<TopicPartition> = leaders.keys().cloned().collect();
+        let list = |timestamp| {
+            let isolation = Isolation::ReadUncommitted;
+            record_offsets::list(admin.cluster(), &names, timestamp, isolation, LEADER_TIMEOUT)
+        };
+        let (starts, ends, sizes) =
+            tokio::join!(list(EARLIEST_TIMESTAMP), list(LATEST_TIMESTAMP), sizes(admin, &leaders));
+        warn_of_failures("the list of offsets", &ends.failures);
+        Self { starts: starts.offsets, ends: ends.offsets, sizes }
+    }
+
+    fn row(&self, topic: &str, partition: &Partition) -> [Value; 10] {
+        let name = TopicPartition::new(topic, partition.partition_index);
+        [
+            partition.partition_index.into(),
+            leader(partition).into(),
+            partition.leader_epoch.into(),
+            partition.replica_nodes.clone().into(),
+            partition.isr_nodes.clone().into(),
+            partition.eligible_leader_replicas.clone().unwrap_or_default().into(),
+            partition.offline_replicas.clone().into(),
+            self.starts.get(&name).copied().into(),
+            self.ends.get(&name).map_or("unknown".into(), |end| (*end).into()),
+            self.sizes.get(&name).map(|size| size_text(*size as f64)).into(),
+        ]
+    }
+
+    fn json(&self, topic: &str, partition: &Partition) -> Value {
+        let name = TopicPartition::new(topic, partition.partition_index);
+        json!({
+            "partition": partition.partition_index,
+            "leader": leader(partition),
+            "leader_epoch": partition.leader_epoch,
+            "replicas": partition.replica_nodes,
+            "isr": partition.isr_nodes,
+            "elr": partition.eligible_leader_replicas,
+            "offline": partition.offline_replicas,
+            "start_offset": self.starts.get(&name),
+            "end_offset": self.ends.get(&name),
+            "size_bytes": self.sizes.get(&name),
+        })
+    }
+}
+
+/// The size of each leader's log. A user who may not describe the cluster gets none.
+async fn sizes(
+    admin: &Admin,
+    leaders: &BTreeMap<TopicPartition, Option<i32>>,
+) -> BTreeMap<TopicPartition, i64> {
+    let brokers: BTreeSet<i32> = leaders.values().flatten().copied().collect();
+    // All topics: to name some, the client would have to look up each.
+    let dirs_of = |id: &i32| timeout(LEADER_TIMEOUT, admin.describe_log_dirs(BrokerId(*id), None));
+    let answers = join_all(brokers.iter().map(dirs_of)).await;
+    let mut sizes = BTreeMap::new();
+    for (broker, dirs) in brokers.into_iter().zip(answers) {
+        for topic in dirs.into_iter().flatten().flatten().flat_map(|dir| dir.topics) {
+            for log in topic.partitions.iter().filter(|log| !log.is_future_key) {
+                let name = TopicPartition::new(topic.name.as_str(), log.partition_index);
+                if leaders.get(&name) == Some(&Some(broker)) {
+                    sizes.insert(name, log.partition_size);
+                }
+            }
+        }
+    }
+    sizes
+}
