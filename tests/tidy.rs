@@ -129,13 +129,15 @@ const STORAGE: Order = &[
 
 const BROKER: Order = &[
     ("error", &[]),
-    ("metrics", &[]),
+    ("history", &[]),
+    ("metrics", &["history"]),
     ("quotas", &[]),
     ("telemetry", &[]),
     ("network", &["metrics"]),
     ("security", &["error", "network"]),
     ("replication", &["quotas", "security"]),
-    ("internal_topics", &["replication"]),
+    ("sampling", &["replication"]),
+    ("internal_topics", &["sampling"]),
     ("controller", &["error", "metrics"]),
     ("groups", &["internal_topics"]),
     ("transactions", &["groups", "controller"]),

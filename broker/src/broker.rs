@@ -34,6 +34,7 @@ use ottla_common::types::BrokerId;
 use ottla_metadata::config::broker::BrokerConfig;
 use ottla_metadata::contact;
 use ottla_metadata::registration_lease::RegistrationLease;
+use ottla_storage::disk::files::FileSystem;
 use ottla_storage::flush::commit_driver;
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -87,15 +88,30 @@ impl Broker {
         config: BrokerConfig,
         shutdown: Shutdown,
     ) -> LocalBoxFuture<'static, Result<RunningBroker, Error>> {
-        Box::pin(Self::try_start(config, shutdown))
+        Self::start_on(config, FileSystem::real(), shutdown)
     }
 
-    async fn try_start(config: BrokerConfig, shutdown: Shutdown) -> Result<RunningBroker, Error> {
+    /// Like [`Broker::start`], for tests that make the broker's disks slow or full.
+    #[inline(never)]
+    pub fn start_on(
+        config: BrokerConfig,
+        disks: FileSystem,
+        shutdown: Shutdown,
+    ) -> LocalBoxFuture<'static, Result<RunningBroker, Error>> {
+        Box::pin(Self::try_start(config, disks, shutdown))
+    }
+
+    async fn try_start(
+        config: BrokerConfig,
+        disks: FileSystem,
+        shutdown: Shutdown,
+    ) -> Result<RunningBroker, Error> {
         for warning in &config.warnings {
             warn!("{warning}");
         }
         let background = shutdown.child();
-        let started = Self::start_with(Arc::new(config), &shutdown, background.clone()).await;
+        let started =
+            Self::start_with(Arc::new(config), disks, &shutdown, background.clone()).await;
         if started.is_err() {
             // Stop what was started before the failure.
             background.stop();
@@ -105,6 +121,7 @@ impl Broker {
 
     async fn start_with(
         config: Arc<BrokerConfig>,
+        disks: FileSystem,
         shutdown: &Shutdown,
         background: Shutdown,
     ) -> Result<RunningBroker, Error> {
@@ -125,7 +142,7 @@ impl Broker {
         // Open the logs. Protected mode first, while a new log directory can still be told from an
         // existing one.
         let protected_mode = listeners::guard(&config, &mut listeners);
-        let logs = logs::open_logs(&cluster.stored_config, cluster.cluster_id).await?;
+        let logs = logs::open_logs(&cluster.stored_config, cluster.cluster_id, disks).await?;
         coordination::end_previous_registration(&config, &coordinator).await?;
         // The next phase creates an empty log for each replica that has none.
         let kept = KeptLogs::of(&logs);

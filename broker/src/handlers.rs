@@ -76,10 +76,13 @@ mod unregister_broker;
 mod update_features;
 mod write_txn_markers;
 
+use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Instant;
 
+use ottla_history::incidents::Incident;
+use ottla_history::report::{ClientName, IncidentKind};
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::ApiKey;
 use ottla_protocol::request::{ApiRequest, RequestHeader};
@@ -92,6 +95,7 @@ use crate::security::mechanism::LoginFailure;
 use crate::security::sessions::{CERTIFICATE, LoginAttempt, SharedSession};
 use shared::charging::{QuotaUsage, working};
 use shared::context::{Context, Parts};
+use shared::noting::note_request;
 
 pub struct Api {
     pub key: ApiKey,
@@ -358,6 +362,22 @@ impl Dispatch for Handlers {
         self.parts.logins.report_failure(attempt, &LoginFailure::open(reason));
     }
 
+    fn turned_away(&self, peer: SocketAddr, reason: &str) {
+        let host = peer.ip().to_canonical().to_string();
+        let client = ClientName { host, ..ClientName::default() };
+        self.parts.metrics.history.note(Incident::new(IncidentKind::Disconnected, &client, reason));
+    }
+
+    fn closed(&self, connection: &ConnectionInfo, close: &Close) {
+        // Idle connections time out in a healthy cluster.
+        if close.is_ordinary() || matches!(close, Close::TimedOut(_)) {
+            return;
+        }
+        let unnamed = ClientName { principal: String::new(), ..connection.client_name(None) };
+        let (client, reason) = (connection.trace.name().unwrap_or(&unnamed), close.to_string());
+        self.parts.metrics.history.note(Incident::new(IncidentKind::Disconnected, client, &reason));
+    }
+
     async fn dispatch(
         &self,
         connection: &Arc<ConnectionInfo>,
@@ -374,6 +394,7 @@ impl Dispatch for Handlers {
             return Box::pin(login::serve(context, session, body)).await;
         }
         let began = Instant::now();
+        note_request(&self.parts, connection, &header, &image);
         let Parts { quotas, metrics, .. } = &*self.parts;
         let charge = QuotaUsage::of(quotas, metrics, connection, header.client_id.as_deref());
         if let Some(charge) = charge.as_ref().filter(|_| key == ApiKey::Produce) {

@@ -3,8 +3,8 @@
 //!
 //! It builds on three crates in its folder: `ottla-storage`, `ottla-metadata` and `ottla-groups`. A
 //! module uses only modules below it; `tests/tidy.rs` knows the order. From the bottom up: `error`,
-//! `metrics`, `network` (bytes and frames only), `security`, `quotas`, `replication`,
-//! `internal_topics`, `controller`, `groups`, `transactions`, `telemetry`, `handlers`,
+//! `history`, `metrics`, `network` (bytes and frames only), `security`, `quotas`, `replication`,
+//! `sampling`, `internal_topics`, `controller`, `groups`, `transactions`, `telemetry`, `handlers`,
 //! `monitoring`; then `broker`, which starts all parts, and `serve`, the server's command line.
 
 pub mod broker;
@@ -12,12 +12,14 @@ pub mod controller;
 pub mod error;
 mod groups;
 pub mod handlers;
+mod history;
 pub mod internal_topics;
 mod metrics;
 mod monitoring;
 mod network;
 mod quotas;
 pub mod replication;
+mod sampling;
 pub mod security;
 pub mod serve;
 mod telemetry;

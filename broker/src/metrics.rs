@@ -14,6 +14,7 @@ use ottla_metadata::limits::METRICS_IDLE_PERIOD;
 use ottla_protocol::traffic::{Traffic, TrafficReport};
 use ottla_protocol::{ApiKey, ErrorCode};
 
+use crate::history::History;
 use traffic::TrafficTable;
 
 /// Every API key is below this.
@@ -55,6 +56,7 @@ pub struct Metrics {
     pub topics: TrafficTable,
     /// By client ID.
     pub clients: TrafficTable,
+    pub(crate) history: History,
     pub started_at: Instant,
     /// Indexed by API key.
     requests: Vec<Histogram>,
@@ -120,6 +122,7 @@ impl Default for Metrics {
             certificates: ServedCertificates::default(),
             topics: TrafficTable::default(),
             clients: TrafficTable::default(),
+            history: History::default(),
             started_at: Instant::now(),
             requests,
             errors: DashMap::new(),

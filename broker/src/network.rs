@@ -57,11 +57,15 @@ use std::time::Duration;
 use ottla_common::principal::Principal;
 use ottla_common::security_protocol::SecurityProtocol;
 use ottla_common::types::BrokerId;
+use ottla_history::clipped;
+use ottla_history::flows::Visitor;
+use ottla_history::report::ClientName;
 use ottla_protocol::request::RequestHeader;
 use ottla_protocol::wire::Reader;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::history::ConnectionTrace;
 pub(crate) use reply::{Close, Reply};
 
 /// The client software, as named in ApiVersions (KIP-511).
@@ -94,6 +98,7 @@ pub struct ConnectionInfo {
     pub muted_until: Mutex<Option<Instant>>,
     /// State that handlers keep for this connection. Dropped with it.
     pub attachment: Mutex<Option<Arc<dyn Any + Send + Sync>>>,
+    pub(crate) trace: ConnectionTrace,
 }
 
 /// The longest that a connection can be muted; avoids an overflow of `Instant`.
@@ -124,12 +129,26 @@ impl ConnectionInfo {
             login: login_gate::LoginGate::default(),
             muted_until: Mutex::default(),
             attachment: Mutex::default(),
+            trace: ConnectionTrace::default(),
         }
     }
 
     /// `User:ANONYMOUS` until the client has proved to be somebody else.
     pub fn identity(&self) -> &Identity {
         self.identity.get().unwrap_or(&ANONYMOUS)
+    }
+
+    pub(crate) fn client_name(&self, client_id: Option<&str>) -> ClientName {
+        ClientName {
+            id: clipped(client_id.unwrap_or_default()).to_owned(),
+            principal: self.identity().principal.to_string(),
+            host: self.peer.ip().to_canonical().to_string(),
+        }
+    }
+
+    /// The client in the history. The first call fixes its name, so it must follow the login.
+    pub(crate) fn visitor(&self, client_id: Option<&str>) -> &Arc<Visitor> {
+        self.trace.visitor(|| self.client_name(client_id))
     }
 
     /// Returns false, and changes nothing, if the connection already has another identity.
@@ -176,6 +195,12 @@ pub(crate) trait Dispatch: Send + Sync + 'static {
 
     /// Called instead of `open` if the TLS handshake has failed.
     fn refused(&self, _connection: &ConnectionInfo, _reason: &str) {}
+
+    /// Called if a new connection is closed at once because of its address.
+    fn turned_away(&self, _peer: SocketAddr, _reason: &str) {}
+
+    /// Called when a connection has ended.
+    fn closed(&self, _connection: &ConnectionInfo, _close: &Close) {}
 
     /// Serves one request, whose `body` starts after the header. When the returned future
     /// completes, the order of the request's effects is fixed, and the connection's next request is

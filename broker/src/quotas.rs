@@ -140,6 +140,14 @@ impl Quotas {
         }
     }
 
+    /// The quota that applies to a client, and who shares it: `1024 for user alice`.
+    pub(crate) fn describe(&self, key: QuotaKey, client: QuotaClient<'_>) -> Option<String> {
+        let (QuotaScope { user, client_id }, limit) = self.limits.load().find(key, client)?;
+        let names =
+            [user.map(|it| format!("user {it}")), client_id.map(|it| format!("client {it}"))];
+        Some(format!("{limit} for {}", names.into_iter().flatten().collect::<Vec<_>>().join(", ")))
+    }
+
     /// Whether no recorded usage of this kind counts any more.
     pub(crate) fn is_at_rest(&self, usage: Usage, client: QuotaClient<'_>, now_ms: u64) -> bool {
         let Some((share, _)) = self.limits.load().find(usage.key(), client) else { return true };

@@ -157,6 +157,10 @@ impl ClassicGroup {
         self.members.values()
     }
 
+    pub(crate) fn member(&self, id: &str) -> Option<&ClassicMember> {
+        self.members.get(id)
+    }
+
     pub fn size(&self) -> usize {
         self.members.len()
     }

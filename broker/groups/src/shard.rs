@@ -10,6 +10,7 @@
 mod consumers;
 mod decisions;
 mod expiry;
+mod history;
 mod migration;
 mod offset_requests;
 mod reads;
@@ -19,6 +20,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ottla_history::report::GroupChange;
 use ottla_metadata::dynamic_config::DynamicConfig;
 use ottla_metadata::limits::GROUPS_PER_SHARD_MAX;
 use ottla_protocol::error_code::ErrorCode;
@@ -28,8 +30,9 @@ use ottla_protocol::messages::leave_group::response::MemberResponse;
 use ottla_protocol::messages::sync_group::SyncGroupRequest;
 
 use self::decisions::carry_out;
+use self::history::{NotedMember, ShardHistory};
 use super::classic::{
-    ClassicContext, ClassicGroup, ClassicGroupRecord, ClassicTimer, JoinRequest, join_error,
+    ClassicContext, ClassicGroup, ClassicGroupRecord, ClassicTimer, JoinRequest, State, join_error,
     leave_response, sync_error,
 };
 use super::consumer::{ConsumerGroup, ConsumerGroupSettings, ConsumerTimer};
@@ -91,14 +94,21 @@ pub struct GroupShard {
     offsets: GroupOffsets,
     /// The whole log has been replayed.
     is_loaded: bool,
+    history: ShardHistory,
 }
 
 impl GroupShard {
     /// A shard without groups.
     pub fn new(settings: Arc<GroupSettings>) -> Self {
-        let (groups, offsets) = (BTreeMap::new(), GroupOffsets::default());
-        let consumer_settings = Arc::default();
-        Self { settings, consumer_settings, dynamic: None, groups, offsets, is_loaded: false }
+        Self {
+            settings,
+            consumer_settings: Arc::default(),
+            dynamic: None,
+            groups: BTreeMap::new(),
+            offsets: GroupOffsets::default(),
+            is_loaded: false,
+            history: ShardHistory::default(),
+        }
     }
 
     #[must_use]
@@ -149,7 +159,16 @@ impl GroupShard {
         let image = turn.image().clone();
         let context = ClassicContext { now: turn.now(), image: &image, settings: &self.settings };
         if let Some(Group::Classic(group)) = self.groups.get_mut(group_id) {
+            let (size, state) = (group.size(), group.state());
             let decision = group.join(join, &context, turn.ids());
+            let has_joined = group.size() > size;
+            if has_joined || state == State::Stable && group.state() != state {
+                let change = if has_joined { GroupChange::Joined } else { GroupChange::Rejoined };
+                let (client, reason) = (&join.client, request.reason.as_deref());
+                let member =
+                    NotedMember::new(&client.id, &client.host, request.rebalance_timeout_ms);
+                self.history.note(group_id, change, member, reason, context.now.wall_time_ms);
+            }
             carry_out(group_id, decision, turn);
         }
     }
@@ -214,13 +233,22 @@ impl GroupShard {
         let image = turn.image().clone();
         let context = ClassicContext { now: turn.now(), image: &image, settings: &self.settings };
         let unknown = Some(ErrorCode::UnknownMemberId);
-        Ok(match self.groups.get_mut(group_id) {
+        let leaving: Vec<_> =
+            members.iter().map(|member| self.noted_member(group_id, &member.member_id)).collect();
+        let results = match self.groups.get_mut(group_id) {
             Some(Group::Classic(group)) => {
                 carry_out(group_id, group.leave(members, &context), turn)
             }
             Some(Group::Consumer(_)) => self.leave_consumers(group_id, members, turn),
             None => members.iter().map(|member| leave_response(member, unknown)).collect(),
-        })
+        };
+        for ((identity, member), result) in members.iter().zip(leaving).zip(&results) {
+            if let Some(member) = member.filter(|_| result.error_code == 0) {
+                let (reason, now_ms) = (identity.reason.as_deref(), turn.now().wall_time_ms);
+                self.history.note(group_id, GroupChange::Left, member, reason, now_ms);
+            }
+        }
+        Ok(results)
     }
 
     fn create_classic(&mut self, id: &str, now_ms: i64) {
@@ -270,7 +298,18 @@ impl GroupShard {
         let image = turn.image().clone();
         let context = ClassicContext { now: turn.now(), image: &image, settings: &self.settings };
         if let Some(Group::Classic(group)) = self.groups.get_mut(id) {
+            let (change, at_risk): (_, Vec<_>) = match timer {
+                ClassicTimer::Session(member_id) => {
+                    (GroupChange::SessionExpired, group.member(member_id).into_iter().collect())
+                }
+                _ => (GroupChange::MissedRebalance, group.members().collect()),
+            };
+            let at_risk = at_risk.iter().map(|it| (it.id.clone(), NotedMember::of_classic(it)));
+            let at_risk: Vec<_> = at_risk.collect();
             carry_out(id, group.due(timer, &context), turn);
+            for (_, member) in at_risk.into_iter().filter(|(id, _)| group.member(id).is_none()) {
+                self.history.note(id, change, member, None, context.now.wall_time_ms);
+            }
         }
     }
 }
@@ -285,6 +324,9 @@ impl StateMachine for GroupShard {
             Ok(GroupRecord::Offset(key, value)) => {
                 if value.is_some() {
                     self.ensure_group(&key.group, position.timestamp_ms);
+                }
+                if let Some(value) = value.as_ref().filter(|_| self.is_loaded) {
+                    self.history.note_commit(&key, value.offset, position.timestamp_ms);
                 }
                 self.offsets.replay(&key, value.as_ref(), position);
             }

@@ -27,12 +27,14 @@ pub(crate) fn refuse_foreign(config: &BrokerConfig) -> Result<(), Error> {
 pub(crate) async fn open_logs(
     config: &BrokerConfig,
     cluster_id: Uuid,
+    file_system: FileSystem,
 ) -> Result<Arc<LogManager>, Error> {
     let recovery_threads = usize::try_from(config.logs.num_recovery_threads_per_data_dir);
     let interval = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
     let producer_check_ms = config.logs.producer_id_expiration_check_interval_ms;
     let manager = LogManagerConfig {
         cluster_id: Some(cluster_id),
+        file_system,
         recovery_threads_per_dir: recovery_threads.unwrap_or(1).max(1),
         flush_threads_per_dir: FLUSH_THREADS_PER_DIR,
         journal_bytes_max: config.logs.log_journal_bytes,

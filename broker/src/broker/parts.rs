@@ -33,7 +33,7 @@ use crate::security::audit;
 use crate::transactions::marker_sender::MarkerSender;
 use crate::transactions::peers::BrokerPeers;
 use crate::transactions::verification::Verifier;
-use crate::{groups, transactions};
+use crate::{groups, sampling, transactions};
 
 /// What the earlier phases have made.
 pub(crate) struct Foundation<'a> {
@@ -120,6 +120,8 @@ pub(crate) async fn build(
     );
     let parts = Arc::new(parts);
     background.spawn(marker_sender(&parts, &dialler).run(background.clone()));
+    let (metrics, replicas) = (parts.metrics.clone(), parts.replicas.clone());
+    background.spawn(sampling::run(metrics, replicas, parts.image.clone(), background.clone()));
     Ok(Built { parts, limits, seen })
 }
 

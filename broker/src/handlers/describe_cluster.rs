@@ -5,12 +5,15 @@
 //!   client's listener.
 //! - A broker that cannot reach the coordinators adds the age of its metadata (`metadata_age`).
 //! - A client that may describe the cluster can ask for this broker's traffic (`traffic`).
+//! - Any client can ask for the part of this broker's history that it may see (`history`).
 //! - Another broker can ask for a response that includes a certain change (`peer_images`).
 //!
 //! Version notes: 1 endpoint type (KIP-919): brokers know only brokers; 2 fenced brokers: there are
 //! none, since a broker is either registered or absent.
 //!
 //! Missing: nothing.
+
+mod history;
 
 use std::time::Duration;
 
@@ -94,6 +97,9 @@ fn describe(context: &Context, request: &DescribeClusterRequest) -> DescribeClus
             context.is_authorized_unaudited(Operation::Describe, Resource::Topic(name))
         });
         traffic::add(&mut response, &report);
+    }
+    if let Some(query) = ottla_history::wire::query(request) {
+        ottla_history::wire::add(&mut response, &history::report(context, &query));
     }
     response
 }

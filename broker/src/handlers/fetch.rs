@@ -28,6 +28,7 @@
 //! Missing: nothing that clients use.
 
 mod follower;
+mod positions;
 mod read;
 
 use std::time::Duration;

@@ -174,7 +174,9 @@ impl Producing<'_> {
                         topic: self.response.responses.len(),
                         partition: responses.len(),
                     };
-                    self.produce_partition(topic, place, partition)
+                    self.produce_partition(topic, place, partition).inspect_err(|refused| {
+                        self.context.note_refused_write(&topic.name, refused)
+                    })
                 }
                 Err(error) => Err(AppendRefused::new(*error, -1)),
             };
@@ -215,6 +217,7 @@ impl Producing<'_> {
         let traffic = Traffic { produced_bytes: size, produced_records: count, consumed_bytes: 0 };
         let client_id = self.context.header.client_id.as_deref();
         self.context.parts.metrics.count_traffic(&topic.name, client_id, traffic);
+        self.context.note_write(topic, data.index, appended.base_offset, size);
         if acks == ACKS_ALL {
             self.uncommitted.push(Uncommitted {
                 place,

@@ -8,5 +8,6 @@ pub mod context;
 pub(crate) mod dedup;
 pub(crate) mod delegation_tokens;
 pub(crate) mod groups;
+pub(crate) mod noting;
 pub(crate) mod topics;
 pub mod transactions;

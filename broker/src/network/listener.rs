@@ -95,6 +95,7 @@ pub(crate) async fn serve<D: Dispatch>(
             accepted = listener.accept() => accepted,
         };
         if !config.guard.admits(&socket, peer) {
+            dispatch.turned_away(peer, "protected mode admits only this machine without a login");
             continue;
         }
         rate = config.creation_rate.paced(rate, Instant::now());
@@ -114,6 +115,7 @@ pub(crate) async fn serve<D: Dispatch>(
                     "rejected connection: its address exceeds its quota for new connections"
                 );
             }
+            dispatch.turned_away(peer, "its address exceeds its connection_creation_rate");
             close_later(socket, permit, kept, &shutdown);
             continue;
         }
@@ -180,7 +182,10 @@ fn start<D: Dispatch>(
                 };
             match transport {
                 Ok(transport) => {
-                    connection::run(transport, Arc::clone(&info), dispatch, rules, shared).await
+                    let (own, handlers) = (Arc::clone(&info), Arc::clone(&dispatch));
+                    let close = connection::run(transport, own, handlers, rules, shared).await;
+                    dispatch.closed(&info, &close);
+                    close
                 }
                 Err(close) => {
                     if let Close::Tls(reason) = &close {

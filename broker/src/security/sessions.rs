@@ -10,6 +10,8 @@ use ottla_common::clock::monotonic_ms;
 use ottla_common::cluster_tree::InterBrokerSecret;
 use ottla_common::log_throttle::KeyedLogThrottle;
 use ottla_common::types::BrokerId;
+use ottla_history::incidents::Incident;
+use ottla_history::report::{ClientName, IncidentKind};
 use ottla_metadata::watcher::ImageHandle;
 use parking_lot::Mutex;
 
@@ -132,6 +134,11 @@ impl Logins {
 
     pub(crate) fn report_failure(&self, attempt: LoginAttempt<'_>, failure: &LoginFailure) {
         self.metrics.failed_logins.add(1);
+        let principal =
+            failure.user.as_ref().map(|user| format!("User:{user}")).unwrap_or_default();
+        let client = ClientName { principal, ..attempt.connection.client_name(attempt.client_id) };
+        let incident = Incident::new(IncidentKind::LoginFailed, &client, &failure.logged);
+        self.metrics.history.note(incident);
         if let Some(log) = &self.audit {
             log.record(AuditKind::LoginFailure, || LoginEvent {
                 user: failure.user.as_deref(),

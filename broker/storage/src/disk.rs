@@ -8,5 +8,6 @@ pub(crate) mod folder_names;
 pub(crate) mod open_files;
 pub(crate) mod parallel;
 pub(crate) mod reserve;
+pub mod sync_times;
 pub(crate) mod trash;
 pub(crate) mod volume;

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use ottla_history::report::GroupChange;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::consumer_group_describe::response::DescribedGroup;
@@ -13,6 +14,7 @@ use ottla_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRe
 use ottla_protocol::wire::KafkaString;
 
 use super::decisions::carry_out;
+use super::history::NotedMember;
 use super::{Group, GroupShard, GroupTurn};
 use crate::consumer::heartbeat::HeartbeatResult;
 use crate::consumer::leave::is_leaving;
@@ -30,6 +32,28 @@ impl GroupShard {
     /// # Errors
     /// The error for the member.
     pub fn consumer_heartbeat(
+        &mut self,
+        request: &ConsumerGroupHeartbeatRequest,
+        api_version: i16,
+        client: &GroupClient,
+        turn: &mut GroupTurn,
+    ) -> Result<HeartbeatResult, GroupError> {
+        let ConsumerGroupHeartbeatRequest { group_id, member_id, member_epoch, .. } = request;
+        let noted = if is_leaving(*member_epoch) {
+            self.noted_member(group_id, member_id).map(|member| (GroupChange::Left, member))
+        } else {
+            let member =
+                || NotedMember::new(&client.id, &client.host, request.rebalance_timeout_ms);
+            (*member_epoch == 0).then(|| (GroupChange::Joined, member()))
+        };
+        let result = self.decide_heartbeat(request, api_version, client, turn)?;
+        if let Some((change, member)) = noted {
+            self.history.note(group_id, change, member, None, turn.now().wall_time_ms);
+        }
+        Ok(result)
+    }
+
+    fn decide_heartbeat(
         &mut self,
         request: &ConsumerGroupHeartbeatRequest,
         api_version: i16,
@@ -151,10 +175,16 @@ impl GroupShard {
     }
 
     /// Removes the member whose timer is due, if the timer still applies.
-    pub(super) fn consumer_due(&self, id: &str, timer: &ConsumerTimer, turn: &mut GroupTurn) {
+    pub(super) fn consumer_due(&mut self, id: &str, timer: &ConsumerTimer, turn: &mut GroupTurn) {
         let Some(Group::Consumer(group)) = self.groups.get(id) else { return };
         if let Some(member) = group.expired_member(timer) {
             tracing::info!(group = id, ?timer, "removing a member of a consumer group: timed out");
+            let change = match timer {
+                ConsumerTimer::Session(_) => GroupChange::SessionExpired,
+                _ => GroupChange::MissedRebalance,
+            };
+            let noted = self.noted_member(id, member).unwrap_or_default();
+            self.history.note(id, change, noted, None, turn.now().wall_time_ms);
             let expired = [member.clone()];
             self.remove_members(id, &expired, turn);
         }

@@ -4,6 +4,7 @@
 //! deleted. A turn is one call of the shard's state machine, and collects the records and timers
 //! that result. This code only adds tombstones; the state changes when they are replayed.
 
+use ottla_history::report::GroupChange;
 use ottla_metadata::image::MetadataImage;
 
 use super::decisions::{carry_out, write};
@@ -35,12 +36,18 @@ enum RetainedSince {
 impl GroupShard {
     /// Deletes expired offsets, and empty groups that have no offsets left.
     pub(super) fn expire_offsets(&mut self, turn: &mut GroupTurn) {
+        let now_ms = turn.now().wall_time_ms;
+        self.forget_old_history(now_ms);
         // A wall clock that has jumped, or disagrees with the cluster, could expire offsets early.
         if !turn.now().is_clock_trusted {
             return turn.set_timer_in(GroupTimer::Expiry, UNTRUSTED_CLOCK_RETRY_MS);
         }
         for (id, group) in &self.groups {
+            let written = turn.records().len();
             let has_no_offsets = self.expire_offsets_of(id, group, turn);
+            if turn.records().len() > written {
+                self.history.note_loss(id, GroupChange::OffsetsExpired, now_ms);
+            }
             if has_no_offsets && group.is_empty() {
                 match group {
                     // A client may still join with the id that it was given.
@@ -107,6 +114,7 @@ impl GroupShard {
         let image = turn.image().clone();
         let mut has_to_wait = false;
         for id in self.groups.keys() {
+            let written = turn.records().len();
             for (topic, partition) in self.offsets.partitions(id) {
                 let known = self.offsets.get_all(id, &topic, partition);
                 let deleted = known.iter().filter(|known| is_deleted(known, &topic, &image));
@@ -115,6 +123,9 @@ impl GroupShard {
                     deleted if deleted < known.len() => has_to_wait = true,
                     _ => write(&offset_tombstone(id, &topic, partition), turn),
                 }
+            }
+            if turn.records().len() > written {
+                self.history.note_loss(id, GroupChange::TopicDeleted, turn.now().wall_time_ms);
             }
             if turn.records().len() >= RECORDS_PER_ROUND_MAX {
                 break;

@@ -17,7 +17,7 @@ use ottla_protocol::traffic::Traffic;
 use ottla_protocol::wire::{KafkaString, Records};
 use tokio::time::Instant;
 
-use super::{Limits, top_level_error};
+use super::{Limits, positions, top_level_error};
 use crate::handlers::shared::authorization::{Operation, Resource};
 use crate::handlers::shared::context::{Answer, Context};
 use crate::network::Close;
@@ -249,6 +249,7 @@ impl ConsumerFetch {
             return self.respond_nothing(&answer);
         }
         self.count_traffic(&read);
+        positions::note(&self.context, &self.limits, &self.session.wanted, &read.partitions);
         // The session selects what to send: an incremental response omits unchanged partitions.
         let news: Vec<_> = read.partitions.iter().map(news_of).collect();
         let selection = match self.session.finish(&news) {

@@ -159,6 +159,7 @@ impl Context {
         let is_allowed = verdict.is_allowed();
         if !is_allowed {
             self.parts.metrics.authorization_denials.add(1);
+            self.note_denial(access);
         }
         if let Some(log) = &self.parts.audit {
             let kind = if is_allowed { AuditKind::Access } else { AuditKind::Denial };

@@ -13,6 +13,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use ottla_common::clock::monotonic_ms;
+use ottla_history::incidents::Incident;
+use ottla_history::report::IncidentKind;
 use ottla_metadata::config::quotas::QuotaKey;
 use ottla_protocol::ErrorCode;
 use parking_lot::Mutex;
@@ -96,7 +98,8 @@ impl QuotaUsage {
     /// Charges the bytes of a produce request.
     pub fn produced(&self, bytes: u64) {
         let (quotas, now_ms) = (&self.quotas, monotonic_ms());
-        self.throttle(quotas.record(Usage::Produce, self.client(), bytes as f64, now_ms));
+        let throttle_ms = quotas.record(Usage::Produce, self.client(), bytes as f64, now_ms);
+        self.throttle(QuotaKey::ProducerByteRate, throttle_ms);
     }
 
     /// Charges fetched bytes. Returns whether they may be sent; if not, they are not charged, and
@@ -108,7 +111,7 @@ impl QuotaUsage {
         // Before `record`, which ends the rest.
         let is_at_rest = quotas.is_at_rest(Usage::Fetch, client, now_ms);
         let throttle_ms = quotas.record(Usage::Fetch, client, bytes as f64, now_ms);
-        self.throttle(throttle_ms);
+        self.throttle(QuotaKey::ConsumerByteRate, throttle_ms);
         let is_sent = throttle_ms == 0 || is_at_rest;
         if !is_sent {
             quotas.take_back(Usage::Fetch, client, bytes as f64, now_ms);
@@ -128,7 +131,7 @@ impl QuotaUsage {
     pub fn settle(&self) -> i32 {
         if !self.is_settled.swap(true, Ordering::Relaxed) {
             let throttle_ms = self.charge_time();
-            self.throttle(throttle_ms);
+            self.throttle(QuotaKey::RequestPercentage, throttle_ms);
             let throttle_ms = self.throttle_ms.load(Ordering::Relaxed);
             if throttle_ms > 0 {
                 // The throttle time starts with the response, as the client expects.
@@ -159,8 +162,14 @@ impl QuotaUsage {
     }
 
     /// Delays the client's next request.
-    fn throttle(&self, throttle_ms: u64) {
+    fn throttle(&self, key: QuotaKey, throttle_ms: u64) {
         if throttle_ms > 0 {
+            let client = &self.connection.visitor(Some(&self.client_id)).name;
+            self.metrics.history.note(Incident {
+                message: &self.quotas.describe(key, self.client()).unwrap_or_default(),
+                delay_ms: throttle_ms,
+                ..Incident::new(IncidentKind::Throttled, client, key.name())
+            });
             self.throttle_ms.fetch_max(throttle_ms, Ordering::Relaxed);
             self.connection.mute(Duration::from_millis(throttle_ms));
         }
@@ -175,11 +184,12 @@ impl QuotaUsage {
     pub(crate) fn mutate(&self, partitions: usize, is_strict: bool) -> Result<(), AdminError> {
         let (quotas, now_ms) = (&self.quotas, monotonic_ms());
         if !is_strict {
-            self.throttle(quotas.mutate_anyway(self.client(), partitions as f64, now_ms));
+            let throttle_ms = quotas.mutate_anyway(self.client(), partitions as f64, now_ms);
+            self.throttle(QuotaKey::ControllerMutationRate, throttle_ms);
             return Ok(());
         }
         quotas.mutate(self.client(), partitions as f64, now_ms).map_err(|throttle_ms| {
-            self.throttle(throttle_ms);
+            self.throttle(QuotaKey::ControllerMutationRate, throttle_ms);
             let text = "The throttling quota has been exceeded.";
             AdminError::new(ErrorCode::ThrottlingQuotaExceeded, text)
         })

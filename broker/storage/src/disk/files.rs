@@ -19,6 +19,7 @@ use rustix::io::Errno;
 
 use super::folder_names::parse_folder;
 use super::open_files::{OpenFiles, Slot};
+use super::sync_times::SyncTimes;
 use crate::error::is_too_many_open;
 
 /// Linux's `IOV_MAX`: one `pwritev` call takes no more buffers.
@@ -96,6 +97,7 @@ pub trait FaultHook: Send + Sync + fmt::Debug {
 pub struct FileSystem {
     hook: Option<Arc<dyn FaultHook>>,
     open_files: Arc<OpenFiles>,
+    sync_times: Arc<SyncTimes>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -113,7 +115,11 @@ impl FileSystem {
     }
 
     pub fn with_hook(hook: Arc<dyn FaultHook>) -> Self {
-        Self { hook: Some(hook), open_files: Arc::default() }
+        Self { hook: Some(hook), ..Self::default() }
+    }
+
+    pub fn sync_times(&self) -> &SyncTimes {
+        &self.sync_times
     }
 
     fn before(&self, operation: FileOperation, path: &Path) -> io::Result<()> {
@@ -554,6 +560,10 @@ impl DataFile {
     /// Syncs the file's data and length. After a failure the data may be lost although the kernel
     /// would report success the next time, so all later calls fail.
     pub(crate) fn sync_data(&self) -> io::Result<()> {
+        self.file_system.sync_times.time(|| self.sync_untimed())
+    }
+
+    fn sync_untimed(&self) -> io::Result<()> {
         // It was synced before it was closed, and cannot be opened again.
         if self.slot.is_gone() {
             return Ok(());

@@ -1,0 +1,212 @@
+//! Answers a query for the broker's history: Ottla's addition to DescribeCluster.
+//!
+//! What concerns a topic or a group needs Describe on it. Other principals' clients, failed logins,
+//! disks and warnings need Describe on the cluster, and the values of others' quotas
+//! DescribeConfigs. What the client may not see is left out as if it did not exist.
+
+use std::collections::{BTreeMap, HashSet};
+
+use ottla_common::clock::wall_time_ms;
+use ottla_history::age_ms;
+use ottla_history::limits::REPORTED_FLOWS_MAX;
+use ottla_history::report::{
+    ClientName, DirReport, GroupReport, HistoryQuery, HistoryReport, IncidentKind, IncidentReport,
+    Point, ReplicaReport,
+};
+use ottla_history::series::Growth;
+use ottla_storage::dir::log_dirs::LogDir;
+
+use crate::handlers::shared::authorization::{Operation, Resource};
+use crate::handlers::shared::context::Context;
+use crate::history::now_ms;
+use crate::replication::partition::Partition;
+use crate::sampling::{key_of, sample, sample_syncs};
+
+/// The time over which the growth of logs is measured. Retention frees space in steps, by default
+/// every five minutes.
+const GROWTH_WINDOW_MS: u64 = 10 * 60 * 1000;
+
+/// How many growing topics a directory names.
+const GROWING_MAX: usize = 3;
+
+struct Asker<'a> {
+    context: &'a Context,
+    query: &'a HistoryQuery,
+    topics: HashSet<&'a str>,
+    name: ClientName,
+    is_privileged: bool,
+}
+
+pub(super) fn report(context: &Context, query: &HistoryQuery) -> HistoryReport {
+    let asker = Asker {
+        context,
+        query,
+        topics: query.topics.iter().map(String::as_str).collect(),
+        name: context.connection.client_name(context.header.client_id.as_deref()),
+        is_privileged: context.is_authorized_unaudited(Operation::Describe, Resource::Cluster),
+    };
+    let metrics = &context.parts.metrics;
+    let mut report = HistoryReport {
+        uptime_ms: u64::try_from(metrics.started_at.elapsed().as_millis()).unwrap_or(u64::MAX),
+        asker: asker.name.clone(),
+        is_privileged: asker.is_privileged,
+        replicas: asker.replicas(),
+        ..HistoryReport::default()
+    };
+    if query.replicas_only {
+        return report;
+    }
+    let incidents = metrics.history.incidents(now_ms()).into_iter();
+    report.incidents = incidents.filter_map(|incident| asker.shown(incident)).collect();
+    let is_shown = |topic: &str| asker.may_describe(Resource::Topic(topic));
+    report.events = metrics.history.events(&is_shown, now_ms());
+    report.events.sort_by_key(|event| std::cmp::Reverse(event.ago_ms));
+    report.group = query.group.as_deref().and_then(|group| asker.group(group));
+    // Every client of a listener gets its certificate.
+    let expiry_ms = metrics.certificates.expiry_s().map(|expiry_s| expiry_s.saturating_mul(1000));
+    report.certificate_left_ms = expiry_ms.map(|at_ms| at_ms.saturating_sub(wall_time_ms()));
+    if asker.is_privileged {
+        let replicas = &context.parts.replicas;
+        report.dirs = replicas.logs().dirs().iter().map(|dir| asker.dir(dir)).collect();
+        report.warnings = replicas.logs().problems();
+        report.warnings.extend(context.parts.problems.sentences());
+        sample_syncs(&metrics.history, replicas);
+        let (syncs, now_ms) = (metrics.history.syncs.lock(), now_ms());
+        (report.syncs, report.sync_ms) =
+            (syncs.count.points(now_ms), syncs.total_ms.points(now_ms));
+    }
+    report
+}
+
+impl Asker<'_> {
+    fn may_describe(&self, resource: Resource<'_>) -> bool {
+        self.context.is_authorized_unaudited(Operation::Describe, resource)
+    }
+
+    fn may_see(&self, client: &ClientName) -> bool {
+        self.is_privileged || client.principal == self.name.principal
+    }
+
+    fn replicas(&self) -> Vec<ReplicaReport> {
+        let (mut reports, mut flows) = (Vec::new(), 0);
+        let looks_at_all = self.query.troubled || self.query.client.is_some();
+        for partition in self.context.parts.replicas.all() {
+            let topic = &*partition.topic_partition().topic;
+            let is_named = self.topics.contains(topic);
+            if !(is_named || looks_at_all) || !self.may_describe(Resource::Topic(topic)) {
+                continue;
+            }
+            let Some(mut report) = self.replica(&partition, is_named) else { continue };
+            flows += report.readers.len() + report.writers.len();
+            if flows > REPORTED_FLOWS_MAX {
+                (report.readers, report.writers, report.is_crowded) = (vec![], vec![], true);
+            }
+            reports.push(report);
+        }
+        reports
+    }
+
+    /// `None` if the query does not ask for this replica.
+    fn replica(&self, partition: &Partition, is_named: bool) -> Option<ReplicaReport> {
+        let history = &self.context.parts.metrics.history;
+        sample(history, partition);
+        let (followers, offsets) = (partition.in_sync_followers(), partition.log().offsets());
+        let is_unstable = partition.last_stable_offset() < offsets.high_watermark;
+        let (replica, now_ms) = (history.replicas.get(&key_of(partition))?, now_ms());
+        let is_shown = |client: &ClientName| {
+            let is_asked = self.query.client.as_deref().is_some_and(|name| client.is(name));
+            (is_named || is_asked) && self.may_see(client)
+        };
+        let readers = replica.readers.report(&is_shown, now_ms);
+        let writers = replica.writers.report(&is_shown, now_ms);
+        let is_troubled = self.query.troubled && (is_unstable || replica.uncommitted.is_some());
+        if !is_named && !is_troubled && readers.is_empty() && writers.is_empty() {
+            return None;
+        }
+        let uncommitted = replica
+            .uncommitted
+            .map(|tail| Point { ago_ms: age_ms(tail.since_ms, now_ms), value: tail.end_offset });
+        let is_awaited = |end: i64| uncommitted.is_some_and(|tail| end < tail.value);
+        let awaited = followers.iter().filter(|(_, end)| is_awaited(*end));
+        Some(ReplicaReport {
+            topic: partition.topic_partition().topic.to_string(),
+            partition: partition.topic_partition().partition,
+            high_watermarks: replica.high_watermarks.points(now_ms),
+            flushed_offset: offsets.flushed,
+            uncommitted,
+            awaited_followers: awaited.map(|(id, _)| id.0).collect(),
+            readers,
+            writers,
+            is_crowded: replica.readers.is_crowded(),
+        })
+    }
+
+    /// The incident without the parts that the asker may not see.
+    fn shown(&self, mut incident: IncidentReport) -> Option<IncidentReport> {
+        // A failed login names the user that the client claimed to be, and whether it exists.
+        let is_proven = incident.kind != IncidentKind::LoginFailed;
+        if !(self.is_privileged || is_proven && self.may_see(&incident.client)) {
+            return None;
+        }
+        // Also from the client itself, which may have asked for the topic by its ID.
+        if incident.topic.take_if(|name| !self.may_describe(Resource::Topic(name))).is_some() {
+            incident.message = "a topic that you may not describe".to_owned();
+        }
+        if incident.group.take_if(|name| !self.may_describe(Resource::Group(name))).is_some() {
+            incident.message = "a group that you may not describe".to_owned();
+        }
+        if incident.kind == IncidentKind::Throttled
+            && incident.client.principal != self.name.principal
+            && !self.context.is_authorized_unaudited(Operation::DescribeConfigs, Resource::Cluster)
+        {
+            incident.message.clear();
+        }
+        Some(incident)
+    }
+
+    /// `None` unless this broker coordinates the group.
+    fn group(&self, id: &str) -> Option<GroupReport> {
+        if !self.may_describe(Resource::Group(id)) {
+            return None;
+        }
+        let read = self.context.read_group(id, |shard| shard.history_of(id, wall_time_ms()));
+        // The history matters most when nothing can be committed.
+        let mut report = read.ok()?.skip_commit();
+        report.commits.retain(|commit| self.may_describe(Resource::Topic(&commit.topic)));
+        Some(report)
+    }
+
+    fn dir(&self, dir: &LogDir) -> DirReport {
+        let (history, now_ms) = (&self.context.parts.metrics.history, now_ms());
+        let partitions = self.context.parts.replicas.all();
+        let (mut topics, mut growth_span_ms) = (BTreeMap::<&str, f64>::new(), 0);
+        for partition in partitions.iter().filter(|it| it.log().dir().path() == dir.path()) {
+            let Some(replica) = history.replicas.get(&key_of(partition)) else { continue };
+            let growth = Growth::of(&replica.sizes.points(now_ms), GROWTH_WINDOW_MS);
+            growth_span_ms = growth_span_ms.max(growth.span_ms);
+            *topics.entry(&partition.topic_partition().topic).or_default() += growth.amount;
+        }
+        // The cast saturates.
+        #[allow(clippy::cast_possible_truncation)]
+        let rate = |amount| Growth { amount, span_ms: growth_span_ms }.per_second() as i64;
+        let mut growing: Vec<(String, i64)> = topics
+            .iter()
+            .filter(|(topic, bytes)| **bytes > 0.0 && self.may_describe(Resource::Topic(topic)))
+            .map(|(topic, bytes)| ((*topic).to_owned(), rate(*bytes)))
+            .collect();
+        growing.sort_by_key(|(_, rate)| std::cmp::Reverse(*rate));
+        growing.truncate(GROWING_MAX);
+        let (total_bytes, usable_bytes) = dir.volume_bytes().unzip();
+        DirReport {
+            path: dir.path().display().to_string(),
+            total_bytes,
+            usable_bytes,
+            offline_reason: dir.offline_reason(),
+            is_full: dir.space().is_short(),
+            trash_bytes: dir.trash().size_bytes(),
+            growth_bytes_per_second: rate(topics.values().sum()),
+            growth_span_ms,
+            growing,
+        }
+    }
+}
