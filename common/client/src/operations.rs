@@ -5,6 +5,7 @@ pub mod acls;
 pub mod configs;
 pub mod drain;
 mod error;
+mod history;
 pub mod lag;
 pub mod offset_reset;
 pub mod producers;
@@ -14,7 +15,9 @@ pub mod reassignment;
 pub mod record_offsets;
 pub mod replication_factor;
 pub mod status;
+pub mod topic_clients;
 pub mod topics;
 pub mod users;
+pub mod why;
 
 pub use error::OperationError;

@@ -113,10 +113,11 @@ impl Admin {
     }
 
     /// Runs `attempt` with the group coordinator, with retries after transient errors.
-    async fn with_coordinator<T>(
+    // Not an `AsyncFn`, whose futures the compiler cannot prove to be `Send`.
+    async fn with_coordinator<T, A: Future<Output = Result<T, ClientError>>>(
         &self,
         group: &str,
-        attempt: impl AsyncFn(Connection, BrokerId) -> Result<T, ClientError>,
+        attempt: impl Fn(Connection, BrokerId) -> A,
     ) -> Result<T, ClientError> {
         self.cluster
             .retry(|| async {
@@ -128,7 +129,7 @@ impl Admin {
 
     /// Describes a group of either protocol. Fails if it does not exist.
     pub async fn describe_group(&self, group: &str) -> Result<GroupDescription, ClientError> {
-        self.with_coordinator(group, async |connection, coordinator| {
+        self.with_coordinator(group, |connection, coordinator| async move {
             let described = describe_consumer_group(&connection, group).await?;
             let described = match described {
                 Some(described) => described,
@@ -144,7 +145,7 @@ impl Admin {
         &self,
         group: &str,
     ) -> Result<BTreeMap<TopicPartition, CommittedOffset>, ClientError> {
-        self.with_coordinator(group, async |connection, _| {
+        self.with_coordinator(group, |connection, _| async move {
             let version = connection.version_of::<OffsetFetchRequest>(TOPIC_NAMES_UNTIL)?;
             let mut request = OffsetFetchRequest::default();
             // Versions from 8 on hold several groups. `topics: None` asks for all topics.
@@ -214,13 +215,13 @@ impl Admin {
                 }),
             }
         }
-        let request = OffsetCommitRequest {
+        let request = &OffsetCommitRequest {
             group_id: group.into(),
             topics,
             ..OffsetCommitRequest::default()
         };
-        self.with_coordinator(group, async |connection, _| {
-            let response = connection.dispatch(TOPIC_NAMES_UNTIL, &request).await?.await?;
+        self.with_coordinator(group, |connection, _| async move {
+            let response = connection.dispatch(TOPIC_NAMES_UNTIL, request).await?.await?;
             let mut results = Vec::new();
             for topic in response.topics {
                 for at in topic.partitions {
@@ -241,9 +242,9 @@ impl Admin {
     /// Deletes a group and its offsets. Fails if the group does not exist or has members.
     pub async fn delete_group(&self, group: &str) -> Result<(), ClientError> {
         let request =
-            DeleteGroupsRequest { groups_names: vec![group.into()], ..Default::default() };
-        self.with_coordinator(group, async |connection, _| {
-            let response = connection.send(&request).await?;
+            &DeleteGroupsRequest { groups_names: vec![group.into()], ..Default::default() };
+        self.with_coordinator(group, |connection, _| async move {
+            let response = connection.send(request).await?;
             for result in response.results {
                 let message = result.error_message.as_ref();
                 check(&format!("deleting group {group}"), result.error_code, message)?;
@@ -263,9 +264,9 @@ impl Admin {
             name: (*name.topic).into(),
             partitions: vec![OffsetDeleteRequestPartition { partition_index: name.partition }],
         });
-        let request = OffsetDeleteRequest { group_id: group.into(), topics: topics.collect() };
-        self.with_coordinator(group, async |connection, _| {
-            let response = connection.send(&request).await?;
+        let request = &OffsetDeleteRequest { group_id: group.into(), topics: topics.collect() };
+        self.with_coordinator(group, |connection, _| async move {
+            let response = connection.send(request).await?;
             check(&format!("group {group}"), response.error_code, None)?;
             let mut results = Vec::new();
             for topic in response.topics {
