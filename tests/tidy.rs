@@ -86,7 +86,8 @@ const CLIENT: Order = &[
     ("consumer", &["membership"]),
     ("producer", &["consumer"]),
     ("admin", &["producer"]),
-    ("operations", &["admin"]),
+    ("registry", &["cluster"]),
+    ("operations", &["admin", "registry"]),
 ];
 
 const COORDINATOR: Order = &[
@@ -132,6 +133,7 @@ const BROKER: Order = &[
     ("history", &[]),
     ("metrics", &["history"]),
     ("quotas", &[]),
+    ("search", &[]),
     ("telemetry", &[]),
     ("network", &["metrics"]),
     ("security", &["error", "network"]),
@@ -141,7 +143,7 @@ const BROKER: Order = &[
     ("controller", &["error", "metrics"]),
     ("groups", &["internal_topics"]),
     ("transactions", &["groups", "controller"]),
-    ("handlers", &["network", "groups", "transactions", "controller", "telemetry"]),
+    ("handlers", &["network", "groups", "transactions", "controller", "search", "telemetry"]),
     ("monitoring", &["handlers"]),
     ("broker", &["monitoring"]),
     ("serve", &["broker"]),

@@ -20,6 +20,7 @@ mod network;
 mod quotas;
 pub mod replication;
 mod sampling;
+mod search;
 pub mod security;
 pub mod serve;
 mod telemetry;

@@ -249,3 +249,17 @@ pub const ACL_FIELD_SIZE_MAX: usize = 1024;
 /// Resource patterns whose ACLs one request writes at a time, so that they share the coordinators'
 /// flushes.
 pub const ACL_WRITES_IN_FLIGHT_MAX: usize = 64;
+
+/// How long a search runs before it answers and the next one has its turn.
+pub const SEARCH_TIME_SLICE: Duration = Duration::from_millis(100);
+
+/// The matches in one response to a search, which are held in memory. One batch may exceed it.
+pub const SEARCH_RESULT_BYTES_MAX: usize = 8 << 20;
+
+/// Searches that run at once: one for this many cores, and at least [`SEARCHES_MIN`]. Each may hold
+/// a decompressed batch of up to 64 MiB.
+pub const CORES_PER_SEARCH: usize = 4;
+pub const SEARCHES_MIN: usize = 2;
+
+/// How often topics with `key.index.enable` are checked for new records.
+pub const KEY_INDEX_INTERVAL: Duration = Duration::from_secs(5);

@@ -119,6 +119,8 @@ pub(crate) async fn build(
         },
     );
     let parts = Arc::new(parts);
+    let logs = parts.replicas.logs().clone();
+    background.spawn(parts.searches.clone().index_keys(logs, background.clone()));
     background.spawn(marker_sender(&parts, &dialler).run(background.clone()));
     let (metrics, replicas) = (parts.metrics.clone(), parts.replicas.clone());
     background.spawn(sampling::run(metrics, replicas, parts.image.clone(), background.clone()));

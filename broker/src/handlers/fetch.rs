@@ -19,6 +19,7 @@
 //!   transactions among it.
 //! - Supports incremental sessions (KIP-227). Records are not copied: the response refers to the
 //!   log's files.
+//! - With a filter in a tagged field, it is a search ([`search`]).
 //!
 //! Version notes: 5 log start offset; 7 sessions; 9 leader epochs (KIP-320); 10 zstd; 11 rack and
 //! preferred replica (KIP-392); 12 flexible, divergence (KIP-595); 13 topic IDs; 15 replica state
@@ -30,6 +31,7 @@
 mod follower;
 mod positions;
 mod read;
+mod search;
 
 use std::time::Duration;
 
@@ -69,6 +71,9 @@ pub(crate) fn handle(context: Context, request: FetchRequest) -> Result<Reply, C
     let limits = Limits::new(&context, &request);
     if let Some(follower) = follower {
         return follower::serve(context, request, follower, limits);
+    }
+    if ottla_search::fetch_fields::is_search(&request) {
+        return Ok(search::serve(context, request, limits));
     }
     let rack = read::rack_of(&context, &request);
     let session_request = session_request(&context, request);

@@ -68,5 +68,6 @@ pub fn log_config(config: &TopicConfig) -> LogConfig {
         flush_ms: config.flush_ms,
         file_delete_delay_ms: config.file_delete_delay_ms,
         preallocate: config.preallocate,
+        key_index_enable: config.key_index_enable,
     }
 }

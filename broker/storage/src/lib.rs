@@ -38,6 +38,7 @@
 //! | `N.index` | offset → position, about every `index.interval.bytes` | [`offset_index`] |
 //! | `N.timeindex` | timestamp → offset, as often; the last entry is the largest | [`time_index`] |
 //! | `N.txnindex` | aborted transactions; missing if there are none | [`aborted_index`] |
+//! | `N.keyindex` | where a key may be; a cache for searches, often missing | `key_index` |
 //! | `N.snapshot` | the producers as of offset N | [`producers`] |
 //! | `leader-epoch-checkpoint` | where each leader epoch begins | [`leader_epochs`] |
 //! | `partition.metadata` | the topic ID | [`checkpoints`] |

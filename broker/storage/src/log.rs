@@ -28,6 +28,7 @@ pub(crate) mod journal_guard;
 pub(crate) mod leader_epoch_cache;
 pub mod producers;
 pub mod reader;
+pub mod search;
 pub(crate) mod segments;
 pub(crate) mod sync;
 pub(crate) mod temporary_files;

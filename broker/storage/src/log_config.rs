@@ -66,6 +66,8 @@ pub struct LogConfig {
     pub file_delete_delay_ms: i64,
     /// Whether disk space for a whole segment is reserved when it is created.
     pub preallocate: bool,
+    /// Whether keys are indexed before a search asks for it.
+    pub key_index_enable: bool,
 }
 
 impl Default for LogConfig {
@@ -96,6 +98,7 @@ impl Default for LogConfig {
             flush_ms: i64::MAX,
             file_delete_delay_ms: 60_000,
             preallocate: false,
+            key_index_enable: false,
         }
     }
 }

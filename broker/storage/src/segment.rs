@@ -8,11 +8,13 @@ pub mod aborted_index;
 pub(crate) mod batch_scan;
 mod fingerprint;
 pub(crate) mod index_file;
+pub(crate) mod key_index;
 pub(crate) mod known_batches;
 pub(crate) mod offset_index;
 pub(crate) mod state;
 pub(crate) mod time_index;
 pub(crate) mod timestamps;
+pub(crate) mod whole_batches;
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io::{self, IoSlice};
@@ -21,6 +23,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use aborted_index::{AbortedEntry, AbortedIndex};
 use batch_scan::{BatchScan, LOOKUP_PIECE_BYTES, ScanError, ScannedBatch};
+use key_index::KeyIndexState;
 use known_batches::KnownBatches;
 use offset_index::OffsetIndex;
 use ottla_protocol::record_batch::BatchHeader;
@@ -82,6 +85,7 @@ pub struct Segment {
     indexes_synced: AtomicBool,
     /// Kept while the segment is closed. Locked after `state`.
     fingerprint: Mutex<Option<u32>>,
+    key_index: KeyIndexState,
 }
 
 impl Segment {
@@ -115,6 +119,7 @@ impl Segment {
             known: Mutex::default(),
             indexes_synced: AtomicBool::new(false),
             fingerprint: Mutex::default(),
+            key_index: KeyIndexState::default(),
         })
     }
 
@@ -365,6 +370,7 @@ impl Segment {
         if let Some(cut) = &cut {
             discard.tail(&self.file, cut.position, cut.header.base_offset..state.end_offset)?;
             self.known.lock().clear();
+            self.remove_key_index();
             // Otherwise a crash could bring back the old end, partly overwritten by newer batches.
             self.file.sync_data().map_err(self.error("flush"))?;
             state.size = cut.position;
@@ -440,6 +446,7 @@ impl Segment {
     pub(crate) fn discard(&self, discard: &mut Discard<'_>) -> Result<Vec<PathBuf>, StorageError> {
         let offsets = self.base_offset..self.end_offset();
         let mut renamed = Vec::from_iter(discard.segment(&self.file, offsets)?);
+        self.remove_key_index();
         {
             // Fetches that have found this segment can still use its indexes.
             let state = self.state.read();

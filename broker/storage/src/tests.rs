@@ -19,6 +19,7 @@ mod open_files;
 mod power;
 mod reading;
 mod recovery;
+mod search;
 mod together;
 mod transactions;
 mod volatile_disk;

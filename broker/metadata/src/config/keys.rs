@@ -182,7 +182,8 @@ pub(crate) const SECTIONS: [(&str, &[ConfigKey]); 10] = [
     ("Rarely set", internal::INTERNAL),
 ];
 
-const TOPIC_TABLES: [&[ConfigKey]; 3] = [topic::TOPIC, topic::TOPIC_OWN, topic::TOPIC_INTERNAL];
+const TOPIC_TABLES: [&[ConfigKey]; 4] =
+    [topic::TOPIC, topic::TOPIC_OWN, topic::TOPIC_SEARCH, topic::TOPIC_INTERNAL];
 
 pub(crate) fn broker_keys() -> impl Iterator<Item = &'static ConfigKey> {
     SECTIONS.into_iter().flat_map(|(_, table)| table)

@@ -49,6 +49,8 @@ pub struct TopicConfig {
     pub flush_ms: i64,
     /// Bytes of the log between two index entries.
     pub index_interval_bytes: i32,
+    /// Whether keys are indexed before a search asks for it.
+    pub key_index_enable: bool,
     /// The maximum time before a record is compacted.
     pub max_compaction_lag_ms: i64,
     /// The maximum size of a record in a compressed batch after decompression.
@@ -106,6 +108,7 @@ impl TopicConfig {
             flush_messages: read.long("flush.messages"),
             flush_ms: read.long("flush.ms"),
             index_interval_bytes: read.int("index.interval.bytes"),
+            key_index_enable: read.boolean("key.index.enable"),
             max_compaction_lag_ms: read.long("max.compaction.lag.ms"),
             max_decompressed_message_bytes: read.int("max.decompressed.message.bytes"),
             max_message_bytes: read.int("max.message.bytes"),

@@ -119,6 +119,13 @@ impl QuotaUsage {
         is_sent
     }
 
+    /// Charges the bytes that a search has scanned, and the time of its thread.
+    pub(crate) fn searched(&self, bytes: u64, time: Duration) {
+        self.time.lock().spent += time;
+        let (quotas, now_ms) = (&self.quotas, monotonic_ms());
+        self.throttle(quotas.record(Usage::Fetch, self.client(), bytes as f64, now_ms));
+    }
+
     /// The maximum number of bytes that a fetch may return.
     pub(crate) fn fetch_bytes_max(&self) -> Option<u64> {
         let most = self.quotas.fetch_bytes_max(self.client())?;

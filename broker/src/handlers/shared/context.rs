@@ -30,6 +30,7 @@ use crate::quotas::Quotas;
 use crate::replication::fetch_sessions::{FetchSessions, SessionLimits};
 use crate::replication::peer_images::PeerImages;
 use crate::replication::replica_manager::ReplicaManager;
+use crate::search::Searches;
 use crate::security::authenticator::Authenticator;
 use crate::security::authorizer::Authorizer;
 use crate::security::sessions::Logins;
@@ -53,6 +54,7 @@ pub struct Parts {
     pub producer_ids: Arc<ProducerIds>,
     /// The fetch sessions of consumers; followers have their own.
     pub fetch_sessions: FetchSessions,
+    pub searches: Arc<Searches>,
     pub groups: Groups,
     pub transactions: Transactions,
     /// Verifies the transactions of producers with their coordinators.
@@ -120,6 +122,7 @@ impl Parts {
             admin,
             producer_ids,
             fetch_sessions: FetchSessions::new(limits),
+            searches: Arc::default(),
             groups,
             transactions,
             verifier,

@@ -156,6 +156,13 @@ impl FileSystem {
         }
     }
 
+    /// Opens a file that may be lost at any time, and is therefore never synced. To be written, it
+    /// is created if it is missing.
+    pub(crate) fn open_cache(&self, path: &Path, is_written: bool) -> io::Result<File> {
+        self.before(FileOperation::Open, path)?;
+        OpenOptions::new().read(true).write(is_written).create(is_written).open(path)
+    }
+
     /// The content of a small file; `None` if it does not exist.
     pub fn read(&self, path: &Path) -> io::Result<Option<Vec<u8>>> {
         self.before(FileOperation::Read, path)?;

@@ -25,6 +25,7 @@ use crate::error::StorageError;
 use crate::segment::batch_scan::{
     BatchScan, LOOKUP_PIECE_BYTES, SEQUENTIAL_PIECE_BYTES, ScanError,
 };
+use crate::segment::key_index::KEY_INDEX_SUFFIX;
 use crate::segment::offset_index::OffsetIndex;
 use crate::segment::{CLEANED_SUFFIX, DELETED_SUFFIX, SEGMENT_SUFFIXES, SWAP_SUFFIX, segment_file};
 
@@ -74,6 +75,7 @@ pub(crate) fn resolve<'a>(
     }
     for name in &names {
         let of_index = INDEX_SUFFIXES.iter().find_map(|suffix| offset_of(name, suffix));
+        let of_index = of_index.or_else(|| offset_of(name, KEY_INDEX_SUFFIX));
         let is_orphan = of_index.is_some_and(|base| {
             !contents.base_offsets.contains(&base) && !contents.removed.contains(&base)
         });

@@ -94,6 +94,14 @@ config_keys! {
 }
 
 config_keys! {
+    /// Configs of record search. DescribeConfigs includes them only if they are set.
+    pub(crate) const TOPIC_SEARCH: OttlaOptional;
+
+    Boolean "key.index.enable" = "false", Any, ClusterWide, Works:
+        "Whether keys are indexed as records arrive, instead of after the first search for a key.";
+}
+
+config_keys! {
     /// Topic configs that Kafka does not have.
     pub(crate) const TOPIC_OWN: Ottla;
 

@@ -1,0 +1,357 @@
+//! Parses the text of a filter.
+//!
+//! ```text
+//! any       = all {"OR" all}
+//! all       = single {["AND"] single}
+//! single    = ("NOT" | "-") single | "(" any ")" | field operator operand | operand
+//! operand   = word | "\"" text "\"" | "/" regex "/"
+//! ```
+
+use std::cmp::Ordering;
+
+use regex::bytes::RegexBuilder;
+
+use super::condition::{Axis, Condition, Needle, Place, Test};
+use super::{Filter, FilterError};
+use crate::framing::Part;
+use crate::keys::KeyForms;
+use crate::limits::{
+    CONDITIONS_MAX, FILTER_BYTES_MAX, NESTING_MAX, REGEX_COMPILED_BYTES_MAX, REGEXES_MAX,
+};
+
+/// Word processors and phones replace the straight ones.
+const QUOTES: [char; 3] = ['"', '“', '”'];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Operator {
+    Is,
+    IsNot,
+    Contains,
+    Compares { wanted: Ordering, or_equal: bool },
+}
+
+/// An operator stands before those that are its beginning.
+const OPERATORS: [(&str, Operator); 9] = [
+    (">=", Operator::Compares { wanted: Ordering::Greater, or_equal: true }),
+    ("<=", Operator::Compares { wanted: Ordering::Less, or_equal: true }),
+    (">", Operator::Compares { wanted: Ordering::Greater, or_equal: false }),
+    ("<", Operator::Compares { wanted: Ordering::Less, or_equal: false }),
+    ("!=", Operator::IsNot),
+    ("==", Operator::Is),
+    ("=", Operator::Is),
+    (":", Operator::Is),
+    ("~", Operator::Contains),
+];
+
+enum Operand<'a> {
+    Word(&'a str),
+    Quoted(String),
+    Regex(&'a str),
+}
+
+pub(super) fn parse(
+    text: &str,
+    time: &mut dyn FnMut(&str) -> Result<i64, String>,
+) -> Result<Filter, FilterError> {
+    if text.len() > FILTER_BYTES_MAX {
+        let message = format!("a filter has at most {FILTER_BYTES_MAX} bytes");
+        return Err(FilterError { message, position: 0 });
+    }
+    let rest = text.trim_start_matches('\u{feff}').trim_start();
+    if rest.is_empty() {
+        return Ok(Filter::default());
+    }
+    let (times, mark) = (Vec::new(), rest.len());
+    let mut parser = Parser { rest, mark, time, times, open: 0, conditions: 0, regexes: 0 };
+    match parser.any(0) {
+        Ok(root) => {
+            let has_regex = parser.regexes > 0;
+            Ok(Filter { root, text: text.to_owned(), times: parser.times, has_regex })
+        }
+        Err(message) => Err(FilterError { message, position: text.len() - parser.mark }),
+    }
+}
+
+struct Parser<'a, 'b> {
+    rest: &'a str,
+    /// The length of `rest` at the start of the current condition, which errors point to.
+    mark: usize,
+    time: &'b mut dyn FnMut(&str) -> Result<i64, String>,
+    times: Vec<i64>,
+    /// Open parentheses. Outside of them, `)` is an ordinary character.
+    open: usize,
+    conditions: usize,
+    regexes: usize,
+}
+
+impl<'a> Parser<'a, '_> {
+    fn any(&mut self, depth: usize) -> Result<Condition, String> {
+        let mut parts = vec![self.all(depth)?];
+        while self.take_keyword("OR") {
+            parts.push(self.all(depth)?);
+        }
+        Ok(joined(parts, Condition::Any))
+    }
+
+    fn all(&mut self, depth: usize) -> Result<Condition, String> {
+        let mut parts = vec![self.single(depth)?];
+        while self.take_keyword("AND") || !self.is_at_end() {
+            parts.push(self.single(depth)?);
+        }
+        Ok(joined(parts, Condition::All))
+    }
+
+    fn single(&mut self, depth: usize) -> Result<Condition, String> {
+        let is_missing = self.is_at_end() || self.after_keyword("AND").is_some();
+        self.mark = self.rest.len();
+        if is_missing {
+            return Err("a condition is missing".to_owned());
+        }
+        if depth > NESTING_MAX {
+            return Err(format!("a filter nests at most {NESTING_MAX} deep"));
+        }
+        // -5 and a lone dash are words.
+        let is_word = |rest: &str| rest.starts_with(char::is_numeric) || self.is_boundary(rest);
+        let negated = self.rest.strip_prefix('-').filter(|rest| !is_word(rest));
+        if let Some(rest) = negated.or(self.after_keyword("NOT")) {
+            self.rest = rest;
+            return Ok(Condition::Not(Box::new(self.single(depth + 1)?)));
+        }
+        if let Some(rest) = self.rest.strip_prefix('(') {
+            let mark = self.mark;
+            (self.rest, self.open) = (rest, self.open + 1);
+            let inner = self.any(depth + 1)?;
+            (self.mark, self.open) = (mark, self.open - 1);
+            self.rest = self.rest.strip_prefix(')').ok_or("this parenthesis is not closed")?;
+            return Ok(inner);
+        }
+        self.count()?;
+        if let Some((name, operator)) = self.take_field() {
+            return self.field(name, operator);
+        }
+        let operand = self.take_operand()?;
+        Ok(Condition::Test(Place::Anywhere, self.test(Operator::Contains, operand)?))
+    }
+
+    fn count(&mut self) -> Result<(), String> {
+        self.conditions += 1;
+        match self.conditions > CONDITIONS_MAX {
+            true => Err(format!("a filter has at most {CONDITIONS_MAX} conditions")),
+            false => Ok(()),
+        }
+    }
+
+    fn field(&mut self, name: &str, operator: Operator) -> Result<Condition, String> {
+        if operator == Operator::IsNot {
+            return Ok(Condition::Not(Box::new(self.field(name, Operator::Is)?)));
+        }
+        let (head, path) = name.split_at(name.find(['.', '[']).unwrap_or(name.len()));
+        let (head, path) = (head.to_ascii_lowercase(), path.strip_prefix('.').unwrap_or(path));
+        let path = path.replace(QUOTES, "");
+        let fields = || path.replace('[', ".").replace(']', "").trim_start_matches('.').to_owned();
+        let place = match (head.as_str(), path.is_empty()) {
+            ("partition", true) => return self.numbers(Axis::Partition, operator),
+            ("offset", true) => return self.numbers(Axis::Offset, operator),
+            ("since" | "until", true) => return self.time(&head, operator),
+            ("key", true) => Place::Whole(Part::Key),
+            ("value", true) => Place::Whole(Part::Value),
+            ("key", false) => Place::Field(Part::Key, fields()),
+            ("value", false) => Place::Field(Part::Value, fields()),
+            ("header" | "headers", false) => Place::Header(path),
+            ("header" | "headers", true) => return Err("name the header: header.NAME".to_owned()),
+            _ => {
+                return Err(format!(
+                    "unknown field {name:?}: write value.{name} for a field of the value, or put \
+                     text in quotes; the others are key, header.NAME, partition, offset, since and \
+                     until"
+                ));
+            }
+        };
+        let operand = self.take_operand()?;
+        Ok(match (place, self.test(operator, operand)?) {
+            (Place::Whole(Part::Key), Test::Equals(text)) => Condition::Key(KeyForms::of(&text)),
+            (place, test) => Condition::Test(place, test),
+        })
+    }
+
+    fn test(&mut self, operator: Operator, operand: Operand<'_>) -> Result<Test, String> {
+        let text = match (operator, operand) {
+            (Operator::Compares { .. }, Operand::Regex(_)) => {
+                return Err("a regular expression cannot be compared".to_owned());
+            }
+            (_, Operand::Regex(pattern)) => return self.regex(pattern),
+            (Operator::Is, Operand::Word("null")) => return Ok(Test::IsNull),
+            (Operator::Is, Operand::Word("*")) => return Ok(Test::IsNotNull),
+            (Operator::Is, Operand::Word(word)) if word.ends_with('*') => {
+                return Ok(Test::Begins(word.trim_end_matches('*').to_owned()));
+            }
+            (_, Operand::Word(word)) => word.to_owned(),
+            (_, Operand::Quoted(text)) => text,
+        };
+        Ok(match operator {
+            Operator::Is | Operator::IsNot => Test::Equals(text),
+            Operator::Contains if text.is_empty() => return Err("the quotes are empty".to_owned()),
+            Operator::Contains => Test::Contains(Box::new(Needle::new(text))),
+            Operator::Compares { wanted, or_equal } => {
+                Test::Compares { wanted, or_equal, operand: text }
+            }
+        })
+    }
+
+    fn regex(&mut self, pattern: &str) -> Result<Test, String> {
+        self.regexes += 1;
+        if self.regexes > REGEXES_MAX {
+            return Err(format!("a filter has at most {REGEXES_MAX} regular expressions"));
+        }
+        // With Unicode, \w alone would exceed the limit.
+        let mut builder = RegexBuilder::new(pattern);
+        let built = builder.unicode(false).size_limit(REGEX_COMPILED_BYTES_MAX).build();
+        built.map(Test::Matches).map_err(|error| {
+            let error = error.to_string();
+            let reason = error.lines().last().unwrap_or_default().trim_start_matches("error: ");
+            format!("invalid regular expression /{pattern}/: {reason}")
+        })
+    }
+
+    fn numbers(&mut self, axis: Axis, operator: Operator) -> Result<Condition, String> {
+        let (list, mut parts) = (self.take_text()?, Vec::new());
+        for word in list.split(',') {
+            let number: i64 = word.parse().map_err(|_| format!("{word:?} is not a number"))?;
+            let after = number.saturating_add(1);
+            let range = match operator {
+                Operator::Is | Operator::IsNot => number..after,
+                Operator::Contains => return Err("~ is for text; use :, < or >".to_owned()),
+                Operator::Compares { .. } if list.contains(',') => {
+                    return Err("compare with one number, without commas".to_owned());
+                }
+                Operator::Compares { wanted: Ordering::Less, or_equal } => {
+                    i64::MIN..if or_equal { after } else { number }
+                }
+                Operator::Compares { or_equal, .. } => {
+                    (if or_equal { number } else { after })..i64::MAX
+                }
+            };
+            if !parts.is_empty() {
+                self.count()?;
+            }
+            parts.push(Condition::Within(axis, range));
+        }
+        Ok(joined(parts, Condition::Any))
+    }
+
+    fn time(&mut self, name: &str, operator: Operator) -> Result<Condition, String> {
+        if operator != Operator::Is {
+            return Err(format!("write {name}:TIME, such as {name}:1h"));
+        }
+        let text = self.take_text()?;
+        let time = (self.time)(&text).map_err(|reason| format!("{name}:{text}: {reason}"))?;
+        self.times.push(time);
+        let range = if name == "since" { time..i64::MAX } else { i64::MIN..time };
+        Ok(Condition::Within(Axis::Time, range))
+    }
+
+    /// Takes a name and the operator after it, if the condition begins so.
+    fn take_field(&mut self) -> Option<(&'a str, Operator)> {
+        let text = Some(self.rest).filter(|text| text.starts_with(char::is_alphabetic))?;
+        let mut is_quoted = false;
+        for (at, character) in text.char_indices() {
+            is_quoted ^= QUOTES.contains(&character);
+            if is_quoted {
+                continue;
+            }
+            let (name, rest) = text.split_at(at);
+            // A URL is a word.
+            if self.is_boundary(rest) || rest.starts_with("://") {
+                break;
+            }
+            for (sign, operator) in OPERATORS {
+                if let Some(rest) = rest.strip_prefix(sign) {
+                    self.rest = rest;
+                    return Some((name, operator));
+                }
+            }
+        }
+        None
+    }
+
+    fn take_text(&mut self) -> Result<String, String> {
+        match self.take_operand()? {
+            Operand::Word(word) => Ok(word.to_owned()),
+            Operand::Quoted(text) => Ok(text),
+            Operand::Regex(_) => Err("a regular expression is for text".to_owned()),
+        }
+    }
+
+    fn take_operand(&mut self) -> Result<Operand<'a>, String> {
+        let text = self.rest;
+        if let Some(inner) = text.strip_prefix(QUOTES) {
+            let (quoted, rest) = up_to(inner, &QUOTES).ok_or("this quote is not closed")?;
+            // Otherwise it is a piece of JSON, such as "id":7.
+            if self.is_boundary(rest) {
+                self.rest = rest;
+                return Ok(Operand::Quoted(without_escapes(quoted)));
+            }
+        }
+        // A path, such as /api/users, is a word.
+        if let Some((pattern, rest)) = text.strip_prefix('/').and_then(|it| up_to(it, &['/']))
+            && self.is_boundary(rest)
+        {
+            self.rest = rest;
+            return Ok(Operand::Regex(pattern));
+        }
+        let end = text.char_indices().find(|(at, _)| self.is_boundary(text.split_at(*at).1));
+        let (word, rest) = text.split_at(end.map_or(text.len(), |(at, _)| at));
+        self.rest = rest;
+        match word.is_empty() {
+            true => Err("a value must follow the operator, without a space".to_owned()),
+            false => Ok(Operand::Word(word)),
+        }
+    }
+
+    /// Whether a word ends before `rest`.
+    fn is_boundary(&self, rest: &str) -> bool {
+        rest.chars().next().is_none_or(|next| next.is_whitespace() || next == ')' && self.open > 0)
+    }
+
+    /// Skips spaces, and tells whether the current list of conditions ends.
+    fn is_at_end(&mut self) -> bool {
+        self.rest = self.rest.trim_start();
+        self.is_boundary(self.rest) || self.after_keyword("OR").is_some()
+    }
+
+    fn after_keyword(&self, keyword: &str) -> Option<&'a str> {
+        let rest = self.rest.trim_start().strip_prefix(keyword)?;
+        (self.is_boundary(rest) || rest.starts_with('(')).then_some(rest)
+    }
+
+    fn take_keyword(&mut self, keyword: &str) -> bool {
+        self.after_keyword(keyword).inspect(|rest| self.rest = rest).is_some()
+    }
+}
+
+fn joined(parts: Vec<Condition>, join: fn(Vec<Condition>) -> Condition) -> Condition {
+    <[Condition; 1]>::try_from(parts).map_or_else(join, |[only]| only)
+}
+
+/// Splits at the first of `ends` that no backslash escapes.
+fn up_to<'a>(text: &'a str, ends: &[char]) -> Option<(&'a str, &'a str)> {
+    let mut characters = text.char_indices();
+    while let Some((at, character)) = characters.next() {
+        if character == '\\' {
+            characters.next();
+        } else if ends.contains(&character) {
+            return Some((text.get(..at)?, characters.as_str()));
+        }
+    }
+    None
+}
+
+/// A backslash escapes only a quote or a backslash, so that `"C:\temp"` means what it says.
+fn without_escapes(text: &str) -> String {
+    let (mut plain, mut characters) = (String::new(), text.chars().peekable());
+    while let Some(character) = characters.next() {
+        let escapes = |next: &char| character == '\\' && (*next == '\\' || QUOTES.contains(next));
+        plain.push(characters.next_if(escapes).unwrap_or(character));
+    }
+    plain
+}

@@ -1,0 +1,103 @@
+//! Which keys `key:TEXT` finds, and the hashes by which the key index knows them. The hashes are
+//! stored on disk: a change needs a new version of the index.
+
+use ottla_protocol::varint::put_varlong;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::framing::payload;
+
+/// The length of a key that may be a big-endian number although it looks framed.
+const LONG_BYTES: usize = 8;
+
+/// The one or two hashes that the index holds for a record's key. That of a framed key leaves out
+/// the schema ID, which a search does not know.
+pub fn hashes(key: &[u8]) -> impl Iterator<Item = u64> {
+    let payload = payload(key);
+    let whole = Some(key).filter(|_| payload.is_none() || key.len() == LONG_BYTES);
+    whole.into_iter().chain(payload).map(xxh3_64)
+}
+
+/// The bytes that the usual serializers make of a key that a person types.
+#[derive(Clone, Debug)]
+pub(crate) struct KeyForms {
+    bare: Vec<Vec<u8>>,
+    /// What may follow a schema ID.
+    framed: Vec<Vec<u8>>,
+}
+
+impl KeyForms {
+    pub(crate) fn of(text: &str) -> Self {
+        let plain = text.as_bytes().to_vec();
+        let json = format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"")).into_bytes();
+        let mut avro = avro_long(i64::try_from(plain.len()).unwrap_or(0));
+        avro.extend(&plain);
+        let mut framed = vec![plain.clone(), json.clone(), avro];
+        let mut bare = vec![plain, json];
+        // 007 is not a way to write the number 7.
+        if let Some(number) = text.parse::<i64>().ok().filter(|number| number.to_string() == text) {
+            bare.push(number.to_be_bytes().to_vec());
+            bare.extend(i32::try_from(number).map(|number| number.to_be_bytes().to_vec()));
+            framed.push(avro_long(number));
+        }
+        bare.extend(text.strip_prefix("0x").and_then(from_hex));
+        Self { bare, framed }
+    }
+
+    pub(crate) fn matches(&self, key: &[u8]) -> bool {
+        self.bare.iter().any(|form| form == key)
+            || payload(key).is_some_and(|payload| self.framed.iter().any(|form| form == payload))
+    }
+
+    /// Every key that matches has one of these among its [`hashes`].
+    pub(crate) fn hashes(&self) -> impl Iterator<Item = u64> {
+        let bare = self.bare.iter().filter_map(|form| hashes(form).next());
+        bare.chain(self.framed.iter().map(|form| xxh3_64(form)))
+    }
+}
+
+fn avro_long(number: i64) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    put_varlong(&mut bytes, number);
+    bytes
+}
+
+fn from_hex(digits: &str) -> Option<Vec<u8>> {
+    let (pairs, []) = digits.as_bytes().as_chunks::<2>() else { return None };
+    let digit = |byte: u8| char::from(byte).to_digit(16);
+    pairs.iter().map(|&[high, low]| u8::try_from(digit(high)? * 16 + digit(low)?).ok()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_is_found_as_its_serializer_wrote_it_and_the_index_agrees() {
+        let large = 5_000_000_000_i64.to_be_bytes();
+        let cases: [(&str, &[u8]); 11] = [
+            ("42", b"42"),
+            ("42", b"\"42\""),
+            ("42", &[0, 0, 0, 42]),
+            ("42", &[0, 0, 0, 0, 0, 0, 0, 42]),
+            ("42", &[0, 0, 0, 0, 7, 84]),
+            ("42", b"\0\0\0\0\x07\x0442"),
+            ("42", b"\0\0\0\0\x0742"),
+            ("ab", b"\0\0\0\x01\x07\x04ab"),
+            ("5000000000", &large),
+            ("0x00ff", &[0, 255]),
+            ("0x000000000754", &[0, 0, 0, 0, 7, 84]),
+        ];
+        for (text, key) in cases {
+            let forms = KeyForms::of(text);
+            assert!(forms.matches(key), "{text} in {key:?}");
+            assert!(forms.hashes().any(|hash| hashes(key).any(|stored| stored == hash)), "{text}");
+        }
+        assert!(!KeyForms::of("42").matches(b"420") && !KeyForms::of("42").matches(b"T"));
+        assert!(!KeyForms::of("042").matches(&[0, 0, 0, 42]));
+    }
+
+    #[test]
+    fn the_stored_hash_is_xxh3() {
+        assert_eq!(hashes(b"").collect::<Vec<_>>(), [0x2d06_8005_38d3_94c2]);
+    }
+}
