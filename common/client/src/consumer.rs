@@ -25,6 +25,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::cluster::{Cluster, Isolation};
 
 pub use fetched::FetchedPartition;
+pub(crate) use fetched::visible;
 use fetcher::{Command, Fetcher, Outcome};
 pub(crate) use single_fetch::single_fetch;
 

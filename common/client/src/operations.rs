@@ -14,6 +14,7 @@ pub mod rates;
 pub mod reassignment;
 pub mod record_offsets;
 pub mod replication_factor;
+pub mod search;
 pub mod status;
 pub mod topic_clients;
 pub mod topics;
