@@ -1,0 +1,37 @@
+#!/usr/bin/env bash
+# Runs the examples of docs/examples as a user does, and compares what they print with their expected.txt.
+# usage: run.sh FOLDER [EXAMPLE…]
+# Needs python3 with venv, Go, a JDK (17 or later) and mvn. Downloads and builds in $SUITES_DIR (default: target/suites).
+set -uo pipefail
+. "$(dirname "$0")/../../harness/suite.sh"
+use_binaries "${1:-}"
+shift
+cd "$top/docs/examples" || exit
+[ $# != 0 ] || set -- */run.sh
+export LC_ALL=C OTTLA=$ottla EXAMPLES_BUILD=$SUITES_DIR/examples
+# The suite `go` builds the same version of franz-go.
+export GOPATH=$SUITES_DIR/go/path GOCACHE=$SUITES_DIR/go/cache GOFLAGS=-modcacherw
+said=$(mktemp -d)
+trap 'rm -rf "$said"' EXIT
+
+printed_as_expected() { # EXAMPLE
+    case $1 in
+    pytest) grep '^2 passed' "$said/out" ;;
+    junit) grep 'Tests run: 1, Failures: 0, Errors: 0, Skipped: 0$' "$said/out" ;;
+    *) diff "$1/expected.txt" "$said/out" ;;
+    esac >"$said/difference"
+}
+
+failed=0
+for example in "${@%/run.sh}"; do
+    : >"$said/difference"
+    if "$example/run.sh" >"$said/out" 2>"$said/err" && printed_as_expected "$example"; then
+        echo "passed $example"
+    else
+        cat "$said/err" "$said/out" "$said/difference"
+        echo "FAILED $example"
+        failed=$((failed + 1))
+    fi
+done
+echo "examples: $(($# - failed)) passed, $failed failed"
+[ "$failed" = 0 ]
