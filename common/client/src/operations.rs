@@ -2,10 +2,12 @@
 //! so that `ottla`'s commands and Kafka's tools share them.
 
 pub mod acls;
+pub mod balance;
 pub mod configs;
 pub mod drain;
 mod error;
 mod history;
+pub mod health;
 pub mod lag;
 pub mod offset_reset;
 pub mod producers;

@@ -22,6 +22,15 @@ pub enum OperationError {
     TooFewBrokers { topic: String, replication_factor: usize },
     #[error("replication factor {factor} needs as many brokers, but {brokers} can take replicas")]
     FactorTooLarge { factor: usize, brokers: usize },
+    #[error(
+        "topic {topic} needs {replication_factor} brokers for its replicas, and {brokers} are \
+         running and not drained"
+    )]
+    TooFewUsableBrokers { topic: String, replication_factor: usize, brokers: usize },
+    #[error("broker {0} has replicas and is down; start it, or drain it")]
+    ReplicasOnStoppedBroker(BrokerId),
+    #[error("{} partitions are being reassigned: {}; wait for them", .0.len(), first_names(.0))]
+    StillMoving(Vec<TopicPartition>),
     #[error("{0} has a replica on every other broker; add a broker, or reduce the replicas")]
     NoOtherBroker(TopicPartition),
     #[error(

@@ -1,4 +1,4 @@
-//! Moves replicas to other brokers and log directories: proposes, starts, follows and cancels a
+//! Moves replicas to other brokers and log directories: starts, follows and cancels a
 //! [`Plan`].
 
 pub mod log_dirs;
@@ -9,11 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ottla_common::kafka_client::ClientError;
-use ottla_common::placement::{PlacementRequest, ReplicaCandidate, place};
 use ottla_common::types::{BrokerId, TopicPartition};
 
 use self::log_dirs::DirectoryMove;
-use super::OperationError;
 use super::topics::{Topic, describe, described};
 use crate::admin::{Admin, OngoingReassignment};
 
@@ -87,43 +85,6 @@ pub async fn all_of(admin: &Admin, topics: &[String]) -> Result<Vec<Placed>, Cli
 fn placed(topics: &[Topic]) -> Vec<Placed> {
     let of = |topic| move |partition| Placed::of(topic, partition);
     topics.iter().flat_map(|topic| topic.partitions.iter().map(of(topic))).collect()
-}
-
-/// Spreads the replicas of topics over these brokers, and over their racks if `by_rack`.
-pub async fn propose(
-    admin: &Admin,
-    topics: &[String],
-    brokers: &[i32],
-    by_rack: bool,
-) -> Result<Plan, OperationError> {
-    let known = admin.describe_cluster(false).await?.brokers;
-    let mut candidates = Vec::new();
-    // A broker that is named twice must not count twice towards the replication factor.
-    for id in brokers.iter().collect::<BTreeSet<_>>() {
-        let found = known.iter().find(|broker| broker.broker_id == *id);
-        let broker = found.ok_or(OperationError::BrokerNotRunning(BrokerId(*id)))?;
-        let rack = broker.rack.as_ref().filter(|_| by_rack).map(|rack| rack.to_string());
-        candidates.push(ReplicaCandidate { broker_id: BrokerId(*id), rack });
-    }
-    let mut partitions = Vec::new();
-    for topic in describe(admin, topics).await? {
-        let name = topic.name.as_deref().unwrap_or_default();
-        let replication_factor =
-            topic.partitions.first().map_or(1, |first| first.replica_nodes.len());
-        let demand = PlacementRequest {
-            first_partition: 0,
-            partitions: topic.partitions.len(),
-            replication_factor,
-            start: fastrand::usize(..1 << 16),
-        };
-        let too_few =
-            || OperationError::TooFewBrokers { topic: name.to_owned(), replication_factor };
-        let placed = place(&candidates, demand).ok_or_else(too_few)?;
-        for (number, replicas) in (0_i32..).zip(placed) {
-            partitions.push(Placed::new(&TopicPartition::new(name, number), &replicas));
-        }
-    }
-    Ok(Plan::new(partitions))
 }
 
 /// Starts a reassignment.

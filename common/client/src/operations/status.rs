@@ -135,7 +135,7 @@ async fn disk_bytes(admin: &Admin, broker: BrokerId) -> Option<i64> {
 pub fn survey(topics: &[Topic]) -> (BTreeMap<i32, BrokerLoad>, Health) {
     let mut loads: BTreeMap<i32, BrokerLoad> = BTreeMap::new();
     let mut health = Health::default();
-    for topic in topics {
+    for topic in users_first(topics, |topic| topic.name.as_deref().unwrap_or_default()) {
         for partition in &topic.partitions {
             for broker in &partition.replica_nodes {
                 loads.entry(*broker).or_default().replicas += 1;
@@ -147,6 +147,13 @@ pub fn survey(topics: &[Topic]) -> (BTreeMap<i32, BrokerLoad>, Health) {
         }
     }
     (loads, health)
+}
+
+/// Sorts by name, with internal topics such as `__consumer_offsets` and `_schemas` last.
+pub(super) fn users_first<T>(topics: &[T], name: fn(&T) -> &str) -> Vec<&T> {
+    let mut sorted: Vec<&T> = topics.iter().collect();
+    sorted.sort_by_key(|topic| (name(topic).starts_with('_'), name(topic)));
+    sorted
 }
 
 impl Health {

@@ -1,6 +1,8 @@
 //! `ottla cluster`: the brokers and their state, disks and APIs.
 
+pub(crate) mod balance;
 mod drain;
+mod health;
 mod status;
 
 use clap::Subcommand;
@@ -18,6 +20,10 @@ pub(crate) enum ClusterCommand {
     Describe,
     /// Print the load of each broker, and under-replicated and offline partitions.
     Status,
+    /// Check that all brokers answer and all replicas are in sync; exit with 1 if not.
+    Health(health::HealthArguments),
+    /// Even out replicas, leaders and bytes over the brokers, with the fewest moves.
+    Balance(balance::BalanceArguments),
     /// Move all replicas to other brokers, and place no new ones on this broker.
     Drain {
         /// The broker's ID.
@@ -47,17 +53,19 @@ pub(crate) enum ClusterCommand {
 
 /// Runs `ottla cluster`.
 pub(crate) async fn run(context: &Context, command: ClusterCommand) -> anyhow::Result<()> {
-    let admin = context.admin().await?;
+    let admin = || context.admin();
     match command {
-        ClusterCommand::Status => status::print(context.output, &admin).await,
+        ClusterCommand::Status => status::print(context.output, &admin().await?).await,
+        ClusterCommand::Health(arguments) => health::run(context, &arguments).await,
+        ClusterCommand::Balance(arguments) => balance::run(context, &arguments).await,
         ClusterCommand::Drain { broker, no_wait } => {
             drain::drain(context, BrokerId(broker), !no_wait).await
         }
         ClusterCommand::Undrain { broker } => drain::undrain(context, BrokerId(broker)).await,
         ClusterCommand::Remove { broker } => drain::remove(context, BrokerId(broker)).await,
-        ClusterCommand::Describe => describe(context.output, &admin).await,
-        ClusterCommand::LogDirs { topics } => log_dirs(context.output, &admin, &topics).await,
-        ClusterCommand::Apis => apis(context.output, &admin).await,
+        ClusterCommand::Describe => describe(context.output, &admin().await?).await,
+        ClusterCommand::LogDirs { topics } => log_dirs(context.output, &admin().await?, &topics).await,
+        ClusterCommand::Apis => apis(context.output, &admin().await?).await,
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use ottla_client::admin::Admin;
+use ottla_client::operations::balance;
 use ottla_client::operations::reassignment::{self, Plan, Progress, log_dirs, throttles};
 use ottla_client::units::size_bytes;
 use ottla_common::types::TopicPartition;
@@ -167,7 +168,7 @@ async fn print_proposal(arguments: &ReassignPartitions, admin: &Admin) -> anyhow
     let topics = topics_of(file)?;
     let by_rack = !arguments.disable_rack_aware;
     let present = Plan::new(reassignment::all_of(admin, &topics).await?);
-    let proposed = reassignment::propose(admin, &topics, &arguments.broker_list, by_rack).await?;
+    let proposed = balance::propose(admin, &topics, &arguments.broker_list, by_rack).await?;
     print(format_args!("Current partition replica assignment\n{}\n", present.json()?))?;
     print(format_args!("Proposed partition reassignment configuration\n{}", proposed.json()?))
 }

@@ -5,9 +5,10 @@ use std::path::PathBuf;
 
 use clap::Args;
 use ottla_client::admin::Admin;
+use ottla_client::operations::balance::propose;
 use ottla_client::operations::reassignment::{
     Counts, PROGRESS_PAUSE, Plan, Progress, Replica, cancel, is_moving, log_dirs, present,
-    progress, propose, start, throttles,
+    progress, start, throttles,
 };
 
 use crate::files;
@@ -16,8 +17,8 @@ use crate::output::{Output, count_of, id_list, misuse, printable};
 /// Flags of `ottla topics reassign`.
 #[derive(Args, Debug)]
 pub(crate) struct ReassignArguments {
-    /// Propose an assignment of these topics to the brokers of --brokers, and print it in the
-    /// format of FILE.
+    /// Spread these topics evenly over the brokers of --brokers with the fewest moves, and print
+    /// the assignment in the format of FILE.
     #[arg(long, group = "action", num_args = 1.., value_name = "TOPIC")]
     generate: Vec<String>,
     /// Start the reassignment in FILE, and print the current one, for a rollback.

@@ -1,0 +1,151 @@
+//! Replicas on brokers while the planner moves them, with the sums that it looks at for each move.
+//!
+//! Brokers, racks and topics are numbered from 0 here.
+
+/// A partition, and where its replicas are.
+#[derive(Debug)]
+pub(super) struct Entry {
+    pub topic: usize,
+    /// The size of one replica.
+    pub bytes: i64,
+    /// The replicas before the plan.
+    pub before: Vec<usize>,
+    /// The preferred leader first.
+    pub replicas: Vec<usize>,
+}
+
+impl Entry {
+    /// How many more replicas the plan copies if it also makes this move: -1, 0 or 1.
+    pub(super) fn cost(&self, from: usize, to: usize) -> i64 {
+        i64::from(self.before.contains(&from)) - i64::from(self.before.contains(&to))
+    }
+}
+
+/// The spread of replicas, or of preferred leaders.
+#[derive(Debug)]
+pub(super) struct Tally {
+    pub by_broker: Vec<i64>,
+    /// By topic, then by broker.
+    pub by_topic: Vec<Vec<i64>>,
+    /// `[from][to]`: how many can pass from one broker to another.
+    pub movable: Vec<Vec<i64>>,
+}
+
+impl Tally {
+    fn new(brokers: usize, topics: usize) -> Self {
+        let row = vec![0; brokers];
+        let (by_topic, movable) = (vec![row.clone(); topics], vec![row.clone(); brokers]);
+        Self { by_broker: row, by_topic, movable }
+    }
+
+    fn add(&mut self, topic: usize, broker: usize, amount: i64) {
+        self.by_broker[broker] += amount;
+        self.by_topic[topic][broker] += amount;
+    }
+
+    /// How many more of a topic one broker has than another.
+    pub(super) fn surplus(&self, topic: usize, from: usize, to: usize) -> i64 {
+        self.by_topic[topic][from] - self.by_topic[topic][to]
+    }
+}
+
+/// Only [`Layout::set`] changes the entries and their sums.
+#[derive(Debug)]
+pub(super) struct Layout {
+    /// The rack of each broker.
+    racks: Vec<usize>,
+    /// The brokers below this number take replicas. The others must give theirs away.
+    pub targets: usize,
+    pub entries: Vec<Entry>,
+    pub replicas: Tally,
+    pub leaders: Tally,
+    /// By broker.
+    pub bytes: Vec<i64>,
+    /// How many replicas are on a broker that did not have them before.
+    pub copies: i64,
+    /// The entries with a replica on each broker, in no order.
+    pub held: Vec<Vec<usize>>,
+}
+
+impl Layout {
+    pub(super) fn new(racks: Vec<usize>, targets: usize, entries: Vec<Entry>) -> Self {
+        let brokers = racks.len();
+        let topics = entries.iter().map(|entry| entry.topic + 1).max().unwrap_or(0);
+        let mut layout = Self {
+            racks,
+            targets,
+            entries,
+            replicas: Tally::new(brokers, topics),
+            leaders: Tally::new(brokers, topics),
+            bytes: vec![0; brokers],
+            copies: 0,
+            held: vec![Vec::new(); brokers],
+        };
+        // Mixed, so that any stretch of `held` is a fair sample of topics and sizes.
+        let mut order: Vec<usize> = (0..layout.entries.len()).collect();
+        fastrand::Rng::with_seed(0).shuffle(&mut order);
+        for index in order {
+            layout.count(index, 1);
+            for &broker in &layout.entries[index].replicas {
+                layout.held[broker].push(index);
+            }
+        }
+        layout
+    }
+
+    /// Whether one of these brokers, other than `except`, is in the rack of `broker`. Brokers that
+    /// give their replicas away do not count.
+    pub(super) fn shares_rack(&self, replicas: &[usize], except: usize, broker: usize) -> bool {
+        let counts = |other: usize| other != except && other < self.targets;
+        replicas.iter().any(|&other| counts(other) && self.racks[other] == self.racks[broker])
+    }
+
+    /// Whether a replica can move without leaving its partition in fewer racks.
+    pub(super) fn can_move(&self, index: usize, from: usize, to: usize) -> bool {
+        let replicas = &self.entries[index].replicas;
+        !replicas.contains(&to)
+            && (!self.shares_rack(replicas, from, to) || self.shares_rack(replicas, from, from))
+    }
+
+    /// Moves a replica. The new one takes its place in the order.
+    pub(super) fn shift(&mut self, index: usize, from: usize, to: usize) {
+        let moved = |&broker: &usize| if broker == from { to } else { broker };
+        self.set(index, self.entries[index].replicas.iter().map(moved).collect());
+    }
+
+    pub(super) fn set(&mut self, index: usize, replicas: Vec<usize>) {
+        self.count(index, -1);
+        let old = std::mem::replace(&mut self.entries[index].replicas, replicas);
+        let new = &self.entries[index].replicas;
+        for &broker in old.iter().filter(|broker| !new.contains(broker)) {
+            if let Some(at) = self.held[broker].iter().position(|&held| held == index) {
+                self.held[broker].swap_remove(at);
+            }
+        }
+        for &broker in new.iter().filter(|broker| !old.contains(broker)) {
+            self.held[broker].push(index);
+        }
+        self.count(index, 1);
+    }
+
+    /// Adds an entry to the sums (1), or takes it out (-1).
+    fn count(&mut self, index: usize, amount: i64) {
+        let Entry { topic, bytes, ref before, ref replicas } = self.entries[index];
+        for &from in replicas {
+            self.replicas.add(topic, from, amount);
+            self.bytes[from] += amount * bytes;
+            self.copies += amount * i64::from(!before.contains(&from));
+            for to in 0..self.targets {
+                if self.can_move(index, from, to) {
+                    self.replicas.movable[from][to] += amount;
+                }
+            }
+        }
+        if let Some((&leader, followers)) = replicas.split_first() {
+            self.leaders.add(topic, leader, amount);
+            for &follower in followers {
+                self.leaders.movable[leader][follower] += amount;
+            }
+        }
+    }
+}

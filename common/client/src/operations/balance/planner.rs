@@ -1,0 +1,314 @@
+//! Plans which replicas move, and which lead. Pure: the same cluster gives the same plan.
+//!
+//! It starts from the present assignment, and each step changes only what is out of balance:
+//!
+//! 1. Replicas leave the brokers that may have none, and spread over as many racks as possible.
+//! 2. Replicas pass from the brokers with the most to those with the fewest, until the counts
+//!    differ by one, or by as little as the racks allow.
+//! 3. Brokers whose bytes are far apart exchange a large replica for a small one. Choosing other
+//!    replicas for the moves of step 2 costs nothing, so that comes first. After a broker
+//!    has joined, exchanges add at most a tenth to the moves that it needs.
+//! 4. Preferred leaders even out. That only changes the order of replicas, and copies nothing.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use super::layout::{Entry, Layout, Tally};
+
+/// How many replicas are compared for one move. It keeps large clusters from taking minutes.
+const SAMPLE_SIZE: usize = 256;
+/// Brokers whose bytes differ by less than this are even, however small the cluster is.
+const BYTES_GAP_MIN: i64 = 1 << 20;
+
+/// A broker that may have replicas.
+#[derive(Clone, Debug)]
+pub(super) struct Target {
+    pub id: i32,
+    /// A broker without a rack counts as a rack by itself.
+    pub rack: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct SizedPartition {
+    /// Any number that only the partitions of one topic share. Small numbers save memory.
+    pub topic: usize,
+    /// The size of one replica.
+    pub bytes: i64,
+    /// The preferred leader first.
+    pub replicas: Vec<i32>,
+}
+
+/// The replicas of each partition in a balanced cluster. No partition may have more replicas than
+/// there are targets.
+pub(super) fn balanced(targets: &[Target], partitions: &[SizedPartition]) -> Vec<Vec<i32>> {
+    let (ids, mut layout) = layout_of(targets, partitions);
+    let has_new_broker = layout.held[..layout.targets].iter().any(Vec::is_empty);
+    for index in 0..partitions.len() {
+        resettle(&mut layout, index);
+    }
+    even_out(&mut layout, |layout| &layout.replicas, pass_replica);
+    let needed = layout.copies;
+    for copies_max in [needed, if has_new_broker { needed + needed / 10 } else { i64::MAX }] {
+        while exchange_round(&mut layout, copies_max) {}
+    }
+    for index in 0..partitions.len() {
+        layout.set(index, in_old_order(&layout.entries[index]));
+    }
+    even_out(&mut layout, |layout| &layout.leaders, pass_leadership);
+    assignment(&ids, &layout)
+}
+
+/// The replicas of each partition, with `count` of them and no other change. There must be as many
+/// targets. `is_dispensable(partition, broker)` names the replicas to drop first.
+pub(super) fn resized(
+    targets: &[Target],
+    partitions: &[SizedPartition],
+    count: usize,
+    is_dispensable: &dyn Fn(usize, i32) -> bool,
+) -> Vec<Vec<i32>> {
+    let (ids, mut layout) = layout_of(targets, partitions);
+    for index in 0..partitions.len() {
+        let mut replicas = layout.entries[index].replicas.clone();
+        while replicas.len() < count {
+            let Some(broker) = best_home(&layout, &replicas, usize::MAX) else { break };
+            replicas.push(broker);
+        }
+        while replicas.len() > count {
+            let Some(worst) = replicas.iter().copied().max_by_key(|&broker| {
+                let is_spare = layout.shares_rack(&replicas, broker, broker);
+                let (is_leaving, follows) = (broker >= layout.targets, broker != replicas[0]);
+                let load = layout.replicas.by_broker[broker];
+                (is_dispensable(index, ids[broker]), is_leaving, follows, is_spare, load)
+            }) else {
+                break;
+            };
+            replicas.retain(|&broker| broker != worst);
+        }
+        layout.set(index, replicas);
+    }
+    assignment(&ids, &layout)
+}
+
+/// Numbers the brokers, the targets first. Returns their IDs in that order.
+fn layout_of(targets: &[Target], partitions: &[SizedPartition]) -> (Vec<i32>, Layout) {
+    let mut ids: Vec<i32> = targets.iter().map(|target| target.id).collect();
+    let mut numbers: BTreeMap<i32, usize> = ids.iter().copied().zip(0..).collect();
+    let mut entries = Vec::with_capacity(partitions.len());
+    for SizedPartition { topic, bytes, replicas } in partitions {
+        let number = |&id: &i32| {
+            *numbers.entry(id).or_insert_with(|| {
+                ids.push(id);
+                ids.len() - 1
+            })
+        };
+        let replicas: Vec<usize> = replicas.iter().map(number).collect();
+        entries.push(Entry { topic: *topic, bytes: *bytes, before: replicas.clone(), replicas });
+    }
+    // A rack has the number of its first broker.
+    let rack = |broker: usize| {
+        let name = targets.get(broker)?.rack.as_ref()?;
+        targets.iter().position(|other| other.rack.as_ref() == Some(name))
+    };
+    let racks = (0..ids.len()).map(|broker| rack(broker).unwrap_or(broker)).collect();
+    (ids, Layout::new(racks, targets.len(), entries))
+}
+
+fn assignment(ids: &[i32], layout: &Layout) -> Vec<Vec<i32>> {
+    let of = |entry: &Entry| entry.replicas.iter().map(|&broker| ids[broker]).collect();
+    layout.entries.iter().map(of).collect()
+}
+
+/// The broker for a replica in place of `leaving`: in an unused rack if possible, and there the one
+/// with the fewest replicas.
+fn best_home(layout: &Layout, replicas: &[usize], leaving: usize) -> Option<usize> {
+    (0..layout.targets).filter(|broker| !replicas.contains(broker)).min_by_key(|&broker| {
+        let load = (layout.replicas.by_broker[broker], layout.bytes[broker]);
+        (layout.shares_rack(replicas, leaving, broker), load)
+    })
+}
+
+/// Step 1, for one partition.
+fn resettle(layout: &mut Layout, index: usize) {
+    let mut brokers = layout.entries[index].replicas.clone();
+    brokers.sort_by_key(|&from| (from < layout.targets, Reverse(layout.replicas.by_broker[from])));
+    for from in brokers {
+        let replicas = &layout.entries[index].replicas;
+        let must_leave = from >= layout.targets;
+        if (must_leave || layout.shares_rack(replicas, from, from))
+            && let Some(to) = best_home(layout, replicas, from)
+            && (must_leave || !layout.shares_rack(replicas, from, to))
+        {
+            layout.shift(index, from, to);
+        }
+    }
+}
+
+/// Steps 2 and 4. `pass` hands one unit from a broker to another, and says whether it could. Each
+/// chain lowers the sum of the squared counts, so this ends.
+fn even_out(
+    layout: &mut Layout,
+    tally: fn(&Layout) -> &Tally,
+    pass: fn(&mut Layout, usize, usize) -> bool,
+) {
+    while let Some(chain) = shortest_chain(tally(layout), &layout.bytes[..layout.targets]) {
+        if !chain.windows(2).all(|hop| pass(layout, hop[1], hop[0])) {
+            return;
+        }
+    }
+}
+
+/// The shortest chain of brokers along which one with the most can pass a unit to one with at least
+/// two fewer. The receiver comes first. `bytes` breaks ties, and has an element for each target.
+fn shortest_chain(tally: &Tally, bytes: &[i64]) -> Option<Vec<usize>> {
+    let load = |broker: usize| (tally.by_broker[broker], bytes[broker]);
+    let mut givers: Vec<usize> = (0..bytes.len()).collect();
+    givers.sort_by_key(|&broker| Reverse(load(broker)));
+    // The search of one giver is not repeated for the next, which has no more to give.
+    let mut reached_from: Vec<Option<usize>> = vec![None; bytes.len()];
+    for equals in givers.chunk_by(|&a, &b| tally.by_broker[a] == tally.by_broker[b]) {
+        let most = tally.by_broker[equals[0]];
+        let mut level = equals.to_vec();
+        level.retain(|&giver| reached_from[giver].is_none());
+        level.iter().for_each(|&giver| reached_from[giver] = Some(giver));
+        while !level.is_empty() {
+            let mut next = Vec::new();
+            for from in level {
+                for (to, previous) in reached_from.iter_mut().enumerate() {
+                    if previous.is_none() && tally.movable[from][to] > 0 {
+                        *previous = Some(from);
+                        next.push(to);
+                    }
+                }
+            }
+            let receivers = next.iter().copied().filter(|&to| tally.by_broker[to] + 2 <= most);
+            if let Some(receiver) = receivers.min_by_key(|&to| load(to)) {
+                let previous = |&to: &usize| reached_from[to].filter(|&from| from != to);
+                return Some(std::iter::successors(Some(receiver), previous).collect());
+            }
+            level = next;
+        }
+    }
+    None
+}
+
+/// Some of the entries on a broker that meet a condition; other ones at each call.
+fn sample(layout: &mut Layout, broker: usize, fits: &dyn Fn(&Layout, usize) -> bool) -> Vec<usize> {
+    let held = &mut layout.held[broker];
+    if held.len() > SAMPLE_SIZE {
+        held.rotate_left(SAMPLE_SIZE);
+    }
+    let held = layout.held[broker].iter().copied();
+    held.filter(|&index| fits(layout, index)).take(SAMPLE_SIZE).collect()
+}
+
+/// Moves the replica that costs least, evens out its topic most, and has the best size.
+fn pass_replica(layout: &mut Layout, from: usize, to: usize) -> bool {
+    let counts = &layout.replicas.by_broker;
+    let ideal_bytes = (layout.bytes[from] - layout.bytes[to]) / (counts[from] - counts[to]).max(1);
+    let movable = sample(layout, from, &|layout, index| layout.can_move(index, from, to));
+    let best = movable.into_iter().min_by_key(|&index| {
+        let entry = &layout.entries[index];
+        let surplus = layout.replicas.surplus(entry.topic, from, to);
+        (entry.cost(from, to), Reverse(surplus), (entry.bytes - ideal_bytes).abs())
+    });
+    best.map(|index| layout.shift(index, from, to)).is_some()
+}
+
+/// Gives a partition another preferred leader: its old one if possible, and else where that evens
+/// out the leaders of a topic most.
+fn pass_leadership(layout: &mut Layout, from: usize, to: usize) -> bool {
+    let led = sample(layout, from, &|layout, index| {
+        let replicas = &layout.entries[index].replicas;
+        replicas[0] == from && replicas.contains(&to)
+    });
+    let best = led.into_iter().max_by_key(|&index| {
+        let Entry { topic, before, replicas, .. } = &layout.entries[index];
+        (before[0] == to, layout.leaders.surplus(*topic, from, to), before != replicas)
+    });
+    let Some(index) = best else { return false };
+    let mut replicas = layout.entries[index].replicas.clone();
+    replicas.sort_by_key(|&broker| broker != to);
+    layout.set(index, replicas);
+    true
+}
+
+/// The replicas that stay in their old places, and the new ones in the places that became free.
+fn in_old_order(entry: &Entry) -> Vec<usize> {
+    let mut new = entry.replicas.iter().filter(|broker| !entry.before.contains(broker));
+    let place = |old| if entry.replicas.contains(old) { Some(old) } else { new.next() };
+    entry.before.iter().filter_map(place).copied().collect()
+}
+
+/// One round of step 3, in which each broker takes part once. Returns whether it changed anything.
+fn exchange_round(layout: &mut Layout, copies_max: i64) -> bool {
+    let mut brokers: Vec<usize> = (0..layout.targets).collect();
+    brokers.sort_by_key(|&broker| layout.bytes[broker]);
+    let mean = layout.bytes.iter().sum::<i64>() / (layout.targets as i64).max(1);
+    let mut has_changed = false;
+    while let Some(full) = brokers.pop() {
+        let cost_max = copies_max - layout.copies;
+        // A gap of one replica is as even as counts that differ by one, and worth no more copying.
+        let largest = layout.held[full].iter().map(|&index| layout.entries[index].bytes).max();
+        let largest = largest.filter(|_| cost_max > 0).unwrap_or(0);
+        let tolerated = (largest + mean / 10).max(BYTES_GAP_MIN);
+        let partner = brokers.iter().position(|&light| {
+            layout.bytes[full] - layout.bytes[light] > tolerated
+                && exchange(layout, full, light, cost_max)
+        });
+        has_changed |= partner.map(|at| brokers.remove(at)).is_some();
+    }
+    has_changed
+}
+
+/// A replica that can be part of an exchange. Without an entry, it stands for giving nothing back.
+#[derive(Clone, Copy, Default)]
+struct Offer {
+    cost: i64,
+    bytes: i64,
+    entry: Option<usize>,
+}
+
+fn offers(layout: &Layout, from: usize, to: usize) -> Vec<Offer> {
+    let movable = layout.held[from].iter().filter(|&&index| layout.can_move(index, from, to));
+    let offer = |&index: &usize| {
+        let entry = &layout.entries[index];
+        Offer { cost: entry.cost(from, to), bytes: entry.bytes, entry: Some(index) }
+    };
+    movable.map(offer).collect()
+}
+
+/// Makes the exchange that narrows the gap between two brokers most, if one is worth its copying.
+fn exchange(layout: &mut Layout, full: usize, light: usize, cost_max: i64) -> bool {
+    let gap = layout.bytes[full] - layout.bytes[light];
+    let mut returns = offers(layout, light, full);
+    if layout.replicas.by_broker[full] > layout.replicas.by_broker[light] {
+        returns.push(Offer::default());
+    }
+    returns.sort_by_key(|offer| (offer.cost, offer.bytes));
+    let by_cost: Vec<&[Offer]> = returns.chunk_by(|a, b| a.cost == b.cost).collect();
+    let (mut best, mut best_rank) = (None, (0, 0));
+    for given in offers(layout, full, light) {
+        for returns in by_cost.iter().filter(|returns| given.cost + returns[0].cost <= cost_max) {
+            // The two sizes around the one that would close the gap.
+            let at = returns.partition_point(|offer| offer.bytes < given.bytes - gap / 2);
+            for taken in returns.iter().take(at + 1).skip(at.saturating_sub(1)) {
+                let gain = gap - (gap - 2 * (given.bytes - taken.bytes)).abs();
+                let copied = given.cost * given.bytes + taken.cost * taken.bytes;
+                let rank = (gain, -(given.cost + taken.cost));
+                if gain > 0 && 4 * gain >= copied && rank > best_rank {
+                    (best, best_rank) = (Some((given, *taken)), rank);
+                }
+            }
+        }
+    }
+    let Some((given, taken)) = best else { return false };
+    for (offer, from, to) in [(given, full, light), (taken, light, full)] {
+        if let Some(index) = offer.entry {
+            layout.shift(index, from, to);
+        }
+    }
+    true
+}
+
+#[cfg(test)]
+mod tests;
