@@ -168,7 +168,8 @@ const CLI: Order = &[
     ("offsets_file", &["files"]),
     ("partitions", &[]),
     ("secrets", &[]),
-    ("commands", &["acl_flags", "keyboard", "offsets_file", "partitions", "secrets"]),
+    ("spec", &["acl_flags"]),
+    ("commands", &["acl_flags", "keyboard", "offsets_file", "partitions", "secrets", "spec"]),
     ("container", &["commands"]),
     ("kafka_tools", &["commands"]),
 ];

@@ -1,6 +1,7 @@
 //! The commands of `ottla`, one file for each. Those that handle records are in `ottla_cli_base`.
 
 pub(crate) mod acls;
+mod apply;
 pub(crate) mod broker;
 pub(crate) mod cluster;
 pub(crate) mod completions;
@@ -8,6 +9,7 @@ pub(crate) mod configs;
 pub(crate) mod coordinator;
 pub(crate) mod dev;
 mod examples;
+mod export;
 pub(crate) mod groups;
 mod help;
 pub(crate) mod kafka_links;
@@ -61,6 +63,10 @@ pub(crate) enum Command {
     /// Show and change client quotas.
     #[command(subcommand)]
     Quotas(quotas::QuotasCommand),
+    /// Create and change topics, configs, ACLs and quotas as a file describes them.
+    Apply(apply::ApplyArguments),
+    /// Print the topics, configs, ACLs and quotas as a file for "ottla apply".
+    Export,
     /// Create the certificates and config files of a secure cluster.
     #[command(subcommand)]
     Secure(secure::SecureCommand),
@@ -138,6 +144,8 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
         Command::Topics(command) => block_on(topics::run(&context()?, command)),
         Command::Configs(command) => block_on(configs::run(&context()?, command)),
         Command::Quotas(command) => block_on(quotas::run(&context()?, command)),
+        Command::Apply(arguments) => block_on(apply::run(&context()?, &arguments)),
+        Command::Export => block_on(export::run(&context()?)),
         Command::Secure(command) => {
             warn_of(
                 "--coordinators",

@@ -3,6 +3,9 @@
 //! An image is a broker's immutable view of the cluster's metadata, built from the coordinator's
 //! tree of znodes.
 
+mod apply;
+mod upkeep;
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,8 +1,10 @@
-//! Plans reassignments with few moves: to balance a cluster, to spread topics over chosen brokers,
-//! and to change a replication factor. This file reads the cluster; `planner` decides.
+//! Plans reassignments with few moves: to balance a cluster, or to spread topics over chosen
+//! brokers. This file reads the cluster; `planner` decides.
 
 mod execution;
+#[allow(clippy::indexing_slicing, reason = "its indexes are its own numbers, not input")]
 mod layout;
+#[allow(clippy::indexing_slicing, reason = "its indexes are its own numbers, not input")]
 mod planner;
 
 use std::collections::BTreeMap;
@@ -136,26 +138,6 @@ pub async fn propose(
     Ok(Plan::new(planned.map(|((name, _), replicas)| placed(&name, &replicas)).collect()))
 }
 
-/// Adds or drops replicas of a topic. The plan has only the partitions that change.
-pub async fn with_replication_factor(
-    admin: &Admin,
-    topic: &str,
-    replication_factor: usize,
-) -> Result<Plan, OperationError> {
-    let topics = settled(admin, &[topic.to_owned()]).await?;
-    let targets = not_cordoned(admin, &running(admin).await?).await?;
-    if replication_factor > targets.len() {
-        let (topic, brokers) = (topic.to_owned(), targets.len());
-        return Err(OperationError::TooFewUsableBrokers { topic, replication_factor, brokers });
-    }
-    let present: Vec<_> = partitions(&topics).collect();
-    let is_behind = |index: usize, id: i32| !present[index].1.isr_nodes.contains(&id);
-    let sized = sized(&topics, &Sizes::new());
-    let planned = planner::resized(&targets, &sized, replication_factor, &is_behind);
-    let changed = present.iter().zip(planned).filter(|((_, old), new)| old.replica_nodes != *new);
-    Ok(Plan::new(changed.map(|((name, _), replicas)| placed(name, &replicas)).collect()))
-}
-
 /// Takes the replicas that reassignments are removing out of a description.
 pub fn without_removed(topics: &mut [Topic], moving: &[OngoingReassignment]) {
     let removing: BTreeMap<_, _> = moving.iter().map(|m| (&m.partition, &m.removing)).collect();
@@ -194,7 +176,7 @@ async fn sizes_on(admin: &Admin, broker: BrokerId) -> Result<Sizes, ClientError>
 }
 
 /// Describes these topics, or all. Fails if one of them is being reassigned.
-async fn settled(admin: &Admin, names: &[String]) -> Result<Vec<Topic>, OperationError> {
+pub(super) async fn settled(admin: &Admin, names: &[String]) -> Result<Vec<Topic>, OperationError> {
     let moving = admin.list_partition_reassignments().await?.into_iter().map(|each| each.partition);
     let is_named = |moved: &TopicPartition| names.iter().any(|name| **name == *moved.topic);
     let moving: Vec<_> = moving.filter(|moved| names.is_empty() || is_named(moved)).collect();

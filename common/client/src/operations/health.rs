@@ -91,10 +91,13 @@ impl HealthReport {
         Self { problems: vec![HealthProblem::Unreachable(reason)], ..Self::default() }
     }
 
-    /// Asks the brokers that the client knew when it connected, so use a new client for each check.
     /// A broker without replicas is missed only if there are fewer than `expected`.
     pub async fn read(admin: &Admin, expected: usize) -> Self {
-        let known = admin.cluster().metadata();
+        let known = match timeout(ANSWER_TIMEOUT, admin.cluster().refresh_anywhere(&[])).await {
+            Ok(Ok(known)) => known,
+            Ok(Err(error)) => return Self::unreachable(error.to_string()),
+            Err(_) => return Self::unreachable("a broker does not answer".to_owned()),
+        };
         let ask = |&broker: &BrokerId| async move {
             let answer = match timeout(ANSWER_TIMEOUT, view_of(admin, broker)).await {
                 Ok(view) => view.map_err(|error| error.to_string()),

@@ -6,9 +6,10 @@ use std::collections::BTreeMap;
 use ottla_common::types::{BrokerId, TopicPartition};
 
 use super::OperationError;
+use super::balance::settled;
 use super::drain::is_cordoned;
 use super::reassignment::{Placed, Plan};
-use super::topics::{Partition, describe};
+use super::topics::Partition;
 use crate::admin::Admin;
 
 #[derive(Debug, Default)]
@@ -29,7 +30,7 @@ pub async fn plan(admin: &Admin, topic: &str, factor: usize) -> Result<Plan, Ope
         let rack = broker.rack.map(|rack| rack.to_string());
         hosts.insert(broker.broker_id, Host { rack, is_open, replicas: 0 });
     }
-    let described = describe(admin, &[topic.to_owned()]).await?;
+    let described = settled(admin, &[topic.to_owned()]).await?;
     let partitions = described.into_iter().flat_map(|topic| topic.partitions).collect::<Vec<_>>();
     let brokers = hosts.values().filter(|host| host.is_open).count();
     let placed = resize_all(topic, &partitions, factor, hosts);

@@ -64,7 +64,9 @@ pub(crate) async fn run(context: &Context, command: ClusterCommand) -> anyhow::R
         ClusterCommand::Undrain { broker } => drain::undrain(context, BrokerId(broker)).await,
         ClusterCommand::Remove { broker } => drain::remove(context, BrokerId(broker)).await,
         ClusterCommand::Describe => describe(context.output, &admin().await?).await,
-        ClusterCommand::LogDirs { topics } => log_dirs(context.output, &admin().await?, &topics).await,
+        ClusterCommand::LogDirs { topics } => {
+            log_dirs(context.output, &admin().await?, &topics).await
+        }
         ClusterCommand::Apis => apis(context.output, &admin().await?).await,
     }
 }

@@ -55,38 +55,8 @@ pub(super) fn balanced(targets: &[Target], partitions: &[SizedPartition]) -> Vec
         layout.set(index, in_old_order(&layout.entries[index]));
     }
     even_out(&mut layout, |layout| &layout.leaders, pass_leadership);
-    assignment(&ids, &layout)
-}
-
-/// The replicas of each partition, with `count` of them and no other change. There must be as many
-/// targets. `is_dispensable(partition, broker)` names the replicas to drop first.
-pub(super) fn resized(
-    targets: &[Target],
-    partitions: &[SizedPartition],
-    count: usize,
-    is_dispensable: &dyn Fn(usize, i32) -> bool,
-) -> Vec<Vec<i32>> {
-    let (ids, mut layout) = layout_of(targets, partitions);
-    for index in 0..partitions.len() {
-        let mut replicas = layout.entries[index].replicas.clone();
-        while replicas.len() < count {
-            let Some(broker) = best_home(&layout, &replicas, usize::MAX) else { break };
-            replicas.push(broker);
-        }
-        while replicas.len() > count {
-            let Some(worst) = replicas.iter().copied().max_by_key(|&broker| {
-                let is_spare = layout.shares_rack(&replicas, broker, broker);
-                let (is_leaving, follows) = (broker >= layout.targets, broker != replicas[0]);
-                let load = layout.replicas.by_broker[broker];
-                (is_dispensable(index, ids[broker]), is_leaving, follows, is_spare, load)
-            }) else {
-                break;
-            };
-            replicas.retain(|&broker| broker != worst);
-        }
-        layout.set(index, replicas);
-    }
-    assignment(&ids, &layout)
+    let ids_of = |entry: &Entry| entry.replicas.iter().map(|&broker| ids[broker]).collect();
+    layout.entries.iter().map(ids_of).collect()
 }
 
 /// Numbers the brokers, the targets first. Returns their IDs in that order.
@@ -111,11 +81,6 @@ fn layout_of(targets: &[Target], partitions: &[SizedPartition]) -> (Vec<i32>, La
     };
     let racks = (0..ids.len()).map(|broker| rack(broker).unwrap_or(broker)).collect();
     (ids, Layout::new(racks, targets.len(), entries))
-}
-
-fn assignment(ids: &[i32], layout: &Layout) -> Vec<Vec<i32>> {
-    let of = |entry: &Entry| entry.replicas.iter().map(|&broker| ids[broker]).collect();
-    layout.entries.iter().map(of).collect()
 }
 
 /// The broker for a replica in place of `leaving`: in an unused rack if possible, and there the one

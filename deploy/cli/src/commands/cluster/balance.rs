@@ -74,9 +74,7 @@ pub(crate) async fn run(context: &Context, arguments: &BalanceArguments) -> anyh
 
 fn print(output: Output, balance: &Balance) -> anyhow::Result<()> {
     if output.json {
-        let share = |&Share { replicas, leaders, bytes }: &Share| {
-            json!({ "replicas": replicas, "leaders": leaders, "bytes": bytes })
-        };
+        let share = |&Share { replicas, leaders, bytes }: &Share| json!({ "replicas": replicas, "leaders": leaders, "bytes": bytes });
         let brokers = balance.brokers.iter().map(|(id, BrokerShare { rack, before, after })| {
             json!({ "broker": id, "rack": rack, "before": share(before), "after": share(after) })
         });
@@ -154,7 +152,8 @@ pub(crate) async fn follow(
 ) -> anyhow::Result<()> {
     let mut transfer = Transfer::new(admin, plan, present).await;
     let has_bar = !output.json && std::io::stderr().is_terminal();
-    let bar = if has_bar { ProgressBar::new(transfer.total_bytes()) } else { ProgressBar::hidden() };
+    let bar =
+        if has_bar { ProgressBar::new(transfer.total_bytes()) } else { ProgressBar::hidden() };
     bar.set_style(ProgressStyle::with_template("{bar:20} {msg}")?);
     let (began, mut printed) = (Instant::now(), None::<Instant>);
     loop {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
+use ottla_client::admin::Admin;
 use ottla_client::operations::health::{ANSWER_TIMEOUT, HealthProblem, HealthReport};
 use ottla_client::units;
 use ottla_common::text::with_causes;
@@ -10,13 +11,11 @@ use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::context::Context;
-use crate::output::{Color, Misuse, Output, client_error, count_of, paint, printable};
+use crate::output::{Misuse, Output, client_error, count_of, printable};
 
 /// How many problems are printed for people.
 const PRINTED_MAX: usize = 20;
 const CHECK_PAUSE: Duration = Duration::from_secs(1);
-/// How long a check may take before the command says that it waits.
-const PATIENCE: Duration = Duration::from_millis(1500);
 
 #[derive(Args, Debug)]
 pub(crate) struct HealthArguments {
@@ -34,54 +33,58 @@ pub(crate) struct HealthArguments {
 
 pub(crate) async fn run(context: &Context, arguments: &HealthArguments) -> anyhow::Result<()> {
     let (began, limit) = (Instant::now(), Duration::from_millis(arguments.timeout));
-    let mut announced = String::new();
+    let (mut admin, mut awaited) = (None, String::new());
     loop {
-        let mut check = std::pin::pin!(check(context, arguments.brokers.unwrap_or(0)));
-        let report = match timeout(PATIENCE, &mut check).await {
-            Ok(report) => report?,
-            Err(_) => {
-                if announced.is_empty() {
-                    eprintln!("Waiting for all brokers to answer");
-                }
-                check.await?
-            }
-        };
+        let check = check(context, &mut admin, arguments.brokers.unwrap_or(0));
+        let report = check.await?;
         let Some(first) = report.problems.first() else { return print(context.output, &report) };
         if !arguments.wait || began.elapsed() >= limit {
             // A reader that has left, such as `head`, must not turn this into a success.
             let _ = print(context.output, &report);
             let waited = format!(" after {} s", began.elapsed().as_secs());
-            anyhow::bail!("the cluster is not healthy{}", if arguments.wait { &waited } else { "" });
+            anyhow::bail!(
+                "the cluster is not healthy{}",
+                if arguments.wait { &waited } else { "" }
+            );
         }
         let waiting = match report.problems.len() - 1 {
             0 => first.to_string(),
             more => format!("{first}, and {}", count_of(more, "more problem")),
         };
-        if waiting != announced {
+        if waiting != awaited {
             eprintln!("Waiting: {}", printable(&waiting));
-            announced = waiting;
+            awaited = waiting;
         }
         sleep(CHECK_PAUSE).await;
     }
 }
 
-/// Fails only for what waiting cannot cure, such as a wrong password.
-async fn check(context: &Context, brokers: usize) -> anyhow::Result<HealthReport> {
+/// Connects if `admin` is empty. Fails only for what waiting cannot cure, such as a wrong password.
+async fn check(
+    context: &Context,
+    admin: &mut Option<Admin>,
+    brokers: usize,
+) -> anyhow::Result<HealthReport> {
     let is_final = |error: &anyhow::Error| {
         error.is::<Misuse>() || client_error(error).is_some_and(|error| !error.is_retriable())
     };
-    Ok(match timeout(ANSWER_TIMEOUT, context.admin()).await {
-        Ok(Ok(admin)) => HealthReport::read(&admin, brokers).await,
-        Ok(Err(error)) if is_final(&error) => return Err(error),
-        Ok(Err(error)) => HealthReport::unreachable(with_causes(&*error)),
-        Err(_) => HealthReport::unreachable("no bootstrap server answers".to_owned()),
-    })
+    let admin = match admin {
+        Some(admin) => admin,
+        None => match timeout(ANSWER_TIMEOUT, context.admin()).await {
+            Ok(Ok(connected)) => admin.insert(connected),
+            Ok(Err(error)) if is_final(&error) => return Err(error),
+            Ok(Err(error)) => return Ok(HealthReport::unreachable(with_causes(&*error))),
+            Err(_) => return Ok(HealthReport::unreachable("no broker answers".to_owned())),
+        },
+    };
+    Ok(HealthReport::read(admin, brokers).await)
 }
 
 fn print(output: Output, report: &HealthReport) -> anyhow::Result<()> {
     let HealthReport { brokers, partitions, problems } = report;
     if output.json {
-        let object = |each: &HealthProblem| json!({ "kind": each.kind(), "text": each.to_string() });
+        let object =
+            |each: &HealthProblem| json!({ "kind": each.kind(), "text": each.to_string() });
         return output.value(&json!({
             "healthy": problems.is_empty(),
             "brokers": brokers,
@@ -92,7 +95,7 @@ fn print(output: Output, report: &HealthReport) -> anyhow::Result<()> {
     if problems.is_empty() {
         let (brokers, partitions) =
             (count_of(*brokers, "broker"), count_of(*partitions, "partition"));
-        let healthy = paint(Color::Green, "Healthy");
+        let healthy = "Healthy";
         return output.line(format_args!("{healthy}: {brokers}, {partitions}, all in sync"));
     }
     for problem in problems.iter().take(PRINTED_MAX) {

@@ -30,7 +30,7 @@ fn random_topics(rng: &mut Rng, brokers: i32) -> Vec<SizedPartition> {
     let mut partitions = Vec::new();
     for topic in 0..rng.usize(1..8) {
         let size = [0, MB, 30 * MB, 1000 * MB][rng.usize(..4)];
-        let replication_factor = rng.usize(1..=3.min(brokers as usize));
+        let replication_factor = rng.usize(1..=3.min(brokers.unsigned_abs() as usize));
         for _ in 0..rng.usize(1..25) {
             let mut replicas: Vec<i32> = (1..=brokers).collect();
             rng.shuffle(&mut replicas);
@@ -129,7 +129,7 @@ fn every_partition_ends_on_the_targets_and_in_as_many_racks_as_possible() {
     for seed in 0..SEEDS {
         let mut rng = Rng::with_seed(seed);
         let racks = ["abc", "aabb", "aabbcc", "aaabc", "aaaab"][rng.usize(..5)];
-        let rack = |id: &i32| racks.as_bytes()[*id as usize - 1];
+        let rack = |id: &i32| racks.as_bytes()[id.unsigned_abs() as usize - 1];
         let rack_count = racks.bytes().collect::<BTreeSet<_>>().len();
         let before = random_topics(&mut rng, 7);
         let after = balance(&brokers(racks), &before);
@@ -150,7 +150,7 @@ fn a_new_broker_gets_a_part_of_each_topic() {
     let of_topic = |number: usize| SizedPartition {
         topic: number / 12,
         bytes: 0,
-        replicas: vec![number as i32 % 3 + 1],
+        replicas: vec![[1, 2, 3][number % 3]],
     };
     let after = balance(&brokers("----"), &(0..48).map(of_topic).collect::<Vec<_>>());
     for topic in after.chunks(12) {
@@ -174,14 +174,4 @@ fn leaders_even_out_without_copying() {
     assert_eq!(sums(&brokers("---"), &after, leaders), [2; 3]);
     assert_eq!(before.iter().zip(&after).filter(|(old, new)| old != new).count(), 4);
     assert_eq!(copies(&before, &after), 0);
-}
-
-#[test]
-fn another_replication_factor_keeps_leaders_and_uses_all_racks() {
-    let targets = brokers("aabb");
-    let one = partitions(&[(0, &[1]), (0, &[2]), (0, &[3]), (0, &[4])]);
-    assert_eq!(resized(&targets, &one, 2, &|_, _| false), [[1, 3], [2, 4], [3, 1], [4, 2]]);
-    let three = partitions(&[(0, &[1, 2, 3]), (0, &[1, 2, 3])]);
-    let is_behind = |partition, broker| (partition, broker) == (1, 3);
-    assert_eq!(resized(&targets, &three, 2, &is_behind), [[1, 3], [1, 2]]);
 }

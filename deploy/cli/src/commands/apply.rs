@@ -1,0 +1,139 @@
+//! `ottla apply`: compares a file with a cluster, prints the differences and removes them.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use clap::Args;
+use ottla_client::admin::Admin;
+use ottla_client::operations::OperationError;
+use ottla_common::kafka_client::ClientError;
+use ottla_common::text::decode;
+use serde_json::json;
+
+use crate::context::Context;
+use crate::files;
+use crate::output::{Output, count_of, misuse, printable};
+use crate::spec::changes::{Action, Change, Changes, Setting};
+use crate::spec::{Mistake, cluster, parse};
+
+/// How many of the topics that the file lacks are named.
+const NAMED_MAX: usize = 5;
+
+#[derive(Args, Debug)]
+pub(crate) struct ApplyArguments {
+    /// A YAML file as "ottla export" writes it, or - for standard input.
+    file: PathBuf,
+    /// Print the differences and let the cluster check them, but change nothing.
+    #[arg(long)]
+    dry_run: bool,
+    /// Also remove what the file lacks: configs of the topics, brokers and groups that it names,
+    /// and ACLs and quotas if it has these sections. Topics are never deleted.
+    #[arg(long)]
+    prune: bool,
+}
+
+pub(crate) async fn run(context: &Context, arguments: &ApplyArguments) -> anyhow::Result<()> {
+    let (name, text) = read(&arguments.file)?;
+    let placed = |Mistake { line, cause }: &Mistake| match line {
+        0 => format!("{name}: {}", printable(cause)),
+        _ => format!("{name}:{line}: {}", printable(cause)),
+    };
+    let file = parse::spec(&text).map_err(|mistake| misuse(placed(&mistake)))?;
+    let (output, admin) = (context.output, context.admin().await?);
+    let has = cluster::read(&admin, Some(&file)).await?;
+    let mut changes = Changes::between(&file, &has, arguments.prune);
+    check(&admin, &mut changes).await?;
+    if !changes.mistakes.is_empty() {
+        changes.mistakes.iter().for_each(|mistake| eprintln!("{}", placed(mistake)));
+        anyhow::bail!("nothing was changed: {}", count_of(changes.mistakes.len(), "mistake"));
+    }
+    // A reader that has left, such as `head`, must not end the command before its work is done.
+    let printed = print(output, &changes.list);
+    let count = count_of(changes.list.len(), "change");
+    if !arguments.dry_run {
+        const AGAIN: &str = "the changes before it were made, and a second run makes the rest";
+        for change in &changes.list {
+            let failed = |error: OperationError| placed(&change.refusal(error.to_string()));
+            let made = cluster::change(&admin, change, false).await;
+            made.map_err(|error| anyhow::anyhow!("{} ({AGAIN})", failed(error)))?;
+        }
+        let made = cluster::change_acls(&admin, &changes.list).await;
+        made.with_context(|| format!("{name}: all changes were made except those of ACLs"))?;
+    }
+    printed?;
+    print_notes(&changes, arguments.dry_run);
+    match (changes.list.is_empty(), arguments.dry_run) {
+        (true, _) => output.done("No changes: the cluster has what the file says"),
+        (false, true) => output.done(format_args!("Would make {count}; nothing was changed")),
+        (false, false) => output.done(format_args!("Made {count}")),
+    }
+}
+
+/// The name for messages, and the text.
+fn read(path: &Path) -> anyhow::Result<(String, String)> {
+    if path != Path::new("-") {
+        return Ok((path.display().to_string(), files::text(path)?));
+    }
+    let mut bytes = Vec::new();
+    io::Read::read_to_end(&mut io::stdin(), &mut bytes).context("cannot read standard input")?;
+    Ok(("standard input".to_owned(), decode(bytes)))
+}
+
+/// Adds what the cluster would refuse to the mistakes, so that a bad file changes nothing.
+async fn check(admin: &Admin, changes: &mut Changes) -> Result<(), ClientError> {
+    for change in &changes.list {
+        match cluster::change(admin, change, true).await {
+            Ok(()) => {}
+            Err(OperationError::Client(error)) if error.code().is_none() => return Err(error),
+            Err(error) => changes.mistakes.push(change.refusal(error.to_string())),
+        }
+    }
+    changes.mistakes.sort();
+    Ok(())
+}
+
+fn print(output: Output, changes: &[Change]) -> anyhow::Result<()> {
+    let line = |indent: &str, text: &str| {
+        output.line(format_args!("{indent}{}", printable(text)))
+    };
+    let mut previous = String::new();
+    for change in changes {
+        let (verb, subject) = (change.verb(), change.subject());
+        if output.json {
+            let object = |it: &Setting| json!({ "key": it.key, "old": it.old, "new": it.new });
+            let settings: Vec<_> = change.settings.iter().map(object).collect();
+            output.value(&json!({ "action": verb, "subject": subject, "settings": settings }))?;
+            continue;
+        }
+        let sign = match verb {
+            "create" => '+',
+            "remove" => '-',
+            _ => '~',
+        };
+        if subject != previous {
+            line("", &format!("{sign} {subject}"))?;
+        }
+        change.settings.iter().try_for_each(|setting| line("    ", &setting.text()))?;
+        previous = subject;
+    }
+    Ok(())
+}
+
+fn print_notes(changes: &Changes, is_dry_run: bool) {
+    let Changes { list, not_pruned, other_topics, .. } = changes;
+    if !other_topics.is_empty() {
+        let names = other_topics[..other_topics.len().min(NAMED_MAX)].join(", ");
+        let more = if other_topics.len() > NAMED_MAX { ", …" } else { "" };
+        let topics = count_of(other_topics.len(), "topic");
+        eprintln!("Note: kept {topics} that the file lacks: {}{more}", printable(&names));
+    }
+    if *not_pruned > 0 {
+        let kept = count_of(*not_pruned, "setting");
+        eprintln!("Note: kept {kept} that the file lacks; --prune --dry-run shows them");
+    }
+    let moves = |change: &Change| matches!(change.action, Action::SetReplicationFactor { .. });
+    if !is_dry_run && list.iter().any(moves) {
+        eprintln!("Note: replicas move in the background; \"ottla cluster status\" counts them");
+    }
+}

@@ -1,0 +1,152 @@
+//! Files are read, refused, written and compared.
+
+use super::changes::Changes;
+use super::*;
+
+/// In the form that `write` gives it.
+const FILE: &str = r#"topics:
+  "007":
+    partitions: 1
+  orders:
+    partitions: 6
+    replication-factor: 3
+    configs:
+      cleanup.policy: compact,delete
+      retention.ms: 7d
+      segment.bytes: 2MiB
+brokers:
+  all:
+    log.retention.ms: 36h
+groups:
+  "a \"group\": #1\u000a":
+    consumer.session.timeout.ms: 50s
+acls:
+  - user: "*"
+    operations: [Write]
+    topic: "1.10"
+    deny: true
+    host: "10.0.0.0/8"
+  - user: "User:User:x"
+    operations: [Alter]
+    cluster: true
+  - user: alice
+    operations: [Read, Describe]
+    group: team-
+    prefix: true
+quotas:
+  - user-default: true
+    client-id: "no"
+    producer_byte_rate: 1MiB
+    request_percentage: 12.5"#;
+
+fn rewritten(text: &str) -> String {
+    write::text(&parse::spec(text).unwrap())
+}
+
+fn diff(file: &str, cluster: &str, prunes: bool) -> (Vec<String>, Changes) {
+    let [file, cluster] = [file, cluster].map(|text| parse::spec(text).unwrap());
+    let changes = Changes::between(&file, &cluster, prunes);
+    let mut lines = Vec::new();
+    for change in &changes.list {
+        let settings = change.settings.iter().map(|setting| format!(" {}", setting.text()));
+        lines.push(format!(
+            "{} {}{}",
+            change.verb(),
+            change.subject(),
+            String::from_iter(settings)
+        ));
+    }
+    (lines, changes)
+}
+
+#[test]
+fn what_is_written_is_read_again_with_any_line_ending() {
+    for ending in ["\n", "\r\n", "\r"] {
+        assert_eq!(rewritten(&FILE.replace('\n', ending)), FILE);
+    }
+    assert!(diff(FILE, FILE, true).0.is_empty());
+}
+
+#[test]
+fn other_spellings_anchors_and_json_mean_the_same() {
+    let plain =
+        rewritten("topics: {007: {replication-factor: 2, configs: {cleanup.policy: 'a,b'}}}");
+    assert!(plain.contains("\"007\":"), "{plain}");
+    for text in [
+        "---\nTopics:\n  007:\n    replicationFactor: '2'\n    config:\n      cleanup.policy: [a, b]",
+        r#"{"topics": {"007": {"replication_factor": 2, "configs": {"cleanup.policy": "a,b"}}}}"#,
+        "topics:\n  007:\n    <<: {replication-factor: 1, configs: {cleanup.policy: 'a,b'}}\n    \
+         replication-factor: 2\nacls:\n---\n",
+    ] {
+        assert_eq!(rewritten(text), plain, "{text}");
+    }
+    let shared = rewritten("topics: {a: &all {partitions: 2}, b: *all}");
+    assert_eq!(shared, "topics:\n  a:\n    partitions: 2\n  b:\n    partitions: 2");
+}
+
+#[test]
+fn a_mistake_is_refused_with_its_line_and_cause() {
+    let acl = |rest: &str| format!("acls:\n- user: u\n  operations: Read\n  {rest}");
+    let topic = |rest: &str| format!("topics:\n  t:\n    {rest}");
+    for (text, line, cause) in [
+        ("# nothing".to_owned(), 1, "the file is empty"),
+        ("topics:\n  a:\n  a:".to_owned(), 3, "\"a\" is given twice"),
+        ("topics:\n  - name: a".to_owned(), 2, "found a list"),
+        ("topics:\n  a b:".to_owned(), 2, "a topic's name has"),
+        ("topics:\n  a:\n---\nacls: []".to_owned(), 4, "a second document"),
+        ("topics: !include more.yaml".to_owned(), 1, "tag !include"),
+        ("\nusers: {}".to_owned(), 2, "unknown key \"users\"; expected topics,"),
+        ("brokers:\n  first: {}".to_owned(), 2, "expected all, or a broker ID"),
+        ("brokers:\n  1:\n    ssl.key.password: x".to_owned(), 3, "secrets"),
+        ("[".repeat(40) + &"]".repeat(40), 1, "nested too deeply"),
+        (topic("partitions: 1,000"), 3, "expected a whole number from 1"),
+        (topic("partitions:\n    configs:"), 3, "the value is missing"),
+        (topic("retention.ms: 1"), 3, "unknown key \"retention.ms\""),
+        (topic("configs:\n      retention.ms: 2MB"), 4, "retention.ms: "),
+        (topic("configs:\n      retention.ms=1"), 4, "expected lines of \"key: value\""),
+        (acl("topic: *"), 4, "write * as \"*\""),
+        (acl("topic: orders*"), 2, "would never apply"),
+        (acl("topic: t\n  host: []"), 5, "the list is empty"),
+        (acl("topic: t\n  deny: ture"), 5, "expected true or false"),
+        (acl("cluster: true"), 2, "has no operation Read"),
+        (acl("prefix: true"), 2, "the ACL needs a topic"),
+        ("quotas:\n- user: u".to_owned(), 2, "needs a limit"),
+        ("quotas:\n- user: '*'".to_owned(), 2, "user-default: true"),
+        ("quotas:\n- user: u\n  request_percentage: 1,5".to_owned(), 3, "expected a number"),
+    ] {
+        let mistake = parse::spec(&text).unwrap_err();
+        assert!(mistake.line == line && mistake.cause.contains(cause), "{text}\n{mistake:?}");
+    }
+}
+
+#[test]
+fn only_pruning_removes_and_only_within_what_the_file_names() {
+    let cluster = "topics:\n  other: {configs: {retention.ms: 1}}\n  t:\n    partitions: 2\n    \
+        configs: {retention.ms: 1d, segment.ms: 1h, min.cleanable.dirty.ratio: 0.5, \
+        leader.replication.throttled.replicas: '0:1'}\n\
+        acls: [{user: u, operations: Read, topic: t}]\n\
+        quotas: [{user: u, request_percentage: 5}]";
+    let file = "topics:\n  new:\n  t:\n    partitions: 3\n    \
+        configs: {retention.ms: 48h, min.cleanable.dirty.ratio: 0.50}\nacls: []\nquotas:";
+    let (lines, changes) = diff(file, cluster, false);
+    let mut expected = vec![
+        "create topic \"new\"",
+        "change topic \"t\" ~ partitions: 2 -> 3",
+        "change topic \"t\" ~ retention.ms: 1d -> 2d",
+    ];
+    assert_eq!(lines, expected);
+    assert_eq!((changes.not_pruned, changes.other_topics), (2, vec!["other".to_owned()]));
+    expected[2] = "change topic \"t\" ~ retention.ms: 1d -> 2d - segment.ms: 1h";
+    expected.push("remove ACL: Allow User:u to Read Topic \"t\" from *");
+    assert_eq!(diff(file, cluster, true).0, expected);
+}
+
+#[test]
+fn what_a_cluster_cannot_do_is_placed_on_its_line() {
+    let file = "topics:\n  t:\n    partitions: 1\n    configs:\n      delete.retention.ms: 1\n      \
+        retention.ms: 2\nbrokers:\n  9: {}\nacls:\n- {user: u, operations: Read, topic: t}";
+    let (_, changes) = diff(file, "topics: {t: {partitions: 2}}", false);
+    assert_eq!(changes.mistakes.iter().map(|mistake| mistake.line).collect::<Vec<_>>(), [3, 8, 10]);
+    let line = |cause: &str| changes.list[0].refusal(cause.to_owned()).line;
+    assert_eq!([line("bad delete.retention.ms"), line("bad retention.ms"), line("no")], [5, 6, 2]);
+}

@@ -1,0 +1,102 @@
+//! `ottla apply` and `ottla export`.
+
+use std::time::Duration;
+
+use ottla_tests::brokers::Brokers;
+
+use super::{CommandResult, Operator, TIMEOUT};
+
+const GUARDED: [(&str, &str); 2] = [
+    ("authorizer.class.name", "kafka.security.authorizer.AclAuthorizer"),
+    ("allow.everyone.if.no.acl.found", "true"),
+];
+
+/// In the form that `export` gives it.
+const FILE: &str = "topics:
+  orders:
+    partitions: 2
+    replication-factor: 1
+    configs:
+      cleanup.policy: compact,delete
+      retention.ms: 7d
+brokers:
+  all:
+    log.retention.ms: 36h
+  2:
+    log.segment.bytes: 512MiB
+groups:
+  billing:
+    consumer.session.timeout.ms: 50s
+acls:
+  - user: alice
+    operations: [Read, Describe]
+    group: team-
+    prefix: true
+quotas:
+  - user: alice
+    producer_byte_rate: 1MiB
+";
+
+async fn apply(brokers: &Brokers, text: &str, flags: &[&str]) -> CommandResult {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("cluster.yaml");
+    std::fs::write(&file, text).unwrap();
+    Operator::new().await.run(brokers, &[&["apply", file.to_str().unwrap()], flags].concat()).await
+}
+
+/// Waits until an export through each broker gives this text.
+async fn until_exported(brokers: &Brokers, expected: &str) {
+    let (operator, began) = (Operator::new().await, tokio::time::Instant::now());
+    for address in brokers.bootstrap().split(',') {
+        loop {
+            let mut export = tokio::process::Command::new(&operator.ottla);
+            let output = export.args(["export", "-b", address]).output().await.unwrap();
+            if output.stdout == expected.as_bytes() {
+                break;
+            }
+            assert!(began.elapsed() < TIMEOUT, "{output:?}");
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_file_is_previewed_applied_exported_and_pruned() {
+    let brokers = Brokers::start(2, &GUARDED).await.unwrap();
+    let preview = apply(&brokers, FILE, &["--dry-run"]).await;
+    assert!(preview.stdout.starts_with("+ topic \"orders\"\n    + partitions: 2\n"), "{preview:?}");
+    assert!(preview.stdout.contains("Would make 7 changes"), "{preview:?}");
+    let applied = apply(&brokers, FILE, &[]).await;
+    assert!(applied.code == 0 && applied.stdout.contains("Made 7 changes"), "{applied:?}");
+    until_exported(&brokers, FILE).await;
+    let again = apply(&brokers, FILE, &["--prune"]).await;
+    assert!(again.stdout.starts_with("No changes"), "{again:?}");
+
+    let grown = FILE.replace("partitions: 2", "partitions: 3").replace("factor: 1", "factor: 2");
+    let less = grown.replace("      retention.ms: 7d\n", "").replace("Read, Describe", "Read");
+    let less = less.replace("user: alice\n    producer", "client-id: app\n    producer");
+    let kept = apply(&brokers, &less, &["--dry-run"]).await;
+    assert!(kept.stderr.contains("kept 3 settings") && !kept.stdout.contains(" - "), "{kept:?}");
+    let pruned = apply(&brokers, &less, &["--prune"]).await;
+    assert!(pruned.code == 0 && pruned.stdout.contains("    - retention.ms: 7d\n"), "{pruned:?}");
+    until_exported(&brokers, &less).await;
+    brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_file_that_the_cluster_refuses_changes_nothing() {
+    let brokers = Brokers::start(1, &[]).await.unwrap();
+    let text = "topics:\n  good:\n  typo:\n    configs:\n      retension.ms: 1\n  wide:\n    \
+        partitions: 1\n    replication-factor: 2\nacls:\n- {user: u, operations: Read, topic: t}";
+    let refused = apply(&brokers, text, &[]).await;
+    assert_eq!((refused.code, refused.stdout.as_str()), (1, ""), "{refused:?}");
+    for (line, cause) in [(5, "retension.ms"), (8, "eplication factor"), (10, "authorizer")] {
+        let place = format!("cluster.yaml:{line}: ");
+        let says = |said: &str| said.contains(&place) && said.contains(cause);
+        assert!(refused.stderr.lines().any(says), "line {line}: {refused:?}");
+    }
+    until_exported(&brokers, "topics:\nquotas: []\n").await;
+    let unread = apply(&brokers, "topics:\n  t:\n    partitions: many", &[]).await;
+    assert!(unread.code == 2 && unread.stderr.contains("cluster.yaml:3: partitions"), "{unread:?}");
+    brokers.stop().await;
+}
