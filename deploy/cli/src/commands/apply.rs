@@ -13,7 +13,7 @@ use serde_json::json;
 
 use crate::context::Context;
 use crate::files;
-use crate::output::{Output, count_of, misuse, printable};
+use crate::output::{Color, Output, count_of, misuse, paint, printable};
 use crate::spec::changes::{Action, Change, Changes, Setting};
 use crate::spec::{Mistake, cluster, parse};
 
@@ -95,7 +95,12 @@ async fn check(admin: &Admin, changes: &mut Changes) -> Result<(), ClientError> 
 
 fn print(output: Output, changes: &[Change]) -> anyhow::Result<()> {
     let line = |indent: &str, text: &str| {
-        output.line(format_args!("{indent}{}", printable(text)))
+        let color = match text.chars().next() {
+            Some('+') => Color::Green,
+            Some('-') => Color::Red,
+            _ => Color::Yellow,
+        };
+        output.line(format_args!("{indent}{}", paint(color, &printable(text))))
     };
     let mut previous = String::new();
     for change in changes {

@@ -1,6 +1,6 @@
 //! `ottla cluster`: the brokers and their state, disks and APIs.
 
-pub(crate) mod balance;
+mod balance;
 mod drain;
 mod health;
 mod status;

@@ -73,7 +73,7 @@ fn other_spellings_anchors_and_json_mean_the_same() {
         rewritten("topics: {007: {replication-factor: 2, configs: {cleanup.policy: 'a,b'}}}");
     assert!(plain.contains("\"007\":"), "{plain}");
     for text in [
-        "---\nTopics:\n  007:\n    replicationFactor: '2'\n    config:\n      cleanup.policy: [a, b]",
+        "---\nTopics:\n  007:\n    replicationFactor: '2'\n    config: {cleanup.policy: [a, b]}",
         r#"{"topics": {"007": {"replication_factor": 2, "configs": {"cleanup.policy": "a,b"}}}}"#,
         "topics:\n  007:\n    <<: {replication-factor: 1, configs: {cleanup.policy: 'a,b'}}\n    \
          replication-factor: 2\nacls:\n---\n",
@@ -143,8 +143,9 @@ fn only_pruning_removes_and_only_within_what_the_file_names() {
 
 #[test]
 fn what_a_cluster_cannot_do_is_placed_on_its_line() {
-    let file = "topics:\n  t:\n    partitions: 1\n    configs:\n      delete.retention.ms: 1\n      \
-        retention.ms: 2\nbrokers:\n  9: {}\nacls:\n- {user: u, operations: Read, topic: t}";
+    let file = "topics:\n  t:\n    partitions: 1\n    configs:\n      \
+        delete.retention.ms: 1\n      retention.ms: 2\nbrokers:\n  9: {}\n\
+        acls:\n- {user: u, operations: Read, topic: t}";
     let (_, changes) = diff(file, "topics: {t: {partitions: 2}}", false);
     assert_eq!(changes.mistakes.iter().map(|mistake| mistake.line).collect::<Vec<_>>(), [3, 8, 10]);
     let line = |cause: &str| changes.list[0].refusal(cause.to_owned()).line;

@@ -74,7 +74,10 @@ pub(crate) async fn run(context: &Context, arguments: &BalanceArguments) -> anyh
 
 fn print(output: Output, balance: &Balance) -> anyhow::Result<()> {
     if output.json {
-        let share = |&Share { replicas, leaders, bytes }: &Share| json!({ "replicas": replicas, "leaders": leaders, "bytes": bytes });
+        let share = |share: &Share| {
+            let Share { replicas, leaders, bytes } = share;
+            json!({ "replicas": replicas, "leaders": leaders, "bytes": bytes })
+        };
         let brokers = balance.brokers.iter().map(|(id, BrokerShare { rack, before, after })| {
             json!({ "broker": id, "rack": rack, "before": share(before), "after": share(after) })
         });
@@ -144,12 +147,7 @@ async fn reassign(
 
 /// Waits for a plan that has started, and shows its bytes and the time left. `present` is the
 /// assignment from before.
-pub(crate) async fn follow(
-    output: Output,
-    admin: &Admin,
-    plan: &Plan,
-    present: &Plan,
-) -> anyhow::Result<()> {
+async fn follow(output: Output, admin: &Admin, plan: &Plan, present: &Plan) -> anyhow::Result<()> {
     let mut transfer = Transfer::new(admin, plan, present).await;
     let has_bar = !output.json && std::io::stderr().is_terminal();
     let bar =

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
+use ottla_cli_base::waiting::announced;
 use ottla_client::admin::Admin;
 use ottla_client::operations::health::{ANSWER_TIMEOUT, HealthProblem, HealthReport};
 use ottla_client::units;
@@ -11,7 +12,7 @@ use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::context::Context;
-use crate::output::{Misuse, Output, client_error, count_of, printable};
+use crate::output::{Color, Misuse, Output, client_error, count_of, paint, printable};
 
 /// How many problems are printed for people.
 const PRINTED_MAX: usize = 20;
@@ -36,7 +37,7 @@ pub(crate) async fn run(context: &Context, arguments: &HealthArguments) -> anyho
     let (mut admin, mut awaited) = (None, String::new());
     loop {
         let check = check(context, &mut admin, arguments.brokers.unwrap_or(0));
-        let report = check.await?;
+        let report = announced(|| "all brokers to answer".to_owned(), check).await?;
         let Some(first) = report.problems.first() else { return print(context.output, &report) };
         if !arguments.wait || began.elapsed() >= limit {
             // A reader that has left, such as `head`, must not turn this into a success.
@@ -95,7 +96,7 @@ fn print(output: Output, report: &HealthReport) -> anyhow::Result<()> {
     if problems.is_empty() {
         let (brokers, partitions) =
             (count_of(*brokers, "broker"), count_of(*partitions, "partition"));
-        let healthy = "Healthy";
+        let healthy = paint(Color::Green, "Healthy");
         return output.line(format_args!("{healthy}: {brokers}, {partitions}, all in sync"));
     }
     for problem in problems.iter().take(PRINTED_MAX) {

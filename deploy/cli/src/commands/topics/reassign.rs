@@ -42,7 +42,8 @@ pub(crate) struct ReassignArguments {
     additional: bool,
     /// With --execute: limit the bytes per second that each broker sends, and fetches, for the
     /// reassignment. --wait, --cancel, and --verify after completion remove the limit.
-    #[arg(long, value_name = "BYTES_PER_SECOND", requires = "execute", value_parser = ottla_client::units::size_bytes)]
+    #[arg(long, value_name = "BYTES_PER_SECOND", requires = "execute")]
+    #[arg(value_parser = ottla_client::units::size_bytes)]
     throttle: Option<u64>,
     /// With --verify, --cancel or --wait: keep the limit of --throttle.
     #[arg(long)]
