@@ -123,7 +123,8 @@ impl QuotaUsage {
     pub(crate) fn searched(&self, bytes: u64, time: Duration) {
         self.time.lock().spent += time;
         let (quotas, now_ms) = (&self.quotas, monotonic_ms());
-        self.throttle(quotas.record(Usage::Fetch, self.client(), bytes as f64, now_ms));
+        let throttle_ms = quotas.record(Usage::Fetch, self.client(), bytes as f64, now_ms);
+        self.throttle(QuotaKey::ConsumerByteRate, throttle_ms);
     }
 
     /// The maximum number of bytes that a fetch may return.
