@@ -66,6 +66,7 @@ services:
     image: ottla
     pull_policy: never
     profiles: ["cli"]
+    command: ["--help"]
     environment:
       OTTLA_COMMAND_CONFIG: /etc/ottla/client.properties
     volumes: ["secure:/etc/ottla:ro"]

@@ -22,4 +22,5 @@ else
     exit 77
 fi
 $compose -f "$top/deploy/container/compose.yaml" config --quiet
-echo "manifests: 2 passed, 0 failed"
+$compose -f "$top/deploy/container/single/compose.yaml" config --quiet
+echo "manifests: 3 passed, 0 failed"

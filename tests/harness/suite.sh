@@ -67,13 +67,16 @@ start_dev() { # FOLDER FLAG...
     return 1
 }
 
+dev_coordinator() { sed -n 's/.*"coordinator": *"\([^"]*\)".*/\1/p' "$1.ready"; } # FOLDER
+
 stop_dev() {
     [ -z "${dev_pid:-}" ] || { kill "$dev_pid" && wait "$dev_pid"; } 2>/dev/null || true
     dev_pid=
 }
 
 # For a suite that needs one broker: sets $address and $data (the broker's folder) and starts `ottla dev`, unless
-# $BROKER names a running one. Also sets $scratch, a temporary folder.
+# $BROKER names a running one. Also sets $scratch, a temporary folder. With BOOTSTRAP=coordinator, $address is the
+# coordinator's.
 use_broker() { # FOLDER [FLAG...]
     scratch=$(mktemp -d)
     trap end_broker EXIT
@@ -83,6 +86,7 @@ use_broker() { # FOLDER [FLAG...]
     # shellcheck disable=SC2034
     data=$scratch/dev/broker-1
     start_dev "$scratch/dev" "${@:2}" || exit 1
+    [ "${BOOTSTRAP:-}" != coordinator ] || address=$(dev_coordinator "$scratch/dev")
 }
 
 # Runs when the suite exits, and fails it if the broker has logged an error. A suite that has more to stop sets its own

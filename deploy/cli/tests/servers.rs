@@ -74,6 +74,34 @@ fn one_program_runs_coordinators_and_brokers() {
     while !create.output().unwrap().status.success() {}
 }
 
+#[test]
+fn ottla_dev_reads_variables_but_keeps_its_own_folder_and_ports() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = dir.path().join("log");
+    let mut command = ottla(&["dev", "--json", "--port", "0", "--coordinator-port", "0"]);
+    command.current_dir(dir.path()).stdout(Stdio::piped());
+    command.stderr(std::fs::File::create(&log).unwrap()).envs([
+        ("KAFKA_CFG_NUM_PARTITIONS", "3"),
+        ("KAFKA_HEAP_OPTS", "-Xmx1g"),
+        ("KAFKA_LOG_RETENTION_HOURS", "11"),
+        ("OTTLA_BROKER_LOG_DIRS", "other"),
+        ("OTTLA_BROKER_LOG_RETENTION_MS", "7777777"),
+        ("OTTLA_BROKER_SERVICE_PORT", "9092"),
+    ]);
+    let mut dev = Server { process: command.spawn().unwrap(), address: String::new() };
+    let mut line = String::new();
+    BufReader::new(dev.process.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
+    let ready: serde_json::Value = serde_json::from_str(&line).unwrap();
+    let broker = ready["brokers"]["1"].as_str().unwrap();
+    assert!(done(ottla(&["topics", "create", "t", "-b", broker])).contains("3 partitions"));
+    assert!(done(ottla(&["configs", "describe", "broker", "1", "-b", broker])).contains("7777777"));
+    assert!(!dir.path().join("other").exists());
+    let log = std::fs::read_to_string(log).unwrap();
+    for name in ["KAFKA_HEAP_OPTS", "KAFKA_LOG_RETENTION_HOURS", "OTTLA_BROKER_LOG_DIRS"] {
+        assert!(log.lines().any(|line| line.contains(name) && line.contains("no effect")), "{log}");
+    }
+}
+
 /// A Kafka folder, `bin` with links and `config` with files. Its servers are killed at the end.
 struct Kafka(TempDir);
 

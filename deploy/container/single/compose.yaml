@@ -1,0 +1,25 @@
+# One broker with its own coordinator and the schema registry, without logins, for development:
+#   docker compose up -d
+#   ottla topics create greetings
+# The host connects to localhost:9092, other services of this project to ottla:19092. The ports are published on the
+# host's loopback address only.
+name: ottla-single
+
+services:
+  ottla:
+    image: ottla
+    build:
+      context: ../../..
+      dockerfile: deploy/container/Containerfile
+    ports:
+      - "127.0.0.1:9092:9092"
+    environment:
+      KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://ottla:19092,HOST://localhost:9092
+      KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: PLAINTEXT:PLAINTEXT,HOST:PLAINTEXT
+    volumes: ["data:/var/lib/kafka/data"]
+    healthcheck:
+      test: ["CMD", "ottla", "topics", "list"]
+      interval: 5s
+
+volumes:
+  data:

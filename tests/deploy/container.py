@@ -1,0 +1,329 @@
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/../harness/python" "$0" "$@"'
+"""Runs the image's entry point as compose files and Testcontainers would. usage: container.py FOLDER [CHECK…]
+
+FOLDER has `ottla`. The variables are in environments.ini, and engine.py stands in for a container engine. Needs root,
+iproute2, util-linux, openssl and Java's keytool; exits with 77 if it cannot create namespaces.
+"""
+
+import configparser
+import logging
+import os
+import re
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+import traceback
+from pathlib import Path
+
+from confluent_kafka import Consumer, Producer
+from confluent_kafka.admin import AdminClient, NewTopic
+from kazoo.client import KazooClient
+
+from engine import DEPLOY, TIMEOUT_S, Engine
+from servers import until
+
+SKIPPED = 77
+READY = "Transitioning from RECOVERY to RUNNING"
+OPEN = "serves anyone without a login"
+SECRETS = "/etc/kafka/secrets"
+
+FILES = configparser.ConfigParser(interpolation=None, delimiters="=")
+FILES.optionxform = str
+FILES.read(Path(__file__).with_name("environments.ini"))
+
+CHECKS = {}
+
+
+def check(function):
+    CHECKS[function.__name__] = function
+
+
+def create(engine, project, command=(), **more):
+    """The containers of a project, by name."""
+    containers = {}
+    for section in (name for name in FILES.sections() if name.startswith(f"{project}/")):
+        own = dict(FILES[section])
+        variables = {**(FILES[own.pop("like")] if "like" in own else {}), **own, **more}
+        for number in "123" if "{n}" in section else "1":
+            filled = {name: value.replace("{n}", number) for name, value in variables.items()}
+            name, ports = section.split("/")[1].replace("{n}", number), filled.pop("ports", "")
+            containers[name] = engine.create(name, filled, command, ports)
+    return containers
+
+
+def start(containers):
+    for container in containers.values():
+        container.start()
+    for container in containers.values():
+        is_broker = any(name.endswith(("LISTENERS", "CONNECT")) for name in container.environment)
+        container.until_logged(READY if is_broker else "listens on")
+    return containers
+
+
+def up(engine, project, **more):
+    return start(create(engine, project, **more))
+
+
+def client(address, more=None):
+    return {"bootstrap.servers": address, "broker.address.family": "v4", "log_level": 0, **(more or {})}
+
+
+def from_host(address, more=None, topic="host"):
+    """Writes a record in a transaction, and reads it in a group."""
+    producer = Producer({**client(address, more), "transactional.id": topic})
+    producer.init_transactions(TIMEOUT_S)
+    producer.begin_transaction()
+    producer.produce(topic, b"hello")
+    producer.commit_transaction(TIMEOUT_S)
+    consumer = Consumer({**client(address, more), "group.id": topic, "auto.offset.reset": "earliest"})
+    consumer.subscribe([topic])
+    record = consumer.poll(TIMEOUT_S)
+    assert record is not None and record.value() == b"hello", record and record.error()
+    consumer.close()
+
+
+def output(result):
+    assert result.returncode == 0, result.stderr
+    return result.stdout
+
+
+def from_container(engine, address):
+    """Uses the broker from another container of the image, with the tools under the names of all three images."""
+    other, flags = engine.create("client"), ("--bootstrap-server", address, "--topic", "peer")
+    output(other.exec("ottla-entrypoint", "topics", "create", "peer", "-b", address))
+    output(other.exec("ottla-entrypoint", "kafka-console-producer", *flags, text="hello\n"))
+    consumer = ("/opt/kafka/bin/kafka-console-consumer.sh", *flags, "--partition", "0", "--offset", "0", "--max-messages", "1")
+    assert output(other.exec(*consumer)) == "hello\n"
+    assert "peer" in output(other.exec("kafka-topics.sh", *flags[:2], "--list"))
+
+
+def is_listening(container, port):
+    with socket.socket() as probe:
+        return probe.connect_ex((container.address, port)) == 0
+
+
+def refused(container, advice):
+    container.start().until_logged(advice)
+    assert container.process.wait(TIMEOUT_S) != 0
+
+
+@check
+def apache_plaintext(engine):
+    broker = up(engine, "apache-plaintext")["broker"]
+    from_host("localhost:9092")
+    from_container(engine, "broker:19092")
+    assert broker.log().count(OPEN) == 2 and "$CLUSTER_ID has no effect" in broker.log()
+    assert not is_listening(broker, 2181) and not is_listening(broker, 29093)
+    output(broker.exec("ottla", "coordinator", "status"))
+    assert broker.stop() == 0
+
+
+@check
+def apache_ssl(engine):
+    containers = create(engine, "apache-ssl")
+    for name in ("keystore", "ssl_key", "truststore"):
+        containers["broker"].write(f"{SECRETS}/kafka_{name}_creds", "example\n")
+    folder = containers["broker"].path(SECRETS)
+    subprocess.run(["sh", "-ec", """
+        new="openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
+        $new -subj /CN=authority -keyout ca.key -out ca.pem
+        $new -subj /CN=broker -keyout own.key -out own.pem -CA ca.pem -CAkey ca.key \
+            -addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:localhost,DNS:broker
+        openssl pkcs12 -export -in own.pem -inkey own.key -passout pass:example -out kafka01.keystore.jks
+        keytool -importcert -noprompt -file ca.pem -storetype JKS -storepass example -keystore kafka.truststore.jks
+        chmod a+r *.jks"""], cwd=folder, check=True, capture_output=True)
+    start(containers)
+    files = {"ssl.ca.location": "ca.pem", "ssl.certificate.location": "own.pem", "ssl.key.location": "own.key"}
+    from_host("localhost:9093", {"security.protocol": "SSL", **{key: str(folder / name) for key, name in files.items()}})
+
+
+@check
+def apache_sasl(engine):
+    containers = create(engine, "apache-sasl")
+    module = "org.apache.kafka.common.security.plain.PlainLoginModule"
+    containers["broker"].write(f"{SECRETS}/broker_jaas.conf", f'KafkaServer {{ {module} required user_alice="example"; }};')
+    assert OPEN not in start(containers)["broker"].log()
+    login = {"sasl.mechanism": "PLAIN", "sasl.username": "alice", "sasl.password": "example"}
+    from_host("localhost:9094", {"security.protocol": "SASL_PLAINTEXT", **login})
+
+
+@check
+def apache_combined(engine):
+    refused(create(engine, "apache-combined")["kafka-1"], "OTTLA_COORDINATOR_PEER_KEY")
+    engine.remove_all()
+    brokers = up(engine, "apache-combined", OTTLA_COORDINATOR_PEER_KEY="an example of a long key")
+    assert not any(is_listening(broker, 2181) for broker in brokers.values())
+    admin = AdminClient(client("localhost:19092"))
+    until(lambda: len(admin.list_topics(timeout=TIMEOUT_S).brokers) == 3, "the brokers are one cluster", TIMEOUT_S)
+    admin.create_topics([NewTopic("host", 1, 3)])["host"].result(TIMEOUT_S)
+    from_host("localhost:29092")
+
+
+@check
+def apache_isolated(engine):
+    for container in create(engine, "apache-isolated").values():
+        refused(container, "KAFKA_ZOOKEEPER_CONNECT=coordinator:2181")
+    # What the message says.
+    engine.create("coordinator", {"ZOO_MY_ID": "1"}).start()
+    broker = next(each for each in engine.containers if each.name == "kafka-1")
+    broker.environment["KAFKA_ZOOKEEPER_CONNECT"] = "coordinator:2181"
+    broker.start().until_logged(READY)
+    from_container(engine, "kafka-1:19092")
+
+
+@check
+def confluent_kraft(engine):
+    up(engine, "confluent-kraft", command=["bash", "-c", "/etc/confluent/docker/run"])
+    from_host("localhost:9092")
+    from_container(engine, "broker:29092")
+
+
+@check
+def conduktor(engine):
+    up(engine, "conduktor")
+    from_container(engine, "kafka1:19092")
+    assert "peer" in AdminClient(client("127.0.0.1:9092")).list_topics(timeout=TIMEOUT_S).topics
+
+
+@check
+def sentry(engine):
+    containers = up(engine, "sentry")
+    from_container(engine, "kafka:9092")
+    assert "$KAFKA_MAX_REQUEST_SIZE has no effect" in containers["kafka"].log()
+    assert "$ZOOKEEPER_LOG4J_ROOT_LOGLEVEL" in containers["zookeeper"].log()
+    assert containers["zookeeper"].path("/var/lib/zookeeper/log/ottla").is_dir()
+    with socket.create_connection((containers["zookeeper"].address, 2181)) as health:
+        health.sendall(b"ruok\n")
+        assert health.recv(4) == b"imok"
+
+
+@check
+def bitnami_zookeeper(engine):
+    up(engine, "bitnami-zookeeper")
+    from_container(engine, "kafka:9092")
+
+
+@check
+def bitnami_kraft(engine):
+    broker = up(engine, "bitnami-kraft")["kafka"]
+    from_container(engine, "kafka:9092")
+    assert broker.path("/bitnami/kafka/data/peer-0").is_dir()
+
+
+@check
+def zookeeper(engine):
+    members = up(engine, "zookeeper")
+    writer, reader = (KazooClient(f"127.0.0.1:{port}", timeout=30) for port in (2181, 2183))
+    for session in (writer, reader):
+        session.start(TIMEOUT_S)
+    writer.create("/node", b"hello")
+    until(lambda: reader.exists("/node"), "another member has the node", TIMEOUT_S)
+    for session in (writer, reader):
+        session.stop()
+    assert OPEN in members["zoo1"].log()
+    output(members["zoo2"].exec("zkServer.sh", "status"))
+    assert members["zoo1"].stop() == 0
+
+
+@check
+def zookeeper_with_a_file(engine):
+    member = engine.create("zoo", command=["zkServer.sh", "start-foreground"], ports="2181:2281")
+    member.write("/conf/zoo.cfg", "dataDir=/data\nclientPort=2281\n")
+    member.start().until_logged("listens on 0.0.0.0:2281")
+    session = KazooClient("127.0.0.1:2181", timeout=30)
+    session.start(TIMEOUT_S)
+    session.create("/node")
+    session.stop()
+
+
+@check
+def testcontainers(engine):
+    """Its command waits for a script, which it copies in when it knows the published port."""
+    script, confluent = "/tmp/testcontainers_start.sh", "/etc/confluent/docker"
+    # The module for Go edits Confluent's scripts, and calls them one by one.
+    of_go = f"source {confluent}/bash-config\necho false >>{confluent}/configure\n{confluent}/configure\n{confluent}/launch"
+    for run in ("/etc/kafka/docker/run", f"{confluent}/run", of_go):
+        waiting = ["sh", "-c", f"while [ ! -f {script} ]; do sleep 0.1; done; {script}"]
+        broker = create(engine, "testcontainers", waiting)["kafka"].start()
+        advertised = "PLAINTEXT://localhost:15001,BROKER://kafka:9093"
+        broker.write(script, f"#!/bin/bash\nexport KAFKA_ADVERTISED_LISTENERS={advertised}\n{run}\n")
+        broker.until_logged(READY)
+        from_host("localhost:15001")
+        engine.remove_all()
+
+
+@check
+def no_settings(engine):
+    broker = engine.create("broker").start()
+    broker.until_logged(READY)
+    output(broker.exec("ottla", "topics", "create", "inside"))
+    assert "OTTLA_BROKER_INSECURE_LISTENERS" in broker.log() and OPEN not in broker.log()
+    socket.create_connection((broker.address, 9092)).close()
+    broker.until_logged("refused 192.0.2.1")
+
+
+@check
+def mounted_file(engine):
+    broker = engine.create("broker", {"KAFKA_NODE_ID": "5"})
+    broker.write("/mnt/shared/config/server.properties", "node.id=4\nnum.partitions=3\n")
+    broker.start().until_logged("broker 5 is ready")
+    assert "3 partitions" in output(broker.exec("ottla", "topics", "create", "inside"))
+
+
+@check
+def our_compose_file(engine):
+    """Also: a new container with the volume of a killed one has its records."""
+    text = (DEPLOY / "single/compose.yaml").read_text()
+    variables = dict(re.findall(r"^ +((?:KAFKA|OTTLA)_\w+): (.*)$", text, re.M))
+    ports, volume = " ".join(re.findall(r'"127.0.0.1:(\d+:\d+)"', text)), re.search(r'"data:(.*?)"', text)[1]
+    broker = engine.create("ottla", variables, ports=ports).start()
+    broker.until_logged(READY)
+    from_container(engine, "ottla:19092")
+    broker.stop(signal.SIGKILL)
+    kept = broker.path(volume).rename(engine.folder / "volume")
+    engine.remove_all()
+    broker = engine.create("ottla", variables, ports=ports)
+    kept.rename(broker.path(volume))
+    broker.start().until_logged(READY)
+    assert output(broker.exec("ottla", "consume", "peer", "--from-beginning", "-n", "1")) == "hello\n"
+    assert "ignoring a folder" not in broker.log()
+    from_host("localhost:9092")
+
+
+def run_checks(folder, binaries, names):
+    logging.disable()
+    os.umask(0o022)
+    engine, failed = Engine(folder, os.path.realpath(os.path.join(binaries, "ottla"))), 0
+    for name in names:
+        try:
+            CHECKS[name](engine)
+            print(f"ok: {name}", flush=True)
+        except Exception:
+            failed += 1
+            print(f"FAILED {name}: {traceback.format_exc()}", flush=True)
+            for container in engine.containers:
+                print(f"--- {container.name}", *container.log().splitlines()[-20:], sep="\n", flush=True)
+        finally:
+            engine.remove_all()
+    print(f"container: {len(names) - failed} passed, {failed} failed", flush=True)
+    # Clients of servers that are gone would delay an ordinary exit.
+    os._exit(bool(failed))
+
+
+def main():
+    if len(sys.argv) < 2:
+        sys.exit(__doc__)
+    if sys.argv[1] == "--inside" and os.getpid() == 1:
+        run_checks(sys.argv[2], sys.argv[3], sys.argv[4:] or list(CHECKS))
+    # If the first process of the namespace ends, all containers do.
+    unshare = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
+    if subprocess.run(["sh", "-c", '"$@" ip link add name br0 type bridge', "sh", *unshare], capture_output=True).returncode:
+        print("skipped: cannot create namespaces and a bridge; this needs root and iproute2")
+        sys.exit(SKIPPED)
+    with tempfile.TemporaryDirectory() as folder:
+        sys.exit(subprocess.run([*unshare, sys.executable, __file__, "--inside", folder, *sys.argv[1:]]).returncode)
+
+
+main()
