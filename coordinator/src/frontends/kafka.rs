@@ -3,7 +3,7 @@
 //!
 //! The answers come straight from the tree as this member has applied it. Kafka clients do not
 //! authenticate here, so they see only nodes that everyone may read. Only the APIs in [`APIS`] are
-//! served; any other request closes the connection, so that the client repeats it with a broker.
+//! served; any other request resets the connection, so that the client repeats it with a broker.
 //! ApiVersions lists what the brokers serve (`broker_apis`).
 //!
 //! For each broker, a client gets one endpoint. If `kafka.listener.name` is set, it is that
@@ -99,15 +99,21 @@ impl FrontEnd {
 
     pub(super) async fn serve(&self, arrival: Arrival, shutdown: Shutdown) {
         // `_connection` is a guard: it keeps the connection listed until this function returns.
-        let Arrival { stream, peer, read, connection: _connection, .. } = arrival;
+        let Arrival { mut stream, peer, read, connection: _connection, .. } = arrival;
         let served = tokio::select! {
-            served = self.serve_requests(stream, read) => served,
+            served = self.serve_requests(&mut stream, read) => served,
             () = shutdown.stopped() => return,
         };
         match served {
             Ok(()) => tracing::debug!(%peer, "Kafka client left"),
             Err(Close::Frame(FrameError::Io(error))) => {
                 tracing::debug!(%peer, %error, "connection of a Kafka client broke");
+            }
+            Err(error @ Close::NotOffered(..)) => {
+                // franz-go sends some requests to its bootstrap servers in turn with the brokers.
+                // It repeats them after a reset, but takes an orderly close for a missing login.
+                let _ = stream.socket().set_zero_linger();
+                tracing::debug!(%peer, %error, "connection of a Kafka client reset");
             }
             Err(error) => tracing::info!(%peer, %error, "connection of a Kafka client closed"),
         }

@@ -9,7 +9,7 @@ import time
 from contextlib import closing
 
 from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer
-from kafka.admin import NewTopic
+from kafka.admin import ConfigResource, ConfigResourceType, NewTopic
 
 TIMEOUT_S = 60
 topic = f"first-{os.getpid()}"
@@ -44,6 +44,10 @@ with connect(KafkaConsumer, topic, group_id=topic, auto_offset_reset="earliest",
 with connect(KafkaAdminClient) as admin:
     groups = admin.list_groups() if hasattr(admin, "list_groups") else admin.list_consumer_groups()
     assert topic in str(groups), groups
+
+# This call goes to any server that the client knows.
+with connect(KafkaAdminClient) as admin:
+    assert topic in str(admin.describe_configs([ConfigResource(ConfigResourceType.TOPIC, topic)]))
 
 with connect(KafkaAdminClient) as admin:
     assert f"{topic}-created" in admin.list_topics()

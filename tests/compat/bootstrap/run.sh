@@ -2,14 +2,14 @@
 # Each Kafka client with a coordinator as its only bootstrap server. The short suites of the other folders run again
 # that way. The programs of this folder run both ways, and start a new client for each kind of call, so that the call is
 # its first.
-# usage: run.sh FOLDER [CLIENT…]     CLIENT: a name in `clients` below; default: all
+# usage: run.sh FOLDER [CLIENT…]     CLIENT: names in `clients` below (the default), quix or connect
 # Needs what those suites need: python3 with venv, Node.js, Go, and a JDK with mvn.
 set -uo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/../../harness/suite.sh"
 use_binaries "${1:-}"
 shift
-clients=(ottla kcat confluent-kafka aiokafka kafka-python-2 kafka-python-3 kafkajs franz-go sarama java quix connect)
+clients=(ottla kcat confluent-kafka aiokafka kafka-python-2 kafka-python-3 kafkajs franz-go sarama java)
 [ $# = 0 ] || clients=("$@")
 
 suite() { BOOTSTRAP=coordinator "$here/../$1/run.sh" "$binaries" "${@:2}"; }
@@ -31,7 +31,7 @@ client() {
     case $1 in
     ottla) both_ways bash "$here/first_calls.sh" "$ottla" ;;
     kcat | aiokafka | quix | connect) suite "$1" ;;
-    confluent-kafka) RECORDS=3000 suite confluent_kafka && suite confluent_kafka roundtrip ;;
+    confluent-kafka) suite confluent_kafka transactions && suite confluent_kafka roundtrip ;;
     kafka-python-2) kafka_python kafka_python_2 2.2.15 ;;
     kafka-python-3) kafka_python kafka_python_3 3.0.12 ;;
     kafkajs) suite node && NODE_PATH=$SUITES_DIR/node/node_modules both_ways node "$here/first_calls.js" ;;

@@ -168,6 +168,18 @@ func committed(ctx context.Context, address, topic, group string) (sum int64) {
 	return sum
 }
 
+// franz-go sends these requests to each broker and bootstrap server in turn.
+func describe(ctx context.Context, address string) {
+	client := connect(address)
+	defer client.Close()
+	_, err := kmsg.NewPtrMetadataRequest().RequestWith(ctx, client)
+	must("metadata", err)
+	for range 4 {
+		_, err := kmsg.NewPtrDescribeClientQuotasRequest().RequestWith(ctx, client)
+		must("describe quotas", err)
+	}
+}
+
 func main() {
 	address, protocol := os.Args[1], os.Args[2]
 	if protocol == "transactions" {
@@ -178,6 +190,7 @@ func main() {
 	topic := fmt.Sprintf("go-%s-%d", protocol, rand.Int31())
 	group := "group-of-" + topic
 	create(ctx, address, topic)
+	describe(ctx, address)
 	produce(ctx, address, topic, 0, records)
 	seen := map[int]bool{}
 	one := join(address, topic, group, protocol)

@@ -292,7 +292,9 @@ async fn versions_are_told_and_unknown_ones_answered_so_that_clients_try_again()
 async fn what_is_not_offered_or_broken_ends_the_connection() {
     let member = TestMember::start().await;
     let frame = encode_request(12, 1, None, &FetchRequest::default()).unwrap();
-    assert_eq!(response_to(member.address, &frame.to_bytes().unwrap()).await, b"");
+    let mut stream = TcpStream::connect(member.address).await.unwrap();
+    stream.write_all(&frame.to_bytes().unwrap()).await.unwrap();
+    assert_eq!(stream.read_u8().await.unwrap_err().kind(), std::io::ErrorKind::ConnectionReset);
     let version = [0, 0, 0, 10, 0, 3, 0, 14, 0, 0, 0, 1, 0xff, 0xff];
     let huge_array = [0, 0, 0, 14, 0, 3, 0, 1, 0, 0, 0, 1, 0xff, 0xff, 0x7f, 0xff, 0xff, 0xff];
     let too_long = [0, 1, 0, 1, 0, 3, 0, 1, 0, 0, 0, 1];
