@@ -157,7 +157,8 @@ const CLI_BASE: Order = &[
     ("profiles", &["output"]),
     ("waiting", &["output"]),
     ("context", &["profiles", "properties", "waiting"]),
-    ("commands", &["context", "key_values"]),
+    ("registry", &["context"]),
+    ("commands", &["context", "key_values", "registry"]),
     ("kafka_tools", &["commands"]),
 ];
 

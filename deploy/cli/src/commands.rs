@@ -16,6 +16,7 @@ pub(crate) mod kafka_links;
 pub(crate) mod man;
 mod profiles;
 pub(crate) mod quotas;
+mod schemas;
 pub(crate) mod secure;
 pub(crate) mod tokens;
 pub(crate) mod top;
@@ -54,9 +55,13 @@ pub(crate) enum Command {
     Produce(records::ProduceArguments),
     /// Read records from topics.
     Consume(records::ConsumeArguments),
+    /// Find records by key, text, header, field or time.
+    Search(records::SearchArguments),
     /// Create, list, describe, change and delete topics.
     #[command(subcommand)]
     Topics(topics::TopicsCommand),
+    /// List, register, check, compare, delete and import schemas.
+    Schemas(schemas::SchemasArguments),
     /// Show and change configs of topics, brokers, loggers, groups and client metrics.
     #[command(subcommand)]
     Configs(configs::ConfigsCommand),
@@ -141,6 +146,8 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
         Command::Coordinator(command) => block_on(coordinator::run(&context()?, command)),
         Command::Produce(arguments) => records::run_produce(&context()?, &arguments),
         Command::Consume(arguments) => records::run_consume(&context()?, &arguments),
+        Command::Search(arguments) => records::run_search(&context()?, &arguments),
+        Command::Schemas(arguments) => block_on(schemas::run(&context()?, arguments)),
         Command::Topics(command) => block_on(topics::run(&context()?, command)),
         Command::Configs(command) => block_on(configs::run(&context()?, command)),
         Command::Quotas(command) => block_on(quotas::run(&context()?, command)),

@@ -2,9 +2,11 @@
 
 pub(crate) mod bench;
 pub(crate) mod consume;
+mod decoding;
 mod encoding;
 pub(crate) mod log;
 pub(crate) mod produce;
+mod search;
 
 use crate::context::{Context, block_on};
 
@@ -12,6 +14,7 @@ pub use bench::BenchCommand;
 pub use consume::ConsumeArguments;
 pub use log::{LogCommand, run as run_log};
 pub use produce::ProduceArguments;
+pub use search::SearchArguments;
 
 pub fn run_produce(context: &Context, arguments: &ProduceArguments) -> anyhow::Result<()> {
     block_on(produce::run(context, arguments))
@@ -19,6 +22,10 @@ pub fn run_produce(context: &Context, arguments: &ProduceArguments) -> anyhow::R
 
 pub fn run_consume(context: &Context, arguments: &ConsumeArguments) -> anyhow::Result<()> {
     block_on(consume::run(context, arguments))
+}
+
+pub fn run_search(context: &Context, arguments: &SearchArguments) -> anyhow::Result<()> {
+    block_on(search::run(context, arguments))
 }
 
 pub fn run_bench(context: &Context, command: BenchCommand) -> anyhow::Result<()> {

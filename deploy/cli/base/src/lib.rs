@@ -13,6 +13,7 @@ pub mod key_values;
 pub mod output;
 pub mod profiles;
 pub mod properties;
+pub mod registry;
 pub mod waiting;
 
 /// Declared here, because the functions that every allocation calls are compiled with this crate.

@@ -27,6 +27,11 @@ const CLIENT_KEYS: [&str; 8] = [
 /// The keys that `ottla coordinator` reads, from the same file.
 const COORDINATOR_PREFIX: &str = "coordinator.";
 
+/// The keys of the schema registry's client: those with the prefix, and three that need none.
+pub(crate) const REGISTRY_PREFIX: &str = "schema.registry.";
+const REGISTRY_KEYS: [&str; 3] =
+    ["basic.auth.credentials.source", "basic.auth.user.info", "bearer.auth.token"];
+
 /// Only librdkafka has these keys, and its files have no escapes.
 const VERBATIM_KEYS: [&str; 3] =
     ["sasl.oauthbearer.client.secret", "sasl.password", "sasl.username"];
@@ -119,9 +124,11 @@ impl Properties {
         let tls_keys = [STORE_KEYS.as_slice(), &OTHER_KEYS].concat();
         let tls: &[&str] = if protocol.contains("SSL") { &tls_keys } else { &[] };
         let sasl: &[&str] = if protocol.contains("SASL") { &SASL_KEYS } else { &[] };
-        let known = [&CLIENT_KEYS, tls, sasl, used].concat();
+        let known = [&CLIENT_KEYS, REGISTRY_KEYS.as_slice(), tls, sasl, used].concat();
         let keys = self.0.iter().map(|(key, _)| key);
-        keys.filter(|key| !known.contains(key) && !key.starts_with(COORDINATOR_PREFIX)).collect()
+        let is_other =
+            |key: &str| key.starts_with(COORDINATOR_PREFIX) || key.starts_with(REGISTRY_PREFIX);
+        keys.filter(|key| !known.contains(key) && !is_other(key)).collect()
     }
 
     pub(crate) fn cluster_options(

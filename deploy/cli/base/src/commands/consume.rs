@@ -6,7 +6,7 @@ mod partitions;
 mod reading;
 mod subscription;
 
-use std::io::{BufWriter, Write};
+use std::io::{BufWriter, IsTerminal, Write};
 use std::time::Duration;
 
 use clap::Args;
@@ -18,14 +18,16 @@ use ottla_common::types::TopicPartition;
 use ottla_protocol::record_batch::BatchHeader;
 use ottla_protocol::records::{RecordLimits, RecordView};
 
+use super::decoding::Decoding;
 use super::encoding::Encoding;
 use crate::context::Context;
 use crate::flag_values::time;
 use crate::output::{misuse, refuse};
+use crate::registry::RegistryArguments;
 use partitions::Partitions;
 use subscription::Subscription;
 
-pub(crate) use format::Template;
+pub(crate) use format::{Template, write_json};
 pub(crate) use group::{GroupRole, read as read_as_member};
 pub(crate) use reading::{Reading, Reset, Start, Topics};
 
@@ -85,6 +87,15 @@ pub struct ConsumeArguments {
     /// How to print values [default: raw]
     #[arg(long, value_name = "ENCODING")]
     value_encoding: Option<Encoding>,
+    /// Print keys and values that have a schema as JSON [default: on a terminal, or with
+    /// --registry]
+    #[arg(short, long, conflicts_with_all = ["key_encoding", "value_encoding"])]
+    decode: bool,
+    /// Print their bytes, also on a terminal.
+    #[arg(long, conflicts_with_all = ["decode", "registry"])]
+    raw: bool,
+    #[command(flatten)]
+    registry: RegistryArguments,
     /// What to print for the value of a tombstone, and for a missing key [default: nothing]
     #[arg(long, value_name = "TEXT")]
     null: Option<String>,
@@ -123,6 +134,21 @@ impl ConsumeArguments {
         template.value_encoding = self.value_encoding.unwrap_or_default();
         template.null = self.null.clone().unwrap_or_default();
         Ok(template)
+    }
+
+    /// Scripts get the bytes of records unless they ask for more.
+    async fn decoding(&self, context: &Context, cluster: &Cluster) -> anyhow::Result<Decoding> {
+        let wants_bytes = self.raw || self.key_encoding.or(self.value_encoding).is_some();
+        let is_named = self.registry.registry.is_some();
+        refuse("--registry", is_named && wants_bytes, "an encoding prints the bytes")?;
+        let is_json = context.output.json;
+        Ok(if self.decode || is_named {
+            Decoding::new(Some(self.registry.require(context, Some(cluster)).await?), is_json)
+        } else if !wants_bytes && std::io::stdout().is_terminal() {
+            Decoding::new(self.registry.find(context, Some(cluster)).await?, is_json)
+        } else {
+            Decoding::new(None, is_json)
+        })
     }
 
     fn reading(&self) -> anyhow::Result<Reading> {
@@ -177,10 +203,12 @@ pub(crate) async fn run(context: &Context, arguments: &ConsumeArguments) -> anyh
     let template = arguments.template(context.output.json)?;
     let reading = arguments.reading()?;
     let cluster = context.cluster().await?;
+    let decoding = arguments.decoding(context, &cluster).await?;
     let write = |to: &mut dyn Write, shown: &Shown<'_>| match context.output.json {
-        true => format::write_json(to, shown),
+        true => write_json(to, shown),
         false => template.write(to, shown),
     };
+    let write = |to: &mut dyn Write, shown: &Shown<'_>| decoding.write(to, shown, &write);
     let finished = match &arguments.group {
         Some(group) => {
             let role = GroupRole::new(group, arguments.protocol);

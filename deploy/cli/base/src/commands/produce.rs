@@ -5,6 +5,7 @@
 
 mod input;
 mod json;
+mod schemas;
 mod sender;
 mod transactions;
 
@@ -30,6 +31,7 @@ use crate::key_values::pairs;
 use crate::output::{Output, count_of, misuse, refuse};
 use crate::waiting::announced;
 use json::JsonRecord;
+use schemas::SchemaArguments;
 use transactions::TransactionArguments;
 
 pub(crate) use input::{Chunks, Delimiter};
@@ -75,6 +77,8 @@ pub struct ProduceArguments {
     /// How values are written in the input [default: raw]
     #[arg(long, value_name = "ENCODING")]
     value_encoding: Option<Encoding>,
+    #[command(flatten)]
+    schemas: SchemaArguments,
     /// Do not print how many records were written.
     #[arg(short, long)]
     quiet: bool,
@@ -96,7 +100,8 @@ enum InputFormat {
 impl ProduceArguments {
     /// Whether lines are whole records. Refuses the flags that the format has no use for.
     fn reads_json(&self, output: Output) -> anyhow::Result<bool> {
-        let is_implied = self.input_format.is_none() && output.json && !self.whole;
+        let is_implied =
+            self.input_format.is_none() && output.json && !self.whole && !self.schemas.is_used();
         let is_json = is_implied || self.input_format == Some(InputFormat::Json);
         for (flag, is_given) in [
             ("--key-separator", self.key_separator.is_some()),
@@ -110,6 +115,7 @@ impl ProduceArguments {
         let has_keys = self.key.is_some() || self.key_separator.is_some();
         let advice = "name keys with --key or --key-separator";
         refuse("--key-encoding", self.key_encoding.is_some() && !has_keys, advice)?;
+        refuse("--key-schema", self.schemas.key_schema.is_some() && !has_keys && !is_json, advice)?;
         if is_implied && !self.quiet {
             eprintln!(
                 "Note: with --json, each line is read as a whole record; --input-format json says \
@@ -196,7 +202,9 @@ pub(crate) async fn run(context: &Context, arguments: &ProduceArguments) -> anyh
     let options = arguments.transactions.apply(arguments.sending.options())?;
     let topic = &arguments.topic;
     // Asked on a connection that creates no topics, so that we can report a creation below.
-    let exists = context.cluster().await?.refresh(&[topic]).await?.topic(topic).is_some();
+    let cluster = context.cluster().await?;
+    let exists = cluster.refresh(&[topic]).await?.topic(topic).is_some();
+    let encoders = arguments.schemas.encoders(context, &cluster).await?;
     let cluster = context.cluster_for_producer().await?;
     if !exists {
         let partitions = cluster.topic(topic).await?.partitions.len();
@@ -206,7 +214,7 @@ pub(crate) async fn run(context: &Context, arguments: &ProduceArguments) -> anyh
         );
     }
     let sender = Sender::new(&cluster, options)?;
-    let mut sender = sender.with_transactions(&arguments.transactions);
+    let mut sender = sender.with_transactions(&arguments.transactions).with_encoders(encoders);
     let template = ProducerRecord {
         topic,
         partition: arguments.partition,
@@ -279,10 +287,11 @@ async fn send_lines(
         for line in chunk.records() {
             number += 1;
             let place = || chunk.place(number);
+            let holds_json = json || arguments.schemas.schema.is_some() && !arguments.tombstone;
+            if holds_json && line.trim_ascii().is_empty() {
+                continue;
+            }
             if json {
-                if line.trim_ascii().is_empty() {
-                    continue;
-                }
                 let record = JsonRecord::parse(line).with_context(place)?;
                 let headers = [record.headers.as_slice(), template.headers].concat();
                 sender.send(record.record(template, &headers)).await.with_context(place)?;

@@ -41,6 +41,15 @@ struct Fields {
     _timestamp_type: Option<IgnoredAny>,
     #[serde(rename = "broker")]
     _broker: Option<IgnoredAny>,
+    /// What decoding adds to the bytes.
+    #[serde(rename = "key_json")]
+    _key_json: Option<IgnoredAny>,
+    #[serde(rename = "key_schema_id")]
+    _key_schema_id: Option<IgnoredAny>,
+    #[serde(rename = "value_json")]
+    _value_json: Option<IgnoredAny>,
+    #[serde(rename = "value_schema_id")]
+    _value_schema_id: Option<IgnoredAny>,
 }
 
 #[derive(Debug, Deserialize)]

@@ -11,6 +11,7 @@ use ottla_client::producer::{Delivery, Producer, ProducerOptions, ProducerRecord
 use ottla_common::kafka_client::ClientError;
 use ottla_common::shutdown::signalled;
 
+use super::schemas::Encoders;
 use super::transactions::{InputTransactions, TransactionArguments};
 use crate::output::Interrupted;
 use crate::waiting::announced;
@@ -27,6 +28,7 @@ pub(crate) struct Sender {
     /// Acknowledged records of each partition; in transactions, committed records.
     delivered: BTreeMap<i32, u64>,
     transactions: Option<InputTransactions>,
+    encoders: Option<Encoders>,
     /// How long a record may wait for room in the buffer.
     block_max: Option<Duration>,
 }
@@ -40,6 +42,7 @@ impl Sender {
             deliveries: VecDeque::new(),
             delivered: BTreeMap::new(),
             transactions: None,
+            encoders: None,
             block_max: None,
         })
     }
@@ -55,11 +58,19 @@ impl Sender {
         Self { transactions: arguments.of(&self.producer), ..self }
     }
 
+    pub(super) fn with_encoders(self, encoders: Option<Encoders>) -> Self {
+        Self { encoders, ..self }
+    }
+
     /// Sends a record; waits only if there is no room for it, or at the end of a transaction.
     ///
     /// # Errors
     /// If this record cannot be sent, or one before it was not delivered.
     pub(crate) async fn send(&mut self, record: ProducerRecord<'_>) -> anyhow::Result<()> {
+        let encoded = self.encoders.as_ref().map(|it| it.encode(record.key, record.value));
+        let [key, value] = encoded.transpose()?.unwrap_or_default();
+        let (key, value) = (key.as_deref().or(record.key), value.as_deref().or(record.value));
+        let record = ProducerRecord { key, value, ..record };
         if let Some(transactions) = &mut self.transactions {
             transactions.begin().await?;
         }

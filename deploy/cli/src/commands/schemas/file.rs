@@ -1,0 +1,106 @@
+//! Reads a schema from a file, and finds out its type.
+
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use clap::Args;
+use ottla_client::registry::{Reference, RegistryClient, Schema};
+use serde_json::Value;
+
+use crate::output::misuse;
+
+#[derive(Args, Debug)]
+pub(super) struct SchemaFile {
+    /// The subject, usually TOPIC-value or TOPIC-key.
+    pub subject: String,
+    /// The schema, or - for standard input.
+    file: PathBuf,
+    /// The type of the schema [default: by the file's name and content]
+    #[arg(short = 't', long = "type", value_name = "TYPE", ignore_case = true)]
+    #[arg(value_parser = ["avro", "protobuf", "json"])]
+    schema_type: Option<String>,
+    /// Where an Avro type, a Protobuf import or a $ref is registered; without a version, the
+    /// latest. Can be repeated.
+    #[arg(short, long, value_name = "NAME=SUBJECT[:VERSION]")]
+    reference: Vec<String>,
+}
+
+impl SchemaFile {
+    pub(super) async fn read(&self, registry: &RegistryClient) -> anyhow::Result<Schema> {
+        let text = read_text(&self.file)?;
+        let given = self.schema_type.as_deref().map(str::to_ascii_uppercase);
+        let schema_type = match given.or_else(|| type_of(&self.file, &text).map(str::to_owned)) {
+            Some(schema_type) => schema_type,
+            None => {
+                let latest = registry.version(&self.subject, None).await;
+                latest.map_or("AVRO".to_owned(), |latest| latest.schema.schema_type)
+            }
+        };
+        let mut references = Vec::new();
+        for flag in &self.reference {
+            let expected =
+                || misuse(format!("--reference {flag}: expected NAME=SUBJECT[:VERSION]"));
+            let (name, target) = flag.rsplit_once('=').ok_or_else(expected)?;
+            let numbered = target.rsplit_once(':').and_then(|(it, n)| Some((it, n.parse().ok()?)));
+            let (subject, version) = match numbered {
+                Some(numbered) => numbered,
+                None => (target, registry.version(target, None).await?.version),
+            };
+            references.push(Reference {
+                name: name.to_owned(),
+                subject: subject.to_owned(),
+                version,
+            });
+        }
+        Ok(Schema { schema_type, text, references, ..Schema::default() })
+    }
+}
+
+pub(super) fn read_text(file: &Path) -> anyhow::Result<String> {
+    if file != Path::new("-") {
+        return ottla_common::text::read_text(file).with_context(|| file.display().to_string());
+    }
+    let mut bytes = Vec::new();
+    std::io::stdin().read_to_end(&mut bytes).context("standard input")?;
+    Ok(ottla_common::text::decode(bytes))
+}
+
+/// `None` for what both Avro and JSON Schema allow, such as `{"type":"string"}`.
+fn type_of(file: &Path, text: &str) -> Option<&'static str> {
+    let extension = file.extension().map(|it| it.to_string_lossy().to_ascii_lowercase());
+    match extension.as_deref() {
+        Some("avsc" | "avro") => return Some("AVRO"),
+        Some("proto") => return Some("PROTOBUF"),
+        _ if text.trim_start().starts_with(['[', '"']) => return Some("AVRO"),
+        _ if !text.trim_start().starts_with('{') => return Some("PROTOBUF"),
+        _ => {}
+    }
+    let json: Value = serde_json::from_str(text).ok()?;
+    let of_json = ["$schema", "$id", "$ref", "properties", "oneOf", "anyOf", "allOf"];
+    match json.get("type").and_then(Value::as_str) {
+        Some("record" | "enum" | "fixed" | "map" | "int" | "long" | "bytes") => Some("AVRO"),
+        Some("object" | "number" | "integer") => Some("JSON"),
+        _ => of_json.iter().any(|key| json.get(key).is_some()).then_some("JSON"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_type_follows_from_the_name_or_the_content() {
+        for (file, text, expected) in [
+            ("a.AVSC", "{", Some("AVRO")),
+            ("a.json", r#"{"type":"record"}"#, Some("AVRO")),
+            ("-", " \"string\"", Some("AVRO")),
+            ("-", "// Orders\nmessage Order {}", Some("PROTOBUF")),
+            ("a.json", r#"{"type":"object"}"#, Some("JSON")),
+            ("a.json", r#"{"$schema":"x","type":"string"}"#, Some("JSON")),
+            ("a.json", r#"{"type":"string"}"#, None),
+        ] {
+            assert_eq!(type_of(Path::new(file), text), expected, "{text}");
+        }
+    }
+}
