@@ -143,9 +143,11 @@ const BROKER: Order = &[
     ("controller", &["error", "metrics"]),
     ("groups", &["internal_topics"]),
     ("transactions", &["groups", "controller"]),
-    ("handlers", &["network", "groups", "transactions", "controller", "search", "telemetry"]),
+    ("schemas", &["transactions"]),
+    ("handlers", &["network", "groups", "schemas", "controller", "search", "telemetry"]),
     ("monitoring", &["handlers"]),
-    ("broker", &["monitoring"]),
+    ("schemas_http", &["handlers"]),
+    ("broker", &["monitoring", "schemas_http"]),
     ("serve", &["broker"]),
 ];
 

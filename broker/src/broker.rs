@@ -45,6 +45,7 @@ use crate::monitoring::{self, BrokerPages};
 use crate::replication::directories::DirectoryRecord;
 use crate::replication::housekeeping;
 use crate::replication::resignation::KeptLogs;
+use crate::schemas_http::RegistryPort;
 use parts::{Built, Foundation};
 use waiting::CoordinatorWait;
 
@@ -66,6 +67,8 @@ pub struct RunningBroker {
     pub addresses: BTreeMap<String, SocketAddr>,
     /// The address of `http.listen`, if set.
     pub http_address: Option<SocketAddr>,
+    /// The URL of the schema registry, if `schema.registry.listen` is set.
+    pub registry_url: Option<String>,
     parts: Arc<Parts>,
     client: Client,
     /// Keeps a counter (generation) for each log directory, in the directory and in the tree. A
@@ -132,6 +135,7 @@ impl Broker {
         let mut listeners = listeners::bind(&config).await?;
         let addresses: BTreeMap<String, SocketAddr> =
             listeners.iter().map(|bound| (bound.name.clone(), bound.address)).collect();
+        let mut registry = RegistryPort::bind(&config).await?;
 
         // Meet the cluster.
         let client = coordination::client(&config)?;
@@ -142,6 +146,9 @@ impl Broker {
         // Open the logs. Protected mode first, while a new log directory can still be told from an
         // existing one.
         let protected_mode = listeners::guard(&config, &mut listeners);
+        if let Some(registry) = &mut registry {
+            registry.guard(&config, &protected_mode);
+        }
         let logs = logs::open_logs(&cluster.stored_config, cluster.cluster_id, disks).await?;
         coordination::end_previous_registration(&config, &coordinator).await?;
         // The next phase creates an empty log for each replica that has none.
@@ -178,13 +185,15 @@ impl Broker {
 
         // Serve.
         let serving = shutdown.child();
+        let registry_url = registry.map(|registry| registry.serve(&parts, &serving));
         listeners::serve_all(listeners, limits, &config, &parts, &serving);
-        info!(broker_id = %config.broker_id, ?addresses, "broker started");
+        info!(broker_id = %config.broker_id, ?addresses, registry_url, "broker started");
         let broker_id = config.broker_id;
         Ok(RunningBroker {
             broker_id,
             addresses,
             http_address,
+            registry_url,
             parts,
             client,
             directories,

@@ -34,5 +34,6 @@ mod recoveries;
 pub(crate) mod repair;
 pub(crate) mod restoration;
 mod returning_brokers;
+mod schemas;
 mod unregistration;
 pub(crate) mod writes;

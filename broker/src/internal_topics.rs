@@ -53,11 +53,11 @@
 
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
+pub(crate) mod batches;
 pub(crate) mod loader;
 pub(crate) mod runtime;
 pub mod timers;
 
-mod batches;
 mod replies;
 mod shard;
 

@@ -1,11 +1,12 @@
 //! The Ottla broker: a Kafka-compatible message broker as a library. The `ottla` command line
 //! starts it through [`serve`].
 //!
-//! It builds on three crates in its folder: `ottla-storage`, `ottla-metadata` and `ottla-groups`. A
-//! module uses only modules below it; `tests/tidy.rs` knows the order. From the bottom up: `error`,
-//! `history`, `metrics`, `network` (bytes and frames only), `security`, `quotas`, `replication`,
-//! `sampling`, `internal_topics`, `controller`, `groups`, `transactions`, `telemetry`, `handlers`,
-//! `monitoring`; then `broker`, which starts all parts, and `serve`, the server's command line.
+//! It builds on four crates in its folder: `ottla-storage`, `ottla-metadata`, `ottla-groups` and
+//! `ottla-registry`. A module uses only modules below it; `tests/tidy.rs` knows the order. From the
+//! bottom up: `error`, `history`, `metrics`, `network` (bytes and frames only), `security`,
+//! `quotas`, `replication`, `sampling`, `internal_topics`, `controller`, `groups`, `transactions`,
+//! `schemas`, `telemetry`, `handlers`, `monitoring`, `schemas_http`; then `broker`, which starts
+//! all parts, and `serve`, the server's command line.
 
 pub mod broker;
 pub mod controller;
@@ -21,6 +22,8 @@ mod quotas;
 pub mod replication;
 mod sampling;
 mod search;
+pub mod schemas;
+mod schemas_http;
 pub mod security;
 pub mod serve;
 mod telemetry;

@@ -40,6 +40,8 @@ pub struct Metrics {
     pub authorization_denials: Counter,
     /// Failed SASL logins, TLS handshakes and inter-broker handshakes.
     pub failed_logins: Counter,
+    /// Batches that failed schema validation, whether they were refused or only logged.
+    pub failed_schema_validations: Counter,
     /// Replicas removed from the ISRs of local leaders because they lagged.
     pub isr_shrinks: Counter,
     /// Replicas added to the ISRs of local leaders.
@@ -113,6 +115,7 @@ impl Default for Metrics {
             throttled_connections: Counter::default(),
             authorization_denials: Counter::default(),
             failed_logins: Counter::default(),
+            failed_schema_validations: Counter::default(),
             isr_shrinks: Counter::default(),
             isr_expands: Counter::default(),
             leader_elections: Counter::default(),

@@ -225,6 +225,9 @@ impl Figures {
                 ("failed_logins", "Failed SASL logins and TLS handshakes", {
                     metrics.failed_logins.get()
                 }),
+                ("failed_schema_validations", "Batches that do not fit their topic's schemas", {
+                    metrics.failed_schema_validations.get()
+                }),
                 ("isr_shrinks", "Replicas that left the ISRs of local leaders", {
                     metrics.isr_shrinks.get()
                 }),

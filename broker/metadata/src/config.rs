@@ -8,6 +8,7 @@
 //!
 //! - [`keys`]: the tables of all keys, with types, defaults, valid values and descriptions
 //! - [`topic`], [`broker`]: typed effective configs, for the code that uses them
+//! - [`schema_validation`]: the topic configs that check records against their schemas
 //! - [`listeners`]: parses listeners and their limits
 //! - [`describe`]: all keys with their values and sources, for DescribeConfigs
 //! - [`client_metrics`]: the configs of client metrics subscriptions
@@ -34,6 +35,7 @@ pub mod quotas;
 pub mod reference;
 mod refusal;
 pub(crate) mod relations;
+pub mod schema_validation;
 pub mod topic;
 
 pub use broker::{

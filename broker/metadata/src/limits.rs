@@ -171,6 +171,9 @@ pub const TELEMETRY_REGEX_SIZE_MAX: usize = 256 * 1024;
 /// Connections to `http.listen`.
 pub const HTTP_CONNECTIONS_MAX: usize = 64;
 
+/// Connections to the schema registry. Each client keeps one or a few for a minute.
+pub const REGISTRY_CONNECTIONS_MAX: usize = 2048;
+
 /// Partitions with series of their own in the metrics.
 pub const METRICS_PARTITION_SERIES_MAX: usize = 10_000;
 

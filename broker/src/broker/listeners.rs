@@ -66,7 +66,8 @@ pub(crate) async fn bind(config: &BrokerConfig) -> Result<Vec<Bound>, Error> {
 pub(crate) fn guard(config: &BrokerConfig, listeners: &mut [Bound]) -> Arc<ProtectedMode> {
     let insecure = &config.access.insecure_listeners;
     for name in insecure.iter().flatten() {
-        let mut known = listeners.iter().map(|bound| &*bound.name).chain([protected_mode::HTTP]);
+        let others = [protected_mode::HTTP, protected_mode::REGISTRY];
+        let mut known = listeners.iter().map(|bound| &*bound.name).chain(others);
         if !known.any(|known| known.eq_ignore_ascii_case(name)) {
             tracing::warn!("insecure.listeners names {name:?}, which is not one of the listeners");
         }

@@ -29,6 +29,7 @@ use crate::replication::peer::Dialler;
 use crate::replication::peer_images::PeerImages;
 use crate::replication::replica_manager::{ReplicaManager, ReplicaManagerParts};
 use crate::replication::throttle::Throttles;
+use crate::schemas::{Schemas, SchemasParts};
 use crate::security::audit;
 use crate::transactions::marker_sender::MarkerSender;
 use crate::transactions::peers::BrokerPeers;
@@ -102,16 +103,27 @@ pub(crate) async fn build(
     let transactions = transactions::start(settings, image.clone(), replicas.clone(), background);
     let peers = BrokerPeers::new(dialler.for_purpose("verifier"), image.clone());
     let verifier = Verifier::new(image.clone(), transactions.clone(), peers, settings);
+    let admin = Arc::new(ClusterAdmin::new(client.clone(), image.clone(), dynamic.clone()));
+    let schemas = Schemas::new(SchemasParts {
+        topic: config.registry.topic.clone(),
+        image: image.clone(),
+        replicas: replicas.clone(),
+        admin: admin.clone(),
+        groups: groups.clone(),
+        peers: BrokerPeers::new(dialler.for_purpose("schemas"), image.clone()),
+        peer_images: PeerImages::new(dialler.for_purpose("schemas")),
+    });
     let parts = Parts::new(
-        dynamic.clone(),
+        dynamic,
         image.clone(),
         replicas,
         Services {
-            admin: Arc::new(ClusterAdmin::new(client.clone(), image.clone(), dynamic)),
+            admin,
             producer_ids: Arc::new(ProducerIds::new(client.clone(), config.broker_id, image)),
             groups,
             transactions,
             verifier,
+            schemas,
             peer_images: PeerImages::new(dialler.for_purpose("admin")),
             audit: audit::start(config)?,
             quotas,

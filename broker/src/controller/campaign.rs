@@ -226,6 +226,12 @@ impl Campaign {
             let wanted = usize::try_from(topic.replication_factor(&self.config)).unwrap_or(1);
             completions.extend(missing_replicas(image, topic.name(), wanted));
         }
+        // The topic may be another registry's, unless ours is switched on.
+        let registry = &self.config.registry;
+        if registry.listen.is_some() {
+            let wanted = usize::try_from(registry.replication_factor).unwrap_or(1);
+            completions.extend(missing_replicas(image, &registry.topic, wanted));
+        }
         (elections, completions)
     }
 

@@ -7,6 +7,7 @@
 //! - Answers unknown versions with UNSUPPORTED_VERSION in a body of version 0, which contains the
 //!   version range of ApiVersions itself. Clients then try again (KIP-511). The connection stays
 //!   open.
+//! - Names the URL of this broker's schema registry, if it serves one, in a tagged field.
 //! - The response's header never has tagged fields.
 //! - The epoch of the features is -1, which means unknown, while some brokers do not support
 //!   transactions yet.
@@ -20,6 +21,7 @@
 //!
 //! Missing: nothing.
 
+use ottla_common::kafka_client::REGISTRY_URL_TAG;
 use ottla_metadata::features::FEATURES;
 use ottla_protocol::messages::api_versions::response::{
     ApiVersion, FinalizedFeatureKey, SupportedFeatureKey,
@@ -27,6 +29,7 @@ use ottla_protocol::messages::api_versions::response::{
 use ottla_protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 use ottla_protocol::request::RequestHeader;
 use ottla_protocol::response::encode_response;
+use ottla_protocol::wire::UnknownTaggedField;
 use ottla_protocol::{ApiKey, ErrorCode};
 
 use super::shared::context::Context;
@@ -55,8 +58,18 @@ pub(crate) fn handle(context: &Context, request: ApiVersionsRequest) -> ApiVersi
         supported_features: supported_features(context.version()),
         finalized_features_epoch: context.image.features.shown_epoch(),
         finalized_features: finalized_features(context),
+        unknown_tagged_fields: Vec::from_iter(registry_url(context)),
         ..ApiVersionsResponse::default()
     }
+}
+
+/// The registry's URL, with the host name under which this client knows the broker.
+fn registry_url(context: &Context) -> Option<UnknownTaggedField> {
+    let parts = &context.parts;
+    let (_, endpoint) = context.reachable_broker(parts.broker_id)?;
+    let url = parts.schemas.url(&parts.config, &endpoint.host)?;
+    let is_flexible = context.version() >= CLIENT_SOFTWARE_FROM;
+    is_flexible.then(|| UnknownTaggedField { tag: REGISTRY_URL_TAG, data: url.into() })
 }
 
 fn is_listed(api: &Api, context: &Context) -> bool {

@@ -7,6 +7,7 @@
 //! - A client that may describe the cluster can ask for this broker's traffic (`traffic`).
 //! - Any client can ask for the part of this broker's history that it may see (`history`).
 //! - Another broker can ask for a response that includes a certain change (`peer_images`).
+//! - Another broker can read and append to the schema registry's log (`schemas::leader`).
 //!
 //! Version notes: 1 endpoint type (KIP-919): brokers know only brokers; 2 fenced brokers: there are
 //! none, since a broker is either registered or absent.
@@ -26,6 +27,7 @@ use super::Served;
 use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
 use crate::replication::peer_images;
+use crate::schemas::leader::LogRequest;
 
 /// The endpoint types of KIP-919.
 const BROKERS: i8 = 1;
@@ -36,6 +38,12 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) fn handle(context: Context, request: DescribeClusterRequest) -> Served {
     let is_peer = context.connection.peer_broker.get().is_some();
+    if let Some(asked) = LogRequest::of(&request).filter(|_| is_peer) {
+        return Served::Later(Box::pin(async move {
+            let unknown_tagged_fields = vec![context.parts.schemas.leader.serve_peer(asked).await];
+            context.reply(DescribeClusterResponse { unknown_tagged_fields, ..Default::default() })
+        }));
+    }
     let Some(zxid) = peer_images::zxid(&request).filter(|_| is_peer) else {
         return Served::Now(context.reply(describe(&context, &request)));
     };

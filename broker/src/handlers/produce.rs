@@ -11,6 +11,7 @@
 //! - Refuses writes to internal topics; only the broker writes them.
 //! - Verifies the first batches of a transaction with its coordinator, before anything is appended
 //!   (`first_writes`).
+//! - Refuses a batch whose records fail their topic's schema validation (`schema_checks`).
 //!
 //! Version notes: 4 KAFKA_STORAGE_ERROR; 5 log start offset; 7 zstd (KIP-110); 8 record errors
 //! (KIP-467); 9 flexible; 10 the new leader with NOT_LEADER_OR_FOLLOWER (KIP-951); 11
@@ -20,6 +21,7 @@
 //! Missing: nothing.
 
 mod first_writes;
+mod schema_checks;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -50,6 +52,7 @@ use crate::replication::partition::{
     ACKS_ALL, AppendRefused, AppendRequest, Appended, Partition, Verification,
 };
 use first_writes::FirstWrites;
+use schema_checks::Refusals;
 
 /// The first version that identifies topics by ID.
 const TOPIC_IDS_FROM: i16 = 13;
@@ -78,17 +81,31 @@ struct Uncommitted {
 }
 
 pub(crate) fn handle(context: Context, request: ProduceRequest) -> Served {
+    let unchecked = schema_checks::find(&context, &request);
+    if unchecked.is_empty() || schema_checks::pass_at_once(&context, &unchecked) {
+        return verify_and_append(context, request, Refusals::new());
+    }
+    Served::Later(Box::pin(async move {
+        let misfits = schema_checks::check(&context, unchecked).await;
+        match verify_and_append(context, request, misfits) {
+            Served::Now(reply) => reply,
+            Served::Later(verifying) => verifying.await,
+        }
+    }))
+}
+
+fn verify_and_append(context: Context, request: ProduceRequest, misfits: Refusals) -> Served {
     let Some(transactional_id) = request.transactional_id.clone() else {
         let first_writes = FirstWrites::without_id(&context, &request);
-        return Served::Now(append_all(context, request, first_writes));
+        return Served::Now(append_all(context, request, first_writes, misfits));
     };
     let mut first_writes = FirstWrites::find(&context, &request, &transactional_id);
     if first_writes.are_verified() {
-        return Served::Now(append_all(context, request, first_writes));
+        return Served::Now(append_all(context, request, first_writes, misfits));
     }
     Served::Later(Box::pin(async move {
         first_writes.verify(&context, &transactional_id).await;
-        append_all(context, request, first_writes)
+        append_all(context, request, first_writes, misfits)
     }))
 }
 
@@ -96,6 +113,7 @@ fn append_all(
     context: Context,
     request: ProduceRequest,
     first_writes: FirstWrites,
+    misfits: Refusals,
 ) -> Result<Reply, Close> {
     let acks = request.acks;
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
@@ -103,6 +121,7 @@ fn append_all(
         context: &context,
         acks,
         first_writes,
+        misfits,
         uncommitted: Vec::new(),
         response: ProduceResponse::default(),
         leaders: BTreeSet::new(),
@@ -153,6 +172,8 @@ struct Producing<'a> {
     context: &'a Context,
     acks: i16,
     first_writes: FirstWrites,
+    /// The batches that have failed schema validation.
+    misfits: Refusals,
     uncommitted: Vec<Uncommitted>,
     response: ProduceResponse,
     /// The leaders named in the response.
@@ -205,6 +226,9 @@ impl Producing<'_> {
     ) -> Result<Appended, AppendRefused> {
         let checked = check_records(data.records, self.context.version())?;
         let partition = find_partition(self.context, topic, data.index)?;
+        if let Some(refused) = self.misfits.remove(&place) {
+            return Err(refused);
+        }
         let verification = if checked.is_transactional {
             self.first_writes.take(place)?
         } else {

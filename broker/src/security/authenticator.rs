@@ -4,13 +4,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ottla_common::scram::{ScramMechanism, random_nonce};
+use ottla_common::mac::secrets_equal;
+use ottla_common::scram::{ScramCredential, ScramMechanism, random_nonce};
 use ottla_metadata::config::{MechanismKind, SaslConfig, SaslListenerConfig};
 use ottla_metadata::image::MetadataImage;
 
 use super::delegation::TokenKey;
 use super::jwks::ProviderKeys;
-use super::mechanism::{LoginFailure, Step};
+use super::mechanism::{Login, LoginFailure, Step};
 use super::oauthbearer::{BearerMessage, INVALID_TOKEN};
 use super::plain;
 use super::scram::{ClientFirst, ScramChallenge};
@@ -79,6 +80,43 @@ impl SaslListener {
     /// Whether the OAuth provider still publishes the key with this fingerprint.
     pub(super) fn has_signing_key(&self, fingerprint: &[u8; 32]) -> bool {
         self.provider.as_ref().is_some_and(|provider| provider.has(fingerprint))
+    }
+
+    /// Checks a password that a client has sent as it is, against the users of PLAIN and SCRAM.
+    /// Takes milliseconds, for unknown users too.
+    pub(crate) fn verify_password(
+        &self,
+        user: &str,
+        password: &str,
+        image: &MetadataImage,
+    ) -> Result<(), LoginFailure> {
+        let fits = |kind: &MechanismKind| match kind {
+            MechanismKind::Plain(users) => {
+                plain::verify(users, format!("\0{user}\0{password}").as_bytes()).is_ok()
+            }
+            MechanismKind::Scram(mechanism) => {
+                let account = self.accounts.user(image, *mechanism, user);
+                let ScramCredential { salt, iterations, stored_key, .. } = account.credential;
+                let salted = mechanism.salted_password(password.as_bytes(), &salt, iterations);
+                let own = ScramCredential::from_salted_password(*mechanism, &salted, salt, iterations);
+                secrets_equal(&own.stored_key, &stored_key) && account.login.is_ok()
+            }
+            MechanismKind::OauthBearer(_) => false,
+        };
+        match self.config.mechanisms.iter().any(|mechanism| fits(&mechanism.kind)) {
+            true => Ok(()),
+            false => Err(LoginFailure::credentials(user, "unknown user or wrong password")),
+        }
+    }
+
+    /// Checks a bearer token that a client has sent outside of SASL.
+    pub(crate) fn verify_token(&self, token: &str, wall_ms: i64) -> Result<Login, LoginFailure> {
+        let provider = self.provider.as_ref();
+        let provider = provider.ok_or_else(|| LoginFailure::open("OAUTHBEARER is not enabled"))?;
+        provider.verify(token, wall_ms).map_err(|error| LoginFailure {
+            logged: error.to_string(),
+            ..LoginFailure::open("the token is not valid")
+        })
     }
 
     /// Advances an exchange of the mechanism with this index.

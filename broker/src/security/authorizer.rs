@@ -8,7 +8,6 @@ use ottla_common::acl::{Access, AclPolicy, Requester, Verdict};
 use ottla_common::log_throttle::LogThrottle;
 use ottla_common::principal::Principal;
 use ottla_metadata::config::broker::AuthorizationConfig;
-use ottla_protocol::ApiKey;
 use tracing::{debug, info, warn};
 
 /// A denied client usually retries without end. The audit log has every denial.
@@ -48,9 +47,9 @@ impl Authorizer {
     }
 
     /// Logs denials at INFO, at most one for each interval, and all other decisions at DEBUG.
-    pub fn log(&self, api: ApiKey, who: Requester<'_>, access: Access<'_>, rule: Verdict<'_>) {
+    pub fn log(&self, request: &str, who: Requester<'_>, access: Access<'_>, rule: Verdict<'_>) {
         let Access { operation, resource_type, name } = access;
-        let (host, request, is_allowed) = (who.host, api.name(), rule.is_allowed());
+        let (host, is_allowed) = (who.host, rule.is_allowed());
         let principal = || who.principal.to_string();
         match (!is_allowed).then(|| self.denials.count()).flatten() {
             Some(denials) => info!(

@@ -21,6 +21,7 @@ mod logins;
 mod nearest;
 mod no_effect;
 mod older_keys;
+mod registry;
 mod sasl;
 mod tls;
 mod transactions;
@@ -29,6 +30,7 @@ mod variables;
 pub use access::AccessConfig;
 pub use authorization::AuthorizationConfig;
 pub use groups::{ConsumerGroupsConfig, GroupsConfig};
+pub use registry::RegistryConfig;
 pub use sasl::{
     InitialCredential, InitialUser, MechanismKind, OauthConfig, SaslConfig, SaslListenerConfig,
     TokenConfig,
@@ -68,6 +70,7 @@ pub struct BrokerConfig {
     /// `log.dirs`, or else `log.dir`.
     pub log_dirs: Vec<PathBuf>,
     pub http_listen: Option<String>,
+    pub registry: RegistryConfig,
     pub coordinator: CoordinatorConfig,
     pub access: AccessConfig,
     pub network: NetworkConfig,
@@ -243,7 +246,7 @@ impl BrokerConfig {
         errors.extend(problems.filter(|error| !wrong.iter().any(|p| error.place() == Some(p))));
         errors.extend(check::check_relations(&settings, &layers, &errors));
         ConfigError::all(errors)?;
-        no_effect.add_all(&settings, &config.listeners);
+        no_effect.add_all(&settings, &config.registry.with(&config.listeners));
         warnings.extend(no_effect.into_warnings());
         warnings.extend(config.authorization.warnings());
         Ok(Self { warnings, ..config })
@@ -321,7 +324,8 @@ impl BrokerConfig {
 
     /// Whether `after` sets a SASL config that the running listeners would not take up.
     pub(super) fn changes_sasl(before: &BrokerLayers<'_>, after: &BrokerLayers<'_>) -> bool {
-        let listeners = Self::read(before).0.listeners;
+        let (config, _) = Self::read(before);
+        let listeners = config.registry.with(&config.listeners);
         before.iter().zip(after.iter()).any(|((_, old), (_, new))| {
             let mut changed = new.iter().filter(|(name, value)| old.get(*name) != Some(value));
             changed.any(|(name, _)| sasl::applies(name, &listeners))
@@ -339,17 +343,20 @@ impl BrokerConfig {
         let read = Read { layers, problems: RefCell::default() };
         let Endpoints { listeners, advertised } = read.checked(check::endpoints(&read));
         let inter_broker_listener = read.checked(check::inter_broker_listener(&read, &listeners));
+        let registry = RegistryConfig::read(&read, &listeners);
+        let secured = registry.with(&listeners);
         let config = Self {
             properties: layers.file.clone(),
             warnings: Vec::new(),
             broker_id: BrokerId(read.checked(check::broker_id(&read))),
             rack: read.optional("broker.rack"),
-            sasl: SaslConfig::read(&read, &listeners),
-            tls: tls::read(&read, &listeners, &inter_broker_listener),
+            sasl: SaslConfig::read(&read, &secured),
+            tls: tls::read(&read, &secured, &inter_broker_listener),
             inter_broker_listener,
             listeners,
             advertised_listeners: advertised,
             http_listen: read.optional("http.listen"),
+            registry,
             log_dirs: read.checked(check::log_dirs(&read)),
             coordinator: read.coordinator(),
             access: AccessConfig::read(&read),

@@ -17,6 +17,7 @@ mod groups;
 mod internal;
 mod log;
 mod own;
+mod registry;
 pub(crate) mod retired;
 mod security;
 mod server;
@@ -169,7 +170,7 @@ macro_rules! config_keys {
 use config_keys;
 
 /// The tables of broker configs, with their titles in the documentation.
-pub(crate) const SECTIONS: [(&str, &[ConfigKey]); 10] = [
+pub(crate) const SECTIONS: [(&str, &[ConfigKey]); 11] = [
     ("Server and network", server::SERVER),
     ("Topics, logs and replication", log::LOG),
     ("Groups, offsets and producers", groups::GROUPS),
@@ -178,12 +179,13 @@ pub(crate) const SECTIONS: [(&str, &[ConfigKey]); 10] = [
     ("Security that only Ottla has", own::OWN_SECURITY),
     ("Authorizer and audit log", authorizer::AUTHORIZER),
     ("Ottla's own", own::OWN),
+    ("Schema registry", registry::REGISTRY),
     ("Throttles, set at run time only", own::RUN_TIME),
     ("Rarely set", internal::INTERNAL),
 ];
 
-const TOPIC_TABLES: [&[ConfigKey]; 4] =
-    [topic::TOPIC, topic::TOPIC_OWN, topic::TOPIC_SEARCH, topic::TOPIC_INTERNAL];
+const TOPIC_TABLES: [&[ConfigKey]; 5] =
+    [topic::TOPIC, topic::TOPIC_OWN, topic::TOPIC_SEARCH, topic::TOPIC_INTERNAL, registry::TOPIC_VALIDATION];
 
 pub(crate) fn broker_keys() -> impl Iterator<Item = &'static ConfigKey> {
     SECTIONS.into_iter().flat_map(|(_, table)| table)

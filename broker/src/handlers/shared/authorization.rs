@@ -155,7 +155,7 @@ impl Context {
 
     /// Logs and audits the verdict, and counts a denial. Returns whether the verdict allows.
     fn report(&self, authorizer: &Authorizer, access: Access<'_>, verdict: Verdict<'_>) -> bool {
-        authorizer.log(self.header.api_key, self.requester(), access, verdict);
+        authorizer.log(self.header.api_key.name(), self.requester(), access, verdict);
         let is_allowed = verdict.is_allowed();
         if !is_allowed {
             self.parts.metrics.authorization_denials.add(1);

@@ -30,6 +30,7 @@ use crate::quotas::Quotas;
 use crate::replication::fetch_sessions::{FetchSessions, SessionLimits};
 use crate::replication::peer_images::PeerImages;
 use crate::replication::replica_manager::ReplicaManager;
+use crate::schemas::Schemas;
 use crate::search::Searches;
 use crate::security::authenticator::Authenticator;
 use crate::security::authorizer::Authorizer;
@@ -61,6 +62,7 @@ pub struct Parts {
     pub verifier: Arc<Verifier>,
     /// What WriteTxnMarkers writes to.
     pub transaction_markers: LocalMarkers,
+    pub schemas: Arc<Schemas>,
     pub logins: Logins,
     /// Waits until the other brokers' images include a change.
     pub peer_images: PeerImages,
@@ -81,6 +83,7 @@ pub struct Services {
     pub groups: Groups,
     pub transactions: Transactions,
     pub verifier: Arc<Verifier>,
+    pub schemas: Arc<Schemas>,
     pub audit: Option<AuditLog>,
     pub peer_images: PeerImages,
     pub quotas: Arc<Quotas>,
@@ -127,6 +130,7 @@ impl Parts {
             transactions,
             verifier,
             transaction_markers,
+            schemas: services.schemas,
             peer_images: services.peer_images,
             metrics,
             problems: services.problems,

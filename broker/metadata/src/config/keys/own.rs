@@ -60,7 +60,7 @@ config_keys! {
     Password "http.ssl.keystore.password" = null, Any, ReadOnly, Works:
         "Password of that file.";
     List "insecure.listeners" = null, Any, ReadOnly, Works:
-        "Listeners without a login that serve other machines too, by name; HTTP is http.listen.";
+        "Listeners without a login that serve other machines too, by name, or HTTP or REGISTRY.";
     Password "sasl.scram.initial.users" = null, Any, ReadOnly, Works:
         "Users made at startup while none exist, each as SCRAM-SHA-512=[name=N,password=P].";
     String "ssl.crl" = null, Any, ReadOnly, Works:

@@ -9,7 +9,11 @@ use crate::config::keys::{ConfigKey, ConfigType, Effect, Valid};
 
 /// Keys that are read by name, outside [`BrokerConfig`] and [`TopicConfig`], with the file that
 /// reads them.
-const READ_BY_NAME: [(&str, &str); 13] = [
+const READ_BY_NAME: [(&str, &str); 19] = [
+    ("confluent.key.schema.validation", "config/schema_validation.rs"),
+    ("confluent.key.subject.name.strategy", "config/schema_validation.rs"),
+    ("confluent.value.schema.validation", "config/schema_validation.rs"),
+    ("confluent.value.subject.name.strategy", "config/schema_validation.rs"),
     ("consumer.assignment.interval.ms", "../../groups/src/consumer.rs"),
     ("consumer.heartbeat.interval.ms", "../../groups/src/consumer.rs"),
     ("consumer.session.timeout.ms", "../../groups/src/consumer.rs"),
@@ -23,6 +27,8 @@ const READ_BY_NAME: [(&str, &str); 13] = [
     ("group.consumer.min.session.timeout.ms", "config/relations.rs"),
     ("leader.replication.throttled.replicas", "../../src/replication/throttle.rs"),
     ("process.roles", "config/broker/check.rs"),
+    ("schema.validation.level", "config/schema_validation.rs"),
+    ("schema.validation.warn.only", "config/schema_validation.rs"),
 ];
 
 /// Sample values for keys whose type and valid values do not provide any.

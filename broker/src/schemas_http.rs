@@ -1,0 +1,161 @@
+//! Serves the schema registry over HTTP at `schema.registry.listen`: logs a request in, and has
+//! `schemas` answer it with that principal's rights.
+
+mod access;
+mod login;
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use ottla_common::http::{self, Handler, Hosts, Request, Response, ServerOptions, StatusCode};
+use ottla_common::net::{self, ConnectionLimits, LimitKeys, Listener, is_loopback_host};
+use ottla_common::protected_mode::{GuardedListener, PeerGuard, ProtectedMode, REGISTRY};
+use ottla_common::shutdown::Shutdown;
+use ottla_common::tasks;
+use ottla_common::tls::{Acceptor, ClientAuth};
+use ottla_metadata::config::BrokerConfig;
+use ottla_metadata::limits::REGISTRY_CONNECTIONS_MAX;
+use ottla_registry::ApiError;
+use ottla_registry::limits::BODY_BYTES_MAX;
+use tokio::net::TcpListener;
+
+use crate::error::Error;
+use crate::handlers::shared::context::Parts;
+use crate::schemas::RegistryRequest;
+use access::Authorized;
+use login::HttpLogins;
+
+const CONTENT_TYPE: &str = "application/vnd.schemaregistry.v1+json";
+
+/// The registry's port. Its connections wait until [`RegistryPort::serve`].
+pub(crate) struct RegistryPort {
+    listener: TcpListener,
+    address: SocketAddr,
+    tls: Option<Acceptor>,
+    guard: PeerGuard,
+}
+
+impl RegistryPort {
+    /// `None` if this broker does not serve the registry.
+    pub(crate) async fn bind(config: &BrokerConfig) -> Result<Option<Self>, Error> {
+        let Some(listen) = &config.registry.listen else { return Ok(None) };
+        let tls = config.tls.get(&config.registry.secured_as);
+        let tls = tls.map(|tls| Acceptor::new(&tls.acceptor)).transpose();
+        let tls = tls.map_err(|error| Error::Config(format!("TLS of the registry: {error}")))?;
+        let listener = net::bind(listen).await.map_err(|error| {
+            Error::Listen(io::Error::new(error.kind(), format!("schema registry: cannot {error}")))
+        })?;
+        let address = listener.local_addr().map_err(Error::Listen)?;
+        Ok(Some(Self { listener, address, tls, guard: PeerGuard::default() }))
+    }
+
+    /// Applies protected mode. No earlier build had this port, so its data does not open it.
+    pub(crate) fn guard(&mut self, config: &BrokerConfig, mode: &ProtectedMode) {
+        let (registry, address) = (&config.registry, self.address);
+        let client_auth = config.tls.get(&registry.secured_as).map(|tls| tls.acceptor.client_auth);
+        let has_login = registry.protocol.has_sasl() || client_auth == Some(ClientAuth::Need);
+        let listener = GuardedListener { name: REGISTRY, address, has_login };
+        self.guard = mode.guard_without_inheritance(listener);
+        let is_exposed = self.tls.is_none() && !is_loopback_host(&address.ip().to_string());
+        if has_login && is_exposed {
+            tracing::warn!(
+                "the schema registry takes passwords and tokens from other machines without TLS, \
+                 so anyone on the network can read them. Use SASL_SSL"
+            );
+        }
+    }
+
+    /// Serves until `serving` stops. Returns the URL at which this machine reaches the registry.
+    pub(crate) fn serve(self, parts: &Arc<Parts>, serving: &Shutdown) -> String {
+        let Self { listener, address, tls, guard } = self;
+        if let Some(acceptor) = &tls {
+            parts.metrics.certificates.watch(REGISTRY, acceptor, &parts.problems, serving);
+        }
+        let _ = parts.schemas.address.set(address);
+        let limits = ConnectionLimits {
+            connections_max: REGISTRY_CONNECTIONS_MAX,
+            connections_per_ip_max: REGISTRY_CONNECTIONS_MAX / 2,
+            loopback_reserve: 16,
+        };
+        let options = ServerOptions {
+            tls,
+            guard: guard.clone(),
+            hosts: Hosts::named(&host_names(&parts.config)),
+            body_size_max: BODY_BYTES_MAX,
+            ..ServerOptions::default()
+        };
+        let api = RegistryApi { parts: parts.clone(), logins: HttpLogins::new(guard) };
+        let listener = Listener::new(listener, limits, LimitKeys::NONE);
+        serving.spawn(http::serve(listener, Arc::new(api), options, serving.clone()));
+        parts.schemas.url(&parts.config, "localhost").unwrap_or_default()
+    }
+}
+
+/// The names under which clients know this broker.
+fn host_names(config: &BrokerConfig) -> Vec<String> {
+    let registry = &config.registry;
+    let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let listeners = config.listeners.iter().chain(&config.advertised_listeners);
+    let of_url = registry.advertised_url.as_ref().and_then(|url| url.split('/').nth(2));
+    let names = listeners.map(|end| end.host.as_str()).chain(registry.listen.as_deref());
+    let names = names.chain(of_url).chain([machine.as_str()]).filter(|name| !name.is_empty());
+    names.map(str::to_owned).chain(registry.hosts.iter().cloned()).collect()
+}
+
+struct RegistryApi {
+    parts: Arc<Parts>,
+    logins: HttpLogins,
+}
+
+impl Handler for RegistryApi {
+    fn handle(self: Arc<Self>, request: Request) -> BoxFuture<'static, Response> {
+        Box::pin(async move {
+            match self.answer(request).await {
+                Ok(body) if body.is_empty() => Response::text(StatusCode::NO_CONTENT, body),
+                Ok(body) => Response::new(StatusCode::OK, CONTENT_TYPE, body),
+                Err(error) => refusal(&error),
+            }
+        })
+    }
+
+    fn refuse(&self, status: StatusCode, reason: &str) -> Response {
+        let advice = match status == StatusCode::FORBIDDEN && reason.contains("host names") {
+            true => ": add it to schema.registry.hosts",
+            false => "",
+        };
+        refusal(&ApiError::new(status.as_u16().into(), format!("{reason}{advice}")))
+    }
+}
+
+impl RegistryApi {
+    async fn answer(&self, request: Request) -> Result<String, ApiError> {
+        let principal = self.logins.principal(&self.parts, &request).await?;
+        let request = Authorized::new(self.parts.clone(), principal, request);
+        let mut known = None;
+        request.with_call(&mut |call| known = self.parts.schemas.answer_at_once(call, &request));
+        if let Some(body) = known {
+            return Ok(body);
+        }
+        // In a task, so that a change is carried through and audited even if the client leaves.
+        let (schemas, request) = (self.parts.schemas.clone(), Arc::new(request));
+        let place = schemas.admit()?;
+        let answering = tasks::spawn(async move {
+            let decision = schemas.answer(request.clone()).await?;
+            request.audit(&decision);
+            drop(place);
+            Ok(decision.body)
+        });
+        answering.await.unwrap_or_else(|error| Err(ApiError::new(500, error.to_string())))
+    }
+}
+
+fn refusal(error: &ApiError) -> Response {
+    let status = StatusCode::from_u16(error.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    let response = Response::new(status, CONTENT_TYPE, error.body());
+    match status {
+        StatusCode::UNAUTHORIZED => response.with_header("www-authenticate", "Basic realm=\"ottla\""),
+        _ => response,
+    }
+}

@@ -1,0 +1,148 @@
+//! The rights of a request on subjects. A subject's ACLs are those of the topic `/subjects/NAME`.
+//! For `T-key` and `T-value` those of the topic `T` count too, so that whoever may produce or consume
+//! needs no further ACL. As always, a Deny on either wins.
+
+use std::sync::Arc;
+
+use ottla_common::acl::{
+    Access, AclOperation, CLUSTER_NAME, Requester, ResourceType, SUBJECT_PREFIX, Verdict,
+};
+use ottla_common::audit::{AuditKind, shortened};
+use ottla_common::http::Request;
+use ottla_common::principal::Principal;
+use ottla_common::protected_mode::REGISTRY;
+use ottla_common::topic_name::is_valid_name;
+use ottla_metadata::image::MetadataImage;
+use ottla_registry::api::{Call, Caller, Decision, Right};
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use crate::handlers::shared::context::Parts;
+use crate::schemas::{REQUEST_TIMEOUT, RegistryRequest};
+use crate::security::audit::AuditEvent;
+use crate::security::authorizer::Authorizer;
+
+/// The name of these requests in logs.
+const REQUEST_NAME: &str = "SchemaRegistry";
+
+/// A request with its principal, and the ACLs at the time when it arrived.
+pub(super) struct Authorized {
+    parts: Arc<Parts>,
+    image: Arc<MetadataImage>,
+    principal: Principal,
+    request: Request,
+    deadline: Instant,
+}
+
+/// An operation and the resource that has its ACLs.
+struct Asked {
+    operation: AclOperation,
+    resource_type: ResourceType,
+    name: String,
+}
+
+impl Asked {
+    fn new(right: Right, subject: Option<&str>) -> Self {
+        let operation = match right {
+            Right::Describe => AclOperation::Describe,
+            Right::Write => AclOperation::Write,
+            Right::Delete => AclOperation::Delete,
+            Right::Configure => AclOperation::AlterConfigs,
+        };
+        let (resource_type, name) = match subject {
+            Some(subject) => (ResourceType::Topic, format!("{SUBJECT_PREFIX}{subject}")),
+            None => (ResourceType::Cluster, CLUSTER_NAME.to_owned()),
+        };
+        Self { operation, resource_type, name }
+    }
+
+    fn access(&self) -> Access<'_> {
+        Access { operation: self.operation, resource_type: self.resource_type, name: &self.name }
+    }
+}
+
+impl Authorized {
+    pub(super) fn new(parts: Arc<Parts>, principal: Principal, request: Request) -> Self {
+        let (image, deadline) = (parts.image.load(), Instant::now() + REQUEST_TIMEOUT);
+        Self { parts, image, principal, request, deadline }
+    }
+
+    /// Writes a change that has been made to the audit log.
+    pub(super) fn audit(&self, decision: &Decision) {
+        if let Some((right, subject)) = decision.change.as_ref() {
+            let (method, target) = (self.request.method.as_str(), shortened(&self.request.target));
+            let details = || json!({"method": method, "target": target});
+            self.record(AuditKind::Change, &Asked::new(*right, subject.as_deref()), &details);
+        }
+    }
+
+    fn requester(&self) -> Requester<'_> {
+        Requester { principal: &self.principal, host: self.request.peer.ip() }
+    }
+
+    fn decide(&self, authorizer: &Authorizer, asked: &Asked) -> Verdict<'_> {
+        let decide = |access| authorizer.policy().decide(&self.image.acls, self.requester(), access);
+        let own = decide(asked.access());
+        let subject = asked.name.strip_prefix(SUBJECT_PREFIX).unwrap_or_default();
+        let topic = subject.strip_suffix("-value").or_else(|| subject.strip_suffix("-key"));
+        let Some(name) = topic.filter(|topic| is_valid_name(topic)) else { return own };
+        let weight = |verdict: &Verdict<'_>| match verdict {
+            Verdict::NoAcl { .. } => 0,
+            Verdict::NoMatchingAcl => 1,
+            _ if verdict.is_allowed() => 2,
+            _ => 3,
+        };
+        std::cmp::max_by_key(decide(Access { name, ..asked.access() }), own, weight)
+    }
+
+    fn record(&self, kind: AuditKind, asked: &Asked, details: &dyn Fn() -> Value) {
+        let Some(log) = &self.parts.audit else { return };
+        log.record(kind, || AuditEvent {
+            broker: self.parts.broker_id.0,
+            principal: self.principal.to_string(),
+            host: self.request.peer.ip(),
+            listener: REGISTRY,
+            client_id: self.request.header("user-agent").map(shortened),
+            request: REQUEST_NAME,
+            operation: asked.operation.name(),
+            resource_type: asked.resource_type.name(),
+            resource: shortened(&asked.name),
+            details: details(),
+        });
+    }
+}
+
+impl Caller for Authorized {
+    fn may(&self, right: Right, subject: Option<&str>) -> bool {
+        let Some(authorizer) = &self.parts.authorizer else { return true };
+        let asked = Asked::new(right, subject);
+        let verdict = self.decide(authorizer, &asked);
+        authorizer.log(REQUEST_NAME, self.requester(), asked.access(), verdict);
+        let kind = if verdict.is_allowed() { AuditKind::Access } else { AuditKind::Denial };
+        self.record(kind, &asked, &|| json!({"rule": verdict.to_string()}));
+        self.parts.metrics.authorization_denials.add(u64::from(!verdict.is_allowed()));
+        verdict.is_allowed()
+    }
+
+    fn sees(&self, subject: &str) -> bool {
+        self.parts.authorizer.as_ref().is_none_or(|authorizer| {
+            self.decide(authorizer, &Asked::new(Right::Describe, Some(subject))).is_allowed()
+        })
+    }
+
+    fn is_out_of_time(&self) -> bool {
+        Instant::now() > self.deadline
+    }
+}
+
+impl RegistryRequest for Authorized {
+    fn with_call(&self, work: &mut dyn FnMut(Call<'_>)) {
+        work(Call {
+            method: self.request.method.as_str(),
+            path: &self.request.path(),
+            query: self.request.query.pairs(),
+            body: &self.request.body,
+            cluster_id: self.image.cluster_id.as_deref().unwrap_or_default(),
+        });
+    }
+}

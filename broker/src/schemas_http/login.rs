@@ -1,0 +1,132 @@
+//! Finds the principal of an HTTP request, with the mechanisms of the listener whose security the
+//! registry has: Basic for the users of SCRAM and PLAIN, Bearer for OAUTHBEARER, and without SASL a
+//! client's certificate.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_common::clock::wall_time_ms;
+use ottla_common::config::Secret;
+use ottla_common::http::{Credentials, Request};
+use ottla_common::mac::hmac_sha256;
+use ottla_common::principal::Principal;
+use ottla_common::protected_mode::{PeerGuard, REGISTRY};
+use ottla_common::tasks;
+use ottla_registry::ApiError;
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+
+use crate::handlers::shared::context::Parts;
+use crate::network::ConnectionInfo;
+use crate::security::mechanism::LoginFailure;
+use crate::security::sessions::LoginAttempt;
+
+/// Passwords that are remembered as right. Checking one takes milliseconds, and each request has it.
+const VERIFIED_MAX: usize = 4096;
+
+/// Passwords that are checked at the same time, so that guessing cannot take all processors.
+const CHECKS_MAX: usize = 2;
+
+pub(super) struct HttpLogins {
+    guard: PeerGuard,
+    /// Hashes of a user, a password, and the user's credentials at the time. A change of the
+    /// credentials makes an entry useless at once.
+    verified: Mutex<HashSet<[u8; 32]>>,
+    checks: Arc<Semaphore>,
+}
+
+fn unauthorized(message: &str) -> ApiError {
+    ApiError::new(40101, message)
+}
+
+impl HttpLogins {
+    pub(super) fn new(guard: PeerGuard) -> Self {
+        Self { guard, verified: Mutex::default(), checks: Arc::new(Semaphore::new(CHECKS_MAX)) }
+    }
+
+    pub(super) async fn principal(
+        &self,
+        parts: &Arc<Parts>,
+        request: &Request,
+    ) -> Result<Principal, ApiError> {
+        let secured_as = &parts.config.registry.secured_as;
+        let Some(listener) = parts.logins.authenticator.listener(secured_as) else {
+            return self.without_sasl(parts, request);
+        };
+        let (mechanism, result) = match request.credentials() {
+            Some(Credentials::Basic { user, password }) => {
+                ("Basic", self.verify(parts, request, user, password).await)
+            }
+            Some(Credentials::Bearer(token)) => {
+                let login = listener.verify_token(token.expose(), wall_time_ms());
+                ("Bearer", login.map(|login| login.principal))
+            }
+            None => return Err(unauthorized("Log in with a user and a password, or a token.")),
+        };
+        let failure = match result {
+            Ok(principal) => return Ok(principal),
+            Err(failure) => failure,
+        };
+        let connection = &connection_of(parts, request);
+        let (client_id, mechanism) = (request.header("user-agent"), Some(mechanism));
+        parts.logins.report_failure(LoginAttempt { connection, client_id, mechanism }, &failure);
+        // Slows down guessing.
+        tokio::time::sleep(Duration::from_millis(listener.config.failure_delay_ms)).await;
+        Err(unauthorized(&failure.told))
+    }
+
+    fn without_sasl(&self, parts: &Parts, request: &Request) -> Result<Principal, ApiError> {
+        if !request.is_admitted {
+            self.guard.log_refusal(request.peer);
+            let text = "The registry has no login, so it serves only its own machine. Set up \
+                        logins, or add REGISTRY to insecure.listeners.";
+            return Err(ApiError::new(40301, text));
+        }
+        let tls = parts.config.tls.get(&parts.config.registry.secured_as);
+        let Some((tls, subject)) = tls.zip(request.peer_subject.as_ref()) else {
+            return Ok(Principal::anonymous());
+        };
+        let name = tls.principal_mapping.apply(subject);
+        let unmapped = || unauthorized("No rule in ssl.principal.mapping.rules fits the certificate.");
+        name.map(|name| Principal::user(&name)).ok_or_else(unmapped)
+    }
+
+    async fn verify(
+        &self,
+        parts: &Arc<Parts>,
+        request: &Request,
+        user: String,
+        password: Secret,
+    ) -> Result<Principal, LoginFailure> {
+        let image = parts.image.load();
+        let known = format!("{:?}", (&user, password.expose(), image.user(&user)));
+        let key = image.inter_broker_secret.as_ref().map_or(&[][..], |secret| secret.salt_key());
+        let hash = hmac_sha256(key, &[b"registry login", known.as_bytes()]);
+        let principal = Principal::user(&user);
+        if self.verified.lock().contains(&hash) {
+            return Ok(principal);
+        }
+        // The thread holds the place: it goes on when the client leaves.
+        let (place, own) = (self.checks.clone().acquire_owned().await, parts.clone());
+        let checking = tasks::spawn_blocking(move || {
+            let _place = place;
+            let listener = own.logins.authenticator.listener(&own.config.registry.secured_as);
+            listener.map(|listener| listener.verify_password(&user, password.expose(), &image))
+        });
+        checking.await.ok().flatten().unwrap_or_else(|| Err(LoginFailure::open("no check ran")))?;
+        let connection = &connection_of(parts, request);
+        let (client_id, mechanism) = (request.header("user-agent"), Some("Basic"));
+        parts.logins.report_login(LoginAttempt { connection, client_id, mechanism }, &principal);
+        let mut verified = self.verified.lock();
+        if verified.len() >= VERIFIED_MAX {
+            verified.clear();
+        }
+        verified.insert(hash);
+        Ok(principal)
+    }
+}
+
+fn connection_of(parts: &Parts, request: &Request) -> ConnectionInfo {
+    ConnectionInfo::new(0, request.peer, REGISTRY.into(), parts.config.registry.protocol)
+}
