@@ -20,6 +20,8 @@ pub enum Error {
     IdInUse(String),
     #[error("{0}")]
     Listen(#[source] std::io::Error),
+    #[error("the schema registry cannot {0}")]
+    RegistryListen(#[source] std::io::Error),
     #[error("not an address: {0}")]
     Address(#[from] AddrParseError),
     #[error("cannot get random bytes from the system: {0}")]
@@ -33,7 +35,9 @@ impl From<&Error> for ErrorCode {
             Error::Storage(error) => storage_error_code(error),
             Error::Coordinator(_) => Self::CoordinatorNotAvailable,
             Error::IdInUse(_) => Self::DuplicateBrokerRegistration,
-            Error::Listen(_) | Error::Address(_) | Error::Random(_) => Self::UnknownServerError,
+            Error::Listen(_) | Error::RegistryListen(_) | Error::Address(_) | Error::Random(_) => {
+                Self::UnknownServerError
+            }
         }
     }
 }

@@ -304,7 +304,8 @@ impl Schemas {
 
     /// One batch, so that a new leader has all of the records or none.
     fn batch_of(&self, records: &[SchemaRecord]) -> Result<Bytes, Setback> {
-        let record = |it: SchemaRecord| Record { key: it.key.into(), value: it.value.map(Into::into) };
+        let record =
+            |it: SchemaRecord| Record { key: it.key.into(), value: it.value.map(Into::into) };
         let records: Vec<Record> = records.iter().cloned().map(record).collect();
         let batch = batches::encode(&records, BatchOptions::default(), wall_time_ms(), usize::MAX);
         batch.map_err(|error| Setback::Final(store_error(&self.topic, &error)))

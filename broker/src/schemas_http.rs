@@ -4,7 +4,6 @@
 mod access;
 mod login;
 
-use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -44,9 +43,7 @@ impl RegistryPort {
         let tls = config.tls.get(&config.registry.secured_as);
         let tls = tls.map(|tls| Acceptor::new(&tls.acceptor)).transpose();
         let tls = tls.map_err(|error| Error::Config(format!("TLS of the registry: {error}")))?;
-        let listener = net::bind(listen).await.map_err(|error| {
-            Error::Listen(io::Error::new(error.kind(), format!("schema registry: cannot {error}")))
-        })?;
+        let listener = net::bind(listen).await.map_err(Error::RegistryListen)?;
         let address = listener.local_addr().map_err(Error::Listen)?;
         Ok(Some(Self { listener, address, tls, guard: PeerGuard::default() }))
     }
@@ -155,7 +152,9 @@ fn refusal(error: &ApiError) -> Response {
     let status = StatusCode::from_u16(error.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     let response = Response::new(status, CONTENT_TYPE, error.body());
     match status {
-        StatusCode::UNAUTHORIZED => response.with_header("www-authenticate", "Basic realm=\"ottla\""),
+        StatusCode::UNAUTHORIZED => {
+            response.with_header("www-authenticate", "Basic realm=\"ottla\"")
+        }
         _ => response,
     }
 }

@@ -79,7 +79,8 @@ impl Call<'_> {
     pub fn is_lookup_by_id(&self) -> bool {
         let path = self.route();
         let has_format = self.query.iter().any(|(key, value)| key == "format" && !value.is_empty());
-        let is_by_id = matches!(path, ["schemas", "ids" | "guids", _] | ["schemas", "ids", _, "schema"]);
+        let is_by_id =
+            matches!(path, ["schemas", "ids" | "guids", _] | ["schemas", "ids", _, "schema"]);
         self.method == "GET" && is_by_id && !has_format
     }
 
@@ -104,7 +105,11 @@ impl Call<'_> {
 }
 
 /// Decides a request. Can take long, up to the caller's limit: it may parse and compare schemas.
-pub fn answer(registry: &Registry, call: Call<'_>, caller: &dyn Caller) -> Result<Decision, ApiError> {
+pub fn answer(
+    registry: &Registry,
+    call: Call<'_>,
+    caller: &dyn Caller,
+) -> Result<Decision, ApiError> {
     let (context, path) = match call.path {
         ["contexts", name, rest @ ..] if !rest.is_empty() => (Some(context_named(name)), rest),
         path => (None, path),
@@ -158,7 +163,8 @@ fn route(method: &str, path: &[&str]) -> Option<Route> {
         ("GET", ["associations", "resources", ..]) => |_| Ok("[]".to_owned()),
         ("GET", ["v1", "metadata", "id"]) => |session| {
             let id = session.call.cluster_id;
-            let clusters = json!({"kafka-cluster": id, "schema-registry-cluster": "schema-registry"});
+            let clusters =
+                json!({"kafka-cluster": id, "schema-registry-cluster": "schema-registry"});
             Ok(json!({"id": id, "scope": {"path": [], "clusters": clusters}}).to_string())
         },
         ("GET", ["v1", "metadata", "version"]) => |_| {

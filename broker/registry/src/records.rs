@@ -31,7 +31,10 @@ pub struct SchemaRecord {
 /// What a record is about. A scope is a subject or a context; the default context's is empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Key {
-    Schema { subject: String, version: i32 },
+    Schema {
+        subject: String,
+        version: i32,
+    },
     Config(String),
     Mode(String),
     /// Soft-deletes the versions that precede it in the log, up to the one in its value.
@@ -73,7 +76,9 @@ impl Key {
         match self {
             Self::Schema { subject, version } => {
                 let subject = json!(subject);
-                format!(r#"{{"keytype":"SCHEMA","subject":{subject},"version":{version},"magic":1}}"#)
+                format!(
+                    r#"{{"keytype":"SCHEMA","subject":{subject},"version":{version},"magic":1}}"#
+                )
             }
             Self::Config(scope) => of_scope("CONFIG", scope),
             Self::Mode(scope) => of_scope("MODE", scope),

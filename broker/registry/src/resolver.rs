@@ -80,7 +80,12 @@ impl<'a> Resolver<'a> {
         Ok(Schema::parse(definition.format, &definition.text, &imports, strictness)?)
     }
 
-    fn referenced(&mut self, depth: usize, subject: String, number: i32) -> Result<Schema, ApiError> {
+    fn referenced(
+        &mut self,
+        depth: usize,
+        subject: String,
+        number: i32,
+    ) -> Result<Schema, ApiError> {
         let key = (subject, number);
         if let Some(schema) = self.parsed.get(&key) {
             return Ok(schema.clone());

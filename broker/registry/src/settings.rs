@@ -63,7 +63,9 @@ impl Config {
 
     pub(crate) fn from_record(value: &Value) -> Self {
         let mut fields = value.as_object().cloned().unwrap_or_default();
-        fields.retain(|key, field| !field.is_null() && !["subject", "offset", "ts"].contains(&&**key));
+        fields.retain(|key, field| {
+            !field.is_null() && !["subject", "offset", "ts"].contains(&&**key)
+        });
         Self(Value::Object(fields))
     }
 

@@ -290,8 +290,9 @@ impl Registry {
 
     /// The id that a context has given to this definition. Equal hashes prove nothing.
     pub(crate) fn id_of(&self, context: &str, definition: &Definition) -> Option<i32> {
-        let is_equal =
-            |id: &i32| self.usage(context, *id).is_some_and(|it| it.schema.definition == *definition);
+        let is_equal = |id: &i32| {
+            self.usage(context, *id).is_some_and(|it| it.schema.definition == *definition)
+        };
         self.ids_of_guid(context, &definition.guid()).iter().copied().find(is_equal)
     }
 

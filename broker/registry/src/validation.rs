@@ -127,7 +127,9 @@ impl<'a> Validator<'a> {
         let frame = framed.split(schema.format()).map_err(misfit)?;
         if let Subject::ByRecord(prefix) = self.subject {
             let nameless = || misfit(format!("the schema {id} has no record name for a subject"));
-            is_under(&(prefix.to_owned() + &schema.record_name(&frame.path).ok_or_else(nameless)?))?;
+            is_under(
+                &(prefix.to_owned() + &schema.record_name(&frame.path).ok_or_else(nameless)?),
+            )?;
         }
         let checked = self.check_payload(&schema, &frame);
         self.last = Some(Accepted { id, schema: Some(schema), path: frame.path });

@@ -161,7 +161,8 @@ impl Leader {
         if offset < upper_bound {
             let reading = tasks::spawn_blocking(move || {
                 let (max_bytes, min_one_batch) = (READ_SIZE, true);
-                let read = log.read(LogReadRequest { offset, max_bytes, min_one_batch, upper_bound });
+                let read =
+                    log.read(LogReadRequest { offset, max_bytes, min_one_batch, upper_bound });
                 let read = read.ok()?;
                 Some(match read.region {
                     Some(region) => (read.next_offset, read_region(&region).ok()?),
@@ -212,7 +213,12 @@ impl LogRequest {
         let topic_id = Uuid(data.try_get_u128().ok()?.to_be_bytes());
         let origin = Origin { topic_id, leader_epoch: data.try_get_i32().ok()? };
         let (offset, claimant) = (data.try_get_i64().ok()?, data.try_get_i32().ok()?);
-        Some(Self { origin, offset, claimant: (claimant >= 0).then_some(BrokerId(claimant)), batch: data })
+        Some(Self {
+            origin,
+            offset,
+            claimant: (claimant >= 0).then_some(BrokerId(claimant)),
+            batch: data,
+        })
     }
 
     fn to_field(&self) -> UnknownTaggedField {

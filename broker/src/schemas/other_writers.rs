@@ -51,8 +51,8 @@ fn own_group(schemas: &Schemas) -> Result<Option<String>, ErrorCode> {
     for partition in schemas.groups.partitions() {
         let listed = schemas.groups.read(partition, |shard| shard.list())?.skip_commit();
         let mut live = listed.into_iter().filter(|group| LIVE_STATES.contains(&group.state));
-        if let Some(group) = live.find(|group| &*group.protocol_type == PROTOCOL_TYPE) {
-            return Ok(Some(group.group_id.to_string()));
+        if let Some(group) = live.find(|group| group.protocol_type == PROTOCOL_TYPE) {
+            return Ok(Some(group.id.to_string()));
         }
     }
     Ok(None)

@@ -171,7 +171,11 @@ impl Views {
     }
 
     /// Also returns the number of records.
-    async fn replay(self: &Arc<Self>, mut view: View, chunk: LogChunk) -> Result<(View, i64), ApiError> {
+    async fn replay(
+        self: &Arc<Self>,
+        mut view: View,
+        chunk: LogChunk,
+    ) -> Result<(View, i64), ApiError> {
         let views = self.clone();
         let is_empty = chunk.batches.is_empty();
         let replaying = move || {
@@ -186,7 +190,8 @@ impl Views {
             },
         };
         let topic = &self.topic;
-        replayed.map_err(|why| ApiError::new(50001, format!("Cannot read the topic {topic}: {why}")))
+        replayed
+            .map_err(|why| ApiError::new(50001, format!("Cannot read the topic {topic}: {why}")))
     }
 
     fn replay_batches(&self, view: &mut View, bytes: Bytes) -> Result<i64, BatchError> {

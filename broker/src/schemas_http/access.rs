@@ -81,7 +81,8 @@ impl Authorized {
     }
 
     fn decide(&self, authorizer: &Authorizer, asked: &Asked) -> Verdict<'_> {
-        let decide = |access| authorizer.policy().decide(&self.image.acls, self.requester(), access);
+        let decide =
+            |access| authorizer.policy().decide(&self.image.acls, self.requester(), access);
         let own = decide(asked.access());
         let subject = asked.name.strip_prefix(SUBJECT_PREFIX).unwrap_or_default();
         let topic = subject.strip_suffix("-value").or_else(|| subject.strip_suffix("-key"));

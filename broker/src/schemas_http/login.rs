@@ -88,7 +88,8 @@ impl HttpLogins {
             return Ok(Principal::anonymous());
         };
         let name = tls.principal_mapping.apply(subject);
-        let unmapped = || unauthorized("No rule in ssl.principal.mapping.rules fits the certificate.");
+        let unmapped =
+            || unauthorized("No rule in ssl.principal.mapping.rules fits the certificate.");
         name.map(|name| Principal::user(&name)).ok_or_else(unmapped)
     }
 

@@ -98,7 +98,8 @@ impl SaslListener {
                 let account = self.accounts.user(image, *mechanism, user);
                 let ScramCredential { salt, iterations, stored_key, .. } = account.credential;
                 let salted = mechanism.salted_password(password.as_bytes(), &salt, iterations);
-                let own = ScramCredential::from_salted_password(*mechanism, &salted, salt, iterations);
+                let own =
+                    ScramCredential::from_salted_password(*mechanism, &salted, salt, iterations);
                 secrets_equal(&own.stored_key, &stored_key) && account.login.is_ok()
             }
             MechanismKind::OauthBearer(_) => false,

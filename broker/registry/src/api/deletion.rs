@@ -47,16 +47,18 @@ pub(super) fn delete_version(session: &mut Session<'_>) -> Result<String, ApiErr
     let named = format!("Version {number} of subject '{subject}'");
     match (is_permanent, version.is_deleted) {
         (true, false) => Err(ApiError::new(40407, format!("{named} must be soft-deleted first."))),
-        (false, true) => {
-            Err(ApiError::new(40406, format!("{named} is soft-deleted; permanent=true removes it.")))
-        }
+        (false, true) => Err(ApiError::new(
+            40406,
+            format!("{named} is soft-deleted; permanent=true removes it."),
+        )),
         _ => check_unreferenced(session, &subject, &[version]),
     }?;
     if is_permanent {
         erase(session, &subject, &[version]);
     } else {
         let (id, schema, subject) = (version.id, &*version.schema, subject.as_str());
-        session.write(SchemaValue { subject, version: number, id, schema, is_deleted: true }.record());
+        session
+            .write(SchemaValue { subject, version: number, id, schema, is_deleted: true }.record());
     }
     Ok(number.to_string())
 }
@@ -82,7 +84,10 @@ fn check_unreferenced(
         false => "another subject".to_owned(),
     };
     let number = link.target_version;
-    Err(ApiError::new(42206, format!("Version {number} of '{subject}' is referenced by {referrer}.")))
+    Err(ApiError::new(
+        42206,
+        format!("Version {number} of '{subject}' is referenced by {referrer}."),
+    ))
 }
 
 /// Removes versions, and with the last one the subject's config and mode.

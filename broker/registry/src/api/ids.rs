@@ -52,7 +52,8 @@ fn without_id(session: &Session<'_>, found: &[Holder<'_>]) -> Result<Value, ApiE
     let mut shown = session.shown(subject, version)?;
     shown.as_object_mut().and_then(|fields| fields.remove("id"));
     if session.flag("fetchMaxId") {
-        shown["maxId"] = session.registry.last_ids().get(names::context_of(subject)).copied().into();
+        shown["maxId"] =
+            session.registry.last_ids().get(names::context_of(subject)).copied().into();
     }
     Ok(shown)
 }
@@ -97,7 +98,9 @@ fn with_guid<'a>(session: &Session<'a>) -> Result<Vec<Holder<'a>>, ApiError> {
     let mut found = Vec::new();
     for context in session.registry.contexts() {
         for id in session.registry.ids_of_guid(context, &guid) {
-            found.extend(holders(session, context, *id).into_iter().min_by_key(|it| it.1.is_deleted));
+            found.extend(
+                holders(session, context, *id).into_iter().min_by_key(|it| it.1.is_deleted),
+            );
         }
     }
     if found.is_empty() { Err(ApiError::no_schema(text)) } else { Ok(found) }

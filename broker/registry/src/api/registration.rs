@@ -64,7 +64,9 @@ pub(super) fn register(session: &mut Session<'_>) -> Result<String, ApiError> {
     let chosen = Chosen { id, version: number(&body, "version")?.filter(|version| *version > 0) };
     let version = match session.registry.mode(&subject) {
         Mode::Import => import(session, &subject, definition, chosen)?,
-        _ => evolve(session, &subject, definition, Chosen { id: id.filter(|id| *id > 0), ..chosen })?,
+        _ => {
+            evolve(session, &subject, definition, Chosen { id: id.filter(|id| *id > 0), ..chosen })?
+        }
     };
     Ok(session.shown(&subject, &version)?.to_string())
 }
@@ -205,7 +207,8 @@ fn import(
     })?;
     if let Some(usage) = session.registry.usage(names::context_of(subject), id) {
         let known = &usage.schema.definition;
-        let parse = |it| session.resolving(|resolver| resolver.parse(subject, it, Strictness::Stored));
+        let parse =
+            |it| session.resolving(|resolver| resolver.parse(subject, it, Strictness::Stored));
         let both = parse(known).ok().zip(parse(&definition).ok());
         if both.is_some_and(|(known, new)| known.text() == new.text()) {
             definition.text.clone_from(&known.text);

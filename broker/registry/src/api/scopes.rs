@@ -113,7 +113,8 @@ fn clear(session: &mut Session<'_>, scope: &str) -> Result<(), ApiError> {
     }
     let inside: HashSet<&str> = versions.iter().map(|(subject, _)| *subject).collect();
     let links = session.registry.references();
-    let needed = links.iter().find(|it| inside.contains(&*it.target) && !inside.contains(it.subject));
+    let needed =
+        links.iter().find(|it| inside.contains(&*it.target) && !inside.contains(it.subject));
     if let Some(link) = needed {
         let (subject, target) = (link.subject, &link.target);
         let text = format!("Cannot import while '{subject}' refers to '{target}', unless forced.");

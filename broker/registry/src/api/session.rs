@@ -176,7 +176,8 @@ impl<'a> Session<'a> {
         if definition.format != Format::Protobuf || !format.eq_ignore_ascii_case("serialized") {
             return Ok(definition.text.clone());
         }
-        let schema: Schema = self.resolving(|it| it.parse(subject, definition, Strictness::Stored))?;
+        let schema: Schema =
+            self.resolving(|it| it.parse(subject, definition, Strictness::Stored))?;
         Ok(schema.serialized().unwrap_or_default())
     }
 

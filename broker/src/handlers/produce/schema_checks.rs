@@ -132,7 +132,8 @@ async fn check_off_thread(
     let (schemas, own) = (context.parts.schemas.clone(), batches.clone());
     let checking = move || own.iter().map(|it| it.check(&registry, &schemas.parsed)).collect();
     let checked = tasks::spawn_blocking(checking).await;
-    checked.unwrap_or_else(|_| batches.iter().map(|_| Some(Failure::of("the check failed"))).collect())
+    checked
+        .unwrap_or_else(|_| batches.iter().map(|_| Some(Failure::of("the check failed"))).collect())
 }
 
 impl Failure {
@@ -158,7 +159,8 @@ impl Unchecked {
                 failed => failed,
             }
         });
-        checked.unwrap_or_else(|error| Some(Failure::of(format!("cannot validate schemas: {error}"))))
+        checked
+            .unwrap_or_else(|error| Some(Failure::of(format!("cannot validate schemas: {error}"))))
     }
 
     fn check_records(
@@ -174,13 +176,14 @@ impl Unchecked {
             Some(SubjectStrategy::Record) | None => String::new(),
         };
         let names = [name(rules.key, "key"), name(rules.value, "value")];
-        let [mut keys, mut values] = [(rules.key, &names[0]), (rules.value, &names[1])].map(|side| {
-            let subject = match side.0? {
-                SubjectStrategy::Topic => Subject::Named(side.1),
-                _ => Subject::ByRecord(side.1),
-            };
-            Some(Validator::new(registry, parsed, subject, rules.checks_payloads))
-        });
+        let [mut keys, mut values] =
+            [(rules.key, &names[0]), (rules.value, &names[1])].map(|side| {
+                let subject = match side.0? {
+                    SubjectStrategy::Topic => Subject::Named(side.1),
+                    _ => Subject::ByRecord(side.1),
+                };
+                Some(Validator::new(registry, parsed, subject, rules.checks_payloads))
+            });
         let decompressed_bytes_max = DECOMPRESSED_SIZE_MAX.max(self.bytes.len());
         let limits = RecordLimits { decompressed_bytes_max, ..RecordLimits::default() };
         let (mut errors, mut is_unregistered) = (Vec::new(), false);
@@ -196,7 +199,10 @@ impl Unchecked {
                 || check(&mut values, VALUE_SCHEMA_HEADER, record.value).map(|it| ("value", it));
             if let Some((side, misfit)) = of_key.or_else(of_value) {
                 is_unregistered |= misfit.is_unregistered;
-                errors.push(RecordError { batch_index, message: format!("{side}: {}", misfit.reason) });
+                errors.push(RecordError {
+                    batch_index,
+                    message: format!("{side}: {}", misfit.reason),
+                });
                 if errors.len() == RECORD_ERRORS_MAX {
                     break;
                 }

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use ottla_broker::broker::{Broker, RunningBroker};
+use ottla_broker::error::Error as BrokerError;
 use ottla_cli_base::context::block_on;
 use ottla_cli_base::output::misuse;
 use ottla_common::config::{Settings, Source};
@@ -30,6 +31,9 @@ use ottla_metadata::config::broker::{BrokerConfig, Variables, environment};
 /// How long the coordinator members may take to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Where clients expect a schema registry.
+pub const REGISTRY_PORT: u16 = 8081;
+
 /// Names the settings of this command in errors.
 const ORIGIN: &str = "ottla dev";
 
@@ -39,10 +43,21 @@ pub struct DevOptions {
     pub port: u16,
     pub coordinator_port: u16,
     pub http_port: u16,
+    pub registry: DevRegistry,
     pub coordinators: u16,
     pub brokers: u16,
     pub config: Vec<String>,
     pub security: Option<SecurityProperties>,
+}
+
+/// Where the first broker serves the schema registry. The others choose free ports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DevRegistry {
+    Off,
+    /// [`REGISTRY_PORT`], or a free port if that is taken.
+    Usual,
+    /// 0 chooses a free port.
+    Port(u16),
 }
 
 /// The texts of the properties that turn on TLS, logins and ACLs.
@@ -61,6 +76,8 @@ pub struct DevAddresses {
     /// The brokers' `SASL_SSL` listeners.
     pub secure_brokers: Vec<String>,
     pub broker_metrics: Vec<String>,
+    /// The URL of the first broker's schema registry.
+    pub registry: Option<String>,
 }
 
 /// Called once, when all servers have started.
@@ -83,11 +100,7 @@ async fn serve(options: &DevOptions, on_ready: OnReady<'_>) -> anyhow::Result<()
     let http_address = coordinators.first().and_then(|member| member.http_address);
     let mut brokers = Vec::new();
     for id in 1..=broker_count(options) {
-        let config = broker_config(options, id, &coordinator_address)?;
-        let broker = Broker::start(config, Shutdown::new()).await;
-        let broker =
-            broker.map_err(|error| startup_error(&format!("broker {id}"), "--port", error))?;
-        brokers.push(broker);
+        brokers.push(start_broker(options, id, &coordinator_address).await?);
     }
     let signalled = signalled();
     let secure = brokers.iter().filter_map(|broker| broker.addresses.get("SASL_SSL"));
@@ -97,6 +110,7 @@ async fn serve(options: &DevOptions, on_ready: OnReady<'_>) -> anyhow::Result<()
         brokers: brokers.iter().flat_map(addresses_of).collect(),
         secure_brokers: secure.map(ToString::to_string).collect(),
         broker_metrics: brokers.iter().filter_map(metrics_of).collect(),
+        registry: brokers.first().and_then(|broker| broker.registry_url.clone()),
     })?;
     let has_failed = tokio::select! {
         signal = signalled => signal.map(|()| false)?,
@@ -110,6 +124,33 @@ async fn serve(options: &DevOptions, on_ready: OnReady<'_>) -> anyhow::Result<()
     coordinator_shutdown.finish(STOP_TIMEOUT).await;
     anyhow::ensure!(!has_failed, "the coordinator has failed; see the log above");
     Ok(())
+}
+
+async fn start_broker(
+    options: &DevOptions,
+    id: u16,
+    coordinator_address: &str,
+) -> anyhow::Result<RunningBroker> {
+    let mut registry_port = match options.registry {
+        DevRegistry::Off => None,
+        DevRegistry::Usual if id == 1 => Some(REGISTRY_PORT),
+        DevRegistry::Port(port) if id == 1 => Some(port),
+        _ => Some(0),
+    };
+    loop {
+        let config = broker_config(options, id, coordinator_address, registry_port)?;
+        // A broker binds its ports before it does anything else.
+        let error = match Broker::start(config, Shutdown::new()).await {
+            Ok(broker) => return Ok(broker),
+            Err(error) => error,
+        };
+        let is_of_registry = matches!(error, BrokerError::RegistryListen(_));
+        if !is_of_registry || options.registry != DevRegistry::Usual || registry_port == Some(0) {
+            let flag = if is_of_registry { "--registry-port" } else { "--port" };
+            return Err(startup_error(&format!("broker {id}"), flag, error));
+        }
+        registry_port = Some(0);
+    }
 }
 
 /// The message for a server that does not start. Names `port_flag` if the server's port is taken.
@@ -251,6 +292,7 @@ fn broker_config(
     options: &DevOptions,
     id: u16,
     coordinator_address: &str,
+    registry_port: Option<u16>,
 ) -> anyhow::Result<BrokerConfig> {
     let port = port_of("broker", id, "--port", options.port)?;
     let mut settings = Settings::new();
@@ -266,7 +308,9 @@ fn broker_config(
         ("coordinator.connect", coordinator_address.to_owned()),
         ("http.listen", "127.0.0.1:0".to_owned()),
     ];
-    for (key, value) in defaults {
+    let registry =
+        registry_port.map(|port| ("schema.registry.listen", format!("127.0.0.1:{port}")));
+    for (key, value) in defaults.into_iter().chain(registry) {
         // As if from a file, so that --config can override them.
         settings.set(key.to_owned(), value, Source::File, ORIGIN.to_owned());
     }
@@ -311,7 +355,7 @@ mod tests {
     #[test]
     fn only_a_taken_port_gets_advice_about_ports() {
         let text = |kind, words: &str| {
-            let error = ottla_broker::error::Error::Listen(std::io::Error::new(kind, words));
+            let error = BrokerError::Listen(std::io::Error::new(kind, words));
             startup_error("broker 1", "--port", error).to_string()
         };
         let taken = text(ErrorKind::AddrInUse, "cannot listen on 127.0.0.1:9092: taken");

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use clap::Args;
-use ottla_cli_dev::{DevAddresses, DevOptions, SecurityProperties};
+use ottla_cli_dev::{DevAddresses, DevOptions, DevRegistry, SecurityProperties};
 
 use super::secure::{Addresses, LocalSecurity};
 use crate::output::{Output, misuse};
@@ -30,6 +30,13 @@ pub(crate) struct DevArguments {
     /// The port of the coordinator's /metrics, /health and /ready. 0 chooses a free one.
     #[arg(long, default_value_t = 0)]
     http_port: u16,
+    /// The port of the schema registry. 0 chooses a free one. By default 8081, or a free one if that
+    /// is taken or with --port 0.
+    #[arg(long, value_name = "PORT")]
+    registry_port: Option<u16>,
+    /// Serve no schema registry.
+    #[arg(long, conflicts_with = "registry_port")]
+    no_registry: bool,
     /// The number of brokers. An existing data folder with more brokers starts all of them.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=100))]
     brokers: u16,
@@ -52,14 +59,26 @@ pub(crate) fn run(output: Output, arguments: DevArguments) -> anyhow::Result<()>
         port: arguments.port,
         coordinator_port: arguments.coordinator_port,
         http_port: arguments.http_port,
+        registry: match arguments.registry_port {
+            _ if arguments.no_registry => DevRegistry::Off,
+            Some(port) => DevRegistry::Port(port),
+            None if arguments.port == 0 => DevRegistry::Port(0),
+            None => DevRegistry::Usual,
+        },
         coordinators: member_count(&arguments.coordinators).map_err(misuse)?,
         brokers: arguments.brokers,
         config: arguments.config,
         security: security.map(properties_of).transpose()?,
     };
     ottla_cli_dev::run(&options, &|addresses| {
-        let DevAddresses { coordinator, metrics, brokers, secure_brokers, broker_metrics } =
-            addresses;
+        let DevAddresses {
+            coordinator,
+            metrics,
+            brokers,
+            secure_brokers,
+            broker_metrics,
+            registry,
+        } = addresses;
         let for_clients =
             Addresses { brokers: secure_brokers.join(","), coordinators: coordinator.clone() };
         let written = security.map(|security| security.write_client_files(&for_clients));
@@ -68,6 +87,7 @@ pub(crate) fn run(output: Output, arguments: DevArguments) -> anyhow::Result<()>
             metrics,
             brokers,
             broker_metrics,
+            registry,
             dir: std::path::absolute(&options.dir)?,
             startup_ms: u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX),
             command_config: written.transpose()?,
@@ -97,6 +117,8 @@ struct Ready {
     metrics: Option<String>,
     brokers: BTreeMap<i32, String>,
     broker_metrics: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    registry: Option<String>,
     dir: PathBuf,
     startup_ms: u64,
     /// The administrator's client properties, with `--secure`.
@@ -113,6 +135,9 @@ impl Ready {
         print(format!("coordinator  {}", self.coordinator))?;
         for (id, address) in &self.brokers {
             print(format!("broker {id}     {address}"))?;
+        }
+        if let Some(registry) = &self.registry {
+            print(format!("registry     {registry}"))?;
         }
         if let Some(metrics) = &self.metrics {
             print(format!("metrics      {metrics} (coordinator)"))?;

@@ -43,9 +43,17 @@ impl RegistryConfig {
         let is_url = |url: &String| url.starts_with("http://") || url.starts_with("https://");
         let is_name_taken = listeners.iter().any(|end| end.listener == REGISTRY);
         for (is_fine, key, reason) in [
-            (listen.as_ref().is_none_or(has_port), LISTEN, "expected host:port, as in 0.0.0.0:8081"),
+            (
+                listen.as_ref().is_none_or(has_port),
+                LISTEN,
+                "expected host:port, as in 0.0.0.0:8081",
+            ),
             (listen.is_none() || !is_name_taken, LISTEN, "another listener is named REGISTRY"),
-            (advertised_url.as_ref().is_none_or(is_url), URL, "must begin with http:// or https://"),
+            (
+                advertised_url.as_ref().is_none_or(is_url),
+                URL,
+                "must begin with http:// or https://",
+            ),
             (is_valid_name(&topic) && !is_internal_name(&topic), TOPIC, "is no name for a topic"),
         ] {
             read.checked(if is_fine { Ok(()) } else { Err(Problem::new(key, reason)) });
