@@ -83,7 +83,8 @@ impl Contract {
 
     fn check_rules(&self) -> Result<(), String> {
         let is_list = |list: &&str| self.rules[*list].is_null() || self.rules[*list].is_array();
-        if !self.rules.is_null() && !(self.rules.is_object() && RULE_LISTS.iter().all(is_list)) {
+        let has_lists = self.rules.is_object() && RULE_LISTS.iter().all(is_list);
+        if !has_lists && !self.rules.is_null() {
             return Err("expected an object with lists of rules".to_owned());
         }
         let mut names = std::collections::HashSet::new();
