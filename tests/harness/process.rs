@@ -127,6 +127,8 @@ pub struct DevProcess {
     pub coordinator: String,
     /// The brokers' addresses, in the order of their IDs.
     pub brokers: Vec<String>,
+    /// The URL of the schema registry; empty if there is none.
+    pub registry: String,
 }
 
 impl DevProcess {
@@ -171,14 +173,15 @@ impl DevProcess {
             let _ = ready.send(read.map(|_| line));
         });
         // Built before the wait, so that an error drops it and kills the process.
-        let mut started =
-            Self { binary, dir, flags, child, coordinator: String::new(), brokers: Vec::new() };
+        let (coordinator, brokers, registry) = Default::default();
+        let mut started = Self { binary, dir, flags, child, coordinator, brokers, registry };
         let line =
             wait.recv_timeout(READY_TIMEOUT).context("ottla dev is not ready after 60 s")??;
         let addresses: Value = serde_json::from_str(&line)
             .with_context(|| format!("ottla dev printed {line:?} instead of its addresses"))?;
         let text = |value: &Value| value.as_str().map(str::to_owned).unwrap_or_default();
         started.coordinator = addresses.get("coordinator").map(text).unwrap_or_default();
+        started.registry = addresses.get("registry").map(text).unwrap_or_default();
         let brokers = addresses.get("brokers").and_then(Value::as_object);
         let brokers = brokers.context("ottla dev printed no brokers")?;
         started.brokers = brokers.values().map(text).collect();

@@ -26,6 +26,16 @@ for i in $(seq 100); do echo "item-$((i % 10))|$i"; done | "$ottla" produce pric
 "$ottla" quotas set --client-id till producer_byte_rate=1000000
 "$ottla" coordinator create /shop open
 
+registry=$(sed -n 's/.*"registry":"\([^"]*\)".*/\1/p' "$work/ready")
+if [ -n "$registry" ]; then
+    call() { curl --silent --show-error --fail --output /dev/null --request "$1" "$registry$2" "${@:3}"; }
+    call PUT /config/sales-value --data '{"compatibility": "FULL"}'
+    call POST /subjects/sales-value/versions --data '{"schema": "\"string\""}'
+    call POST /subjects/gone/versions --data '{"schema": "\"int\""}'
+    call DELETE /subjects/gone
+    call DELETE '/subjects/gone?permanent=true'
+fi
+
 kill -9 "$server"
 if compgen -G "$work/data/broker-1/journal[.-]?" >/dev/null; then
     # As after a power cut, the newest records are whole only in the journal.

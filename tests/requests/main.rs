@@ -15,6 +15,7 @@ mod offsets;
 mod produce;
 mod quotas;
 mod sasl;
+mod schemas;
 mod telemetry;
 mod transactions;
 mod versions;

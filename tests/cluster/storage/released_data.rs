@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 
+use ottla_common::http::Method;
+use ottla_common::http_client::HttpClient;
+use ottla_common::tls::ConnectorOptions;
 use ottla_tests::process::{DevProcess, ottla_binary, printed, run};
 use serde_json::Value;
 
@@ -28,6 +31,20 @@ impl Opened {
         read.lines().map(|line| pair(line).unwrap()).collect()
     }
 
+    /// Sends a request to the schema registry until it has loaded.
+    #[tokio::main(flavor = "current_thread")]
+    async fn registry(&self, method: Method, path: &str, body: &'static str) -> Value {
+        let client = HttpClient::new(ConnectorOptions::default(), 1 << 20);
+        let url = format!("{}{path}", self.cluster.registry);
+        for _ in 0..10 {
+            let answer = client.send(method.clone(), &url, &[], body.into()).await.unwrap();
+            if !answer.status.is_server_error() {
+                return serde_json::from_slice(&answer.body).unwrap();
+            }
+        }
+        panic!("the registry does not answer");
+    }
+
     /// The sum of the offsets that a group has committed.
     fn committed(&self, group: &str) -> i64 {
         let offsets = self.ottla(&["groups", "offsets", group, "--json"]);
@@ -41,6 +58,7 @@ fn check(archive: &Path) {
     let dir = tempfile::tempdir().unwrap();
     let file = std::fs::File::open(archive).unwrap();
     tar::Archive::new(zstd::Decoder::new(file).unwrap()).unpack(dir.path()).unwrap();
+    let has_schemas = dir.path().join("data/broker-1/_schemas-0").exists();
     let cluster = DevProcess::start(&dir.path().join("data"), &[]).unwrap();
     let opened = Opened { cluster };
 
@@ -62,6 +80,18 @@ fn check(archive: &Path) {
     let config = opened.ottla(&["configs", "describe", "topic", "sales"]);
     assert!(config.contains("retention.ms") && config.contains("-1"), "{config}");
     assert_eq!(opened.ottla(&["coordinator", "get", "/shop"]).trim(), "open");
+
+    if has_schemas {
+        let get = |path| opened.registry(Method::GET, path, "");
+        assert_eq!(get("/subjects?deleted=true"), serde_json::json!(["sales-value"]));
+        assert_eq!(get("/schemas/ids/1")["schema"], "\"string\"");
+        assert_eq!(get("/config/sales-value")["compatibilityLevel"], "FULL");
+        // The id 2 was deleted permanently.
+        let new =
+            opened.registry(Method::POST, "/subjects/new/versions", r#"{"schema": "\"long\""}"#);
+        assert_eq!(new["id"], 3);
+        assert!(opened.ottla(&["coordinator", "get", "/cluster/schema_ids"]).contains('3'));
+    }
 }
 
 #[test]

@@ -6,6 +6,7 @@ package on its path.
     groups      `ottla dev` for the tests of consumer groups
     cluster     three coordinators and three brokers for fault tests, on a `network`, optionally `secure`
     load        the load generator of the fault tests
+    registry    a client of the schema registry
     power_cut   disks that lose what was not synced
     ports       free ports
 """

@@ -184,8 +184,13 @@ pub(crate) const SECTIONS: [(&str, &[ConfigKey]); 11] = [
     ("Rarely set", internal::INTERNAL),
 ];
 
-const TOPIC_TABLES: [&[ConfigKey]; 5] =
-    [topic::TOPIC, topic::TOPIC_OWN, topic::TOPIC_SEARCH, topic::TOPIC_INTERNAL, registry::TOPIC_VALIDATION];
+const TOPIC_TABLES: [&[ConfigKey]; 5] = [
+    topic::TOPIC,
+    topic::TOPIC_OWN,
+    topic::TOPIC_SEARCH,
+    topic::TOPIC_INTERNAL,
+    registry::TOPIC_VALIDATION,
+];
 
 pub(crate) fn broker_keys() -> impl Iterator<Item = &'static ConfigKey> {
     SECTIONS.into_iter().flat_map(|(_, table)| table)

@@ -1,0 +1,46 @@
+#!/usr/bin/env bash
+# Confluent's Python and JavaScript clients and franz-go's pkg/sr use the schema registry of `ottla dev`.
+# usage: run.sh FOLDER [CLIENT…]        CLIENT: python, javascript or go; by default all
+# Needs python3 with venv, node with npm, and Go. They download into $SUITES_DIR (default: target/suites).
+set -euo pipefail
+here=$(cd "$(dirname "$0")" && pwd)
+. "$here/../../harness/suite.sh"
+work=$SUITES_DIR/schema_registry
+for tool in npm go; do
+    command -v $tool >/dev/null || { echo "skipped: no $tool on the PATH"; exit 77; }
+done
+unset BROKER
+use_broker "${1:-}"
+registry=$(sed -n 's/.*"registry": *"\([^"]*\)".*/\1/p' "$scratch/dev.ready")
+mkdir -p "$work"
+
+run_python() {
+    local environment
+    environment=$(venv schema_registry 'confluent-kafka[avro,protobuf,json]==2.16.1') &&
+        timeout 240 "$environment/bin/python" "$here/serializers.py" "$address" "$registry"
+}
+
+run_javascript() {
+    cp "$here/serializers.js" "$work" || return
+    cmp -s "$here/package.json" "$work/installed.json" || {
+        cp "$here/package.json" "$work" &&
+            (cd "$work" && npm install --silent --no-audit --no-fund --ignore-scripts) &&
+            cp "$here/package.json" "$work/installed.json"
+    } || return
+    timeout 240 node "$work/serializers.js" "$registry"
+}
+
+run_go() {
+    # The cache is that of the suite `go`, which builds the same parts of the standard library.
+    (cd "$here" && GOPATH=$SUITES_DIR/go/path GOCACHE=$SUITES_DIR/go/cache GOFLAGS=-modcacherw nice go build -o "$work/sr" .) &&
+        timeout 240 "$work/sr" "$registry"
+}
+
+clients=("${@:2}")
+[ ${#clients[@]} -gt 0 ] || clients=(python javascript go)
+failed=0
+for client in "${clients[@]}"; do
+    "run_$client" || { echo "failed: $client"; failed=$((failed + 1)); }
+done
+echo "schema registry: $((${#clients[@]} - failed)) passed, $failed failed"
+[ "$failed" = 0 ]
