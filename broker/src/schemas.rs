@@ -3,9 +3,10 @@
 //!
 //! Unlike a shard of `internal_topics`, the state is needed on every broker, and clients may write
 //! to its log: a tool that copies it, or another registry. So each broker replays what the leader
-//! has committed ([`view`]), decides requests on its own copy, and has the leader append the records
-//! only if the log still ends where that copy does ([`leader`]). If it does not, the broker catches
-//! up and decides again. No two decisions follow from the same state, so no id is issued twice.
+//! has committed ([`view`]), decides requests on its own copy, and has the leader append the
+//! records only if the log still ends where that copy does ([`leader`]). If it does not, the broker
+//! catches up and decides again. No two decisions follow from the same state, so no id is issued
+//! twice.
 //!
 //! Nothing is read, and no task runs, before the first request needs a schema.
 

@@ -104,7 +104,10 @@ impl Definition {
     pub(crate) fn to_json(&self) -> Value {
         let mut object = json!({"schemaType": self.format.name(), "schema": self.text});
         if !self.references.is_empty() {
-            let entry = |Reference { name, subject, version }: &Reference| json!({"name": name, "subject": subject, "version": version});
+            let entry = |it: &Reference| {
+                let Reference { name, subject, version } = it;
+                json!({"name": name, "subject": subject, "version": version})
+            };
             object["references"] = self.references.iter().map(entry).collect();
         }
         let Contract { metadata, rules } = &self.contract;

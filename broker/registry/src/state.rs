@@ -296,7 +296,8 @@ impl Registry {
         self.ids_of_guid(context, &definition.guid()).iter().copied().find(is_equal)
     }
 
-    /// Every reference, as the subject and version that has it and the subject and version it names.
+    /// Every reference, as the subject and version that has it and the subject and version it
+    /// names.
     pub(crate) fn references(&self) -> Vec<Link<'_>> {
         let mut links = Vec::new();
         for (subject, version) in self.in_scope(ALL_CONTEXTS) {

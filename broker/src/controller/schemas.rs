@@ -42,8 +42,8 @@ impl ClusterAdmin {
         }
     }
 
-    /// Keeps retention from deleting schemas, as it would in a topic that a copying tool has created
-    /// with the defaults.
+    /// Keeps retention from deleting schemas, as it would in a topic that a copying tool has
+    /// created with the defaults.
     pub(crate) async fn compact_schema_topic(&self) -> Result<(), AdminError> {
         let topic = &self.config.registry.topic;
         if !self.dynamic.topic(&self.image.load(), topic).cleanup_delete {

@@ -1,8 +1,8 @@
-//! Reads the registry's log at its leader, and appends to it on the condition that it has not grown.
-//! Every broker does the leader's part, whether or not it serves the registry.
+//! Reads the registry's log at its leader, and appends to it on the condition that it has not
+//! grown. Every broker does the leader's part, whether or not it serves the registry.
 //!
-//! Another broker asks with tagged field 10081 of DescribeCluster, and gets the same field back. All
-//! numbers are big-endian.
+//! Another broker asks with tagged field 10081 of DescribeCluster, and gets the same field back.
+//! All numbers are big-endian.
 //!
 //! - Request: topic id (16 bytes), leader epoch (4), offset (8), the claimant's id or -1 (4), a
 //!   batch to append or nothing.
@@ -75,7 +75,8 @@ pub(crate) struct Leader {
     image: ImageHandle,
     replicas: Arc<ReplicaManager>,
     peers: Arc<BrokerPeers>,
-    /// Who has claimed the next append, and when. Held from the look at the log's end to the append.
+    /// Who has claimed the next append, and when. Held from the look at the log's end to the
+    /// append.
     claim: Mutex<Option<(BrokerId, Instant)>>,
 }
 

@@ -1,9 +1,9 @@
 //! Keeps this registry from writing to a topic that another one writes.
 //!
-//! Confluent's registry and Karapace elect their writer in a group of the protocol type `sr`. We ask
-//! for such a group whenever the topic's last record is not ours. A registry that starts after our
-//! last write is noticed as well: Confluent's writes a NOOP when it is elected, before it decides
-//! anything, and that record makes our conditional append fail.
+//! Confluent's registry and Karapace elect their writer in a group of the protocol type `sr`. We
+//! ask for such a group whenever the topic's last record is not ours. A registry that starts after
+//! our last write is noticed as well: Confluent's writes a NOOP when it is elected, before it
+//! decides anything, and that record makes our conditional append fail.
 
 use ottla_common::types::{BrokerId, CONSUMER_OFFSETS};
 use ottla_protocol::error_code::ErrorCode;

@@ -1,9 +1,9 @@
 //! This broker's copy of the registry: the committed records of its log, replayed. It catches up
 //! with the leader when a request needs that.
 //!
-//! A copy is continued only within one leadership and without a gap. Otherwise the log is read again
-//! from its start: another leader may have been restored from a backup, and in a gap compaction may
-//! have removed a tombstone.
+//! A copy is continued only within one leadership and without a gap. Otherwise the log is read
+//! again from its start: another leader may have been restored from a backup, and in a gap
+//! compaction may have removed a tombstone.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -230,7 +230,7 @@ impl Views {
         if let Err(reason) = registry.replay(key, record.value.as_deref(), offset, record.timestamp)
             && let Some(skipped) = self.skipped.count()
         {
-            warn!(topic = self.topic, offset, %reason, skipped, "the schema registry skips a record");
+            warn!(topic = self.topic, offset, %reason, skipped, "skipped a record of schemas");
         }
     }
 }

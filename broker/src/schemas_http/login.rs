@@ -22,7 +22,8 @@ use crate::network::ConnectionInfo;
 use crate::security::mechanism::LoginFailure;
 use crate::security::sessions::LoginAttempt;
 
-/// Passwords that are remembered as right. Checking one takes milliseconds, and each request has it.
+/// Passwords that are remembered as right. Checking one takes milliseconds, and each request has
+/// it.
 const VERIFIED_MAX: usize = 4096;
 
 /// Passwords that are checked at the same time, so that guessing cannot take all processors.

@@ -25,7 +25,8 @@ async fn write_theirs(client: &mut RawClient, subject: &str, id: i32) {
     assert_eq!(only_partition(&client.call(9, &request).await.unwrap()).error_code, 0);
 }
 
-/// Joins the group in which Confluent's registries elect their writer. Returns the request to leave.
+/// Joins the group in which Confluent's registries elect their writer. Returns the request to
+/// leave.
 async fn join_as_registry(client: &mut RawClient) -> LeaveGroupRequest {
     let protocol = JoinGroupRequestProtocol { name: "v0".into(), ..Default::default() };
     let join = JoinGroupRequest {

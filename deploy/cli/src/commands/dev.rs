@@ -30,8 +30,8 @@ pub(crate) struct DevArguments {
     /// The port of the coordinator's /metrics, /health and /ready. 0 chooses a free one.
     #[arg(long, default_value_t = 0)]
     http_port: u16,
-    /// The port of the schema registry. 0 chooses a free one. By default 8081, or a free one if that
-    /// is taken or with --port 0.
+    /// The port of the schema registry. 0 chooses a free one. By default 8081, or a free one if
+    /// that is taken or with --port 0.
     #[arg(long, value_name = "PORT")]
     registry_port: Option<u16>,
     /// Serve no schema registry.

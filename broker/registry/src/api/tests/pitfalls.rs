@@ -1,5 +1,5 @@
-//! Where other registries have broken clients. The cases that concern HTTP itself, a trailing slash,
-//! `%2F` in a subject and odd `Accept` headers, are in `tests/requests/schemas.rs`.
+//! Where other registries have broken clients. The cases that concern HTTP itself, a trailing
+//! slash, `%2F` in a subject and odd `Accept` headers, are in `tests/requests/schemas.rs`.
 
 use super::*;
 
