@@ -43,13 +43,15 @@ pub(crate) struct View {
     pending: Vec<(i64, Record)>,
 }
 
+type CatchUp = Result<Arc<View>, ApiError>;
+
 pub(crate) struct Views {
     topic: String,
     image: ImageHandle,
     leader: Arc<Leader>,
     latest: ArcSwapOption<View>,
     /// When the last attempt to catch up began, and its result. Locked during an attempt.
-    attempt: Mutex<Option<(Instant, Result<Arc<View>, ApiError>)>>,
+    attempt: Mutex<Option<(Instant, CatchUp)>>,
     is_refreshing: AtomicBool,
     skipped: LogThrottle,
 }
