@@ -9,6 +9,7 @@ use ottla_client::admin::Admin;
 use ottla_client::operations::OperationError;
 use ottla_common::kafka_client::ClientError;
 use ottla_common::text::decode;
+use ottla_protocol::ErrorCode::TopicAlreadyExists;
 use serde_json::json;
 
 use crate::context::Context;
@@ -86,6 +87,11 @@ async fn check(admin: &Admin, changes: &mut Changes) -> Result<(), ClientError> 
         match cluster::change(admin, change, true).await {
             Ok(()) => {}
             Err(OperationError::Client(error)) if error.code().is_none() => return Err(error),
+            Err(OperationError::Client(error)) if error.code() == Some(TopicAlreadyExists) => {
+                let cause =
+                    format!("{} exists, but this user may not describe it", change.subject());
+                changes.mistakes.push(Mistake { line: change.line, cause });
+            }
             Err(error) => changes.mistakes.push(change.refusal(error.to_string())),
         }
     }

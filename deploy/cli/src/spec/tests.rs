@@ -104,6 +104,8 @@ fn a_mistake_is_refused_with_its_line_and_cause() {
         (topic("retention.ms: 1"), 3, "unknown key \"retention.ms\""),
         (topic("configs:\n      retention.ms: 2MB"), 4, "retention.ms: "),
         (topic("configs:\n      retention.ms=1"), 4, "expected lines of \"key: value\""),
+        (topic("partitions:\u{a0}3"), 3, "a special space (U+00A0)"),
+        (acl("group: “billing”"), 4, "a typographic quotation mark"),
         (acl("topic: *"), 4, "write * as \"*\""),
         (acl("topic: orders*"), 2, "would never apply"),
         (acl("topic: t\n  host: []"), 5, "the list is empty"),

@@ -36,6 +36,7 @@ pub(super) struct Field {
 
 /// The only document of a text; `None` if it is empty.
 pub(super) fn document(text: &str) -> Result<Option<Node>, Mistake> {
+    check_characters(text)?;
     let mut reader = Reader { parser: Parser::new_from_str(text), anchors: BTreeMap::new() };
     let mut found = None;
     loop {
@@ -52,6 +53,26 @@ pub(super) fn document(text: &str) -> Result<Option<Node>, Mistake> {
             _ => {}
         }
     }
+}
+
+/// Refuses what web pages and word processors put in place of spaces and quotation marks. YAML
+/// would take it as a part of a name. Within quotes and comments it is left alone.
+fn check_characters(text: &str) -> Result<(), Mistake> {
+    for (line, content) in (1..).zip(text.lines()) {
+        for found in content.chars().take_while(|c| !"#\"'".contains(*c)) {
+            let (what, instead) = match found {
+                '‘' | '’' | '“' | '”' | '„' => {
+                    ("a typographic quotation mark", "a straight one")
+                }
+                '\u{200b}' | '\u{feff}' => ("an invisible character", "nothing"),
+                _ if found.is_whitespace() && !found.is_ascii() => ("a special space", "a space"),
+                _ => continue,
+            };
+            let cause = format!("{what} (U+{:04X}); write {instead} instead", u32::from(found));
+            return Err(Mistake::new(line, cause));
+        }
+    }
+    Ok(())
 }
 
 struct Reader<'a> {
