@@ -107,8 +107,9 @@ fn parse(text: &str) -> Result<Vec<Row>, String> {
             continue;
         }
         let columns = *columns.get_or_insert_with(|| {
-            let topic = usize::from(fields.len() > 3);
-            let group = topic.checked_sub(1);
+            let margin = fields.iter().take_while(|field| field.is_empty()).count();
+            let group = Some(margin).filter(|_| fields.len() > margin + 3);
+            let topic = margin + usize::from(group.is_some());
             Columns { group, topic, partition: topic + 1, offset: topic + 2, count: topic + 3 }
         });
         let row = row(line, &fields, columns).map_err(|why| format!("line {line}: {why}"))?;
@@ -192,6 +193,7 @@ mod tests {
         for text in [
             "t,0,5\n\n\"u\",1,7\n",
             "sep=;\r\nt;0;5\r\n;;\r\nu;1;7,0\r\n",
+            ",t,0,5\n,u,1,7\n",
             "t\t0\t5\ru\t1\t7",
             "# after the outage\nt, 0, 5,\nu,1,7.0,\nu,1,7\n",
             "Offset,Topic,Partition,Note\n5,t,0\n7,u,1,late\n",

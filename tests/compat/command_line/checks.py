@@ -400,6 +400,8 @@ def terminals():
     _, plain, _ = on_terminal("topics", "list", env={"NO_COLOR": "1"})
     assert "\x1b[1mTOPIC" in coloured and re.sub("\x1b\\[\\d+m", "", coloured) == plain, (coloured, plain)
     assert max(map(len, plain.splitlines())) <= 80, plain
+    _, wide, _ = on_terminal("coordinator", "status", "-c", servers.coordinators, env={"NO_COLOR": "1"})
+    assert "VERSION" in wide and max(map(len, wide.splitlines())) <= 80, wide
     assert any(line.startswith(topic) for line in lines(ottla("topics", "list"))), "in a pipe, a row is one line"
     for key, code in (b"q", 0), (b"\x03", 130):
         ended, output, is_restored = on_terminal("top", keys={b"q quits": key})

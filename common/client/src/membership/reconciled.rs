@@ -125,7 +125,11 @@ impl Membership {
     async fn owned(&self) -> Result<Vec<TopicPartitions>, ClientError> {
         let mut topics: BTreeMap<TopicId, Vec<i32>> = BTreeMap::new();
         for name in &self.assignment {
-            let topic = self.cluster.topic(&name.topic).await?;
+            let topic = match self.cluster.topic(&name.topic).await {
+                // The topic was deleted in the meantime.
+                Err(ClientError::UnknownTopic { .. }) => continue,
+                topic => topic?,
+            };
             topics.entry(topic.id).or_default().push(name.partition);
         }
         let topics = topics.into_iter().map(|(topic_id, partitions)| TopicPartitions {

@@ -40,6 +40,7 @@ function __ottla_has_names
     set -g __ottla_names (ottla completions --names (commandline -cp | string collect) 2>/dev/null)
 end
 complete -c ottla -f -n __ottla_has_names -a '$__ottla_names'
+complete -c ottla -x -n __ottla_has_names -s g -l group -s t -l topic -l profile -a '$__ottla_names'
 "#;
 
 /// Flags of `ottla completions`.
@@ -182,6 +183,19 @@ fn kind_of(command: &Command, argument: &Arg, first: Option<&str>) -> Option<Kin
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_help_of_a_value_breaks_the_script_of_fish() {
+        let mut waiting = vec![definition()];
+        while let Some(command) = waiting.pop() {
+            let flags = command.get_arguments().filter(|argument| !argument.is_positional());
+            for value in flags.flat_map(Arg::get_possible_values) {
+                let help = value.get_help().map(ToString::to_string).unwrap_or_default();
+                assert!(!help.contains('"'), "{help}");
+            }
+            waiting.extend(command.get_subcommands().cloned());
+        }
+    }
 
     #[test]
     fn the_end_of_a_line_shows_which_names_belong_there() {

@@ -230,7 +230,7 @@ async fn measure(context: &Context, command: BenchCommand) -> anyhow::Result<()>
     }
 }
 
-fn size(text: &str) -> Result<usize, String> {
+pub(crate) fn size(text: &str) -> Result<usize, String> {
     let bytes = size_bytes(text)?;
     usize::try_from(bytes).ok().filter(|size| *size <= 1 << 30).ok_or("at most 1GiB".to_owned())
 }

@@ -92,7 +92,8 @@ pub struct ProduceArguments {
 enum InputFormat {
     /// The value of a record, whatever it contains.
     Lines,
-    /// A whole record, as "ottla consume --json" or "kcat -J" prints it: an object with value (or
+    // Double quotes here would break the completions of fish.
+    /// A whole record, as ottla consume --json or kcat -J prints it: an object with value (or
     /// value_base64), and optionally key (or key_base64), headers, partition and timestamp_ms.
     Json,
 }

@@ -12,9 +12,10 @@ use jiff::tz::TimeZone;
 use ottla_client::cluster::Cluster;
 use ottla_client::consumer::Position;
 use ottla_client::membership::GroupProtocol;
+use ottla_client::units::duration_ms;
 
 use super::client_options::CommonArguments;
-use crate::commands::bench::{ConsumePlan, Counters, ProducePlan, Summary, measurement};
+use crate::commands::bench::{ConsumePlan, Counters, ProducePlan, Summary, measurement, size};
 use crate::commands::consume::{GroupRole, Reading, Shown, Start, Topics, read_as_member};
 use crate::commands::produce::PRODUCER_KEYS;
 use crate::output::{Output, refuse};
@@ -43,7 +44,7 @@ pub(crate) struct ProducerPerf {
     #[arg(long)]
     num_records: u64,
     /// Message size in bytes.
-    #[arg(long, default_value_t = 1000)]
+    #[arg(long, default_value_t = 1000, value_parser = size)]
     record_size: usize,
     /// Throttle maximum message throughput to this many messages per second; -1 for no throttling.
     #[arg(long, allow_hyphen_values = true)]
@@ -84,13 +85,13 @@ pub(crate) struct ConsumerPerf {
     #[arg(long, conflicts_with = "num_records")]
     messages: Option<u64>,
     /// The maximum amount of data to fetch from a single partition per request.
-    #[arg(long, default_value_t = 1_048_576)]
+    #[arg(long, default_value_t = 1_048_576, value_parser = size)]
     fetch_size: usize,
     /// Skip printing the header for the stats.
     #[arg(long)]
     hide_header: bool,
     /// The maximum allowed time in milliseconds between returned records.
-    #[arg(long, default_value_t = 10_000)]
+    #[arg(long, default_value_t = 10_000, value_parser = duration_ms)]
     timeout: u64,
     /// The group to consume in, from its committed offsets on. Without it all partitions are read
     /// from the beginning.

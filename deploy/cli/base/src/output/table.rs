@@ -1,12 +1,13 @@
-//! Lays out tables. On a terminal that is too narrow, headings and then the widest cells wrap. In a
-//! pipe each row stays one line, for scripts.
+//! Lays out tables. On a terminal that is too narrow, headings and then the widest cells wrap,
+//! and then the last columns move to a table of their own. In a pipe each row stays one line, for
+//! scripts.
 
 use console::{Term, measure_text_width as width_of};
 
 use super::color::{Color, of_state, paint};
 
 const GAP: &str = "  ";
-/// Columns do not shrink below this width, so that numbers stay whole.
+/// Columns do not shrink below this width. Those of numbers do not shrink at all.
 const WRAPPED_WIDTH_MIN: usize = 10;
 
 /// `None` if standard output is no terminal.
@@ -17,16 +18,32 @@ pub(super) fn terminal_width() -> Option<usize> {
 
 pub(super) fn lines(head: &[&str], rows: Vec<Vec<String>>, limit: Option<usize>) -> Vec<String> {
     let head: Vec<String> = head.iter().map(|name| name.to_uppercase()).collect();
-    let widths = widths(&head, &rows, limit.unwrap_or(usize::MAX));
-    let mut lines = row_lines(&head, &widths, |_| Some(Color::Bold));
-    for row in &rows {
-        lines.extend(row_lines(row, &widths, of_state));
+    fitted(&head, &rows, limit.unwrap_or(usize::MAX))
+}
+
+fn fitted(head: &[String], rows: &[Vec<String>], limit: usize) -> Vec<String> {
+    let fits = |count: &usize| total(&widths(&head[..*count], rows, limit)) <= limit;
+    let count = (3..=head.len()).rev().find(fits).unwrap_or(head.len().min(2));
+    let widths = widths(&head[..count], rows, limit);
+    let mut lines = row_lines(&head[..count], &widths, |_| Some(Color::Bold));
+    for row in rows {
+        lines.extend(row_lines(&row[..count], &widths, of_state));
+    }
+    if count < head.len() {
+        // The first column names the rows.
+        let rest = |row: &[String]| [&row[..1], &row[count..]].concat();
+        let rows: Vec<_> = rows.iter().map(|row| rest(row)).collect();
+        lines.push(String::new());
+        lines.extend(fitted(&rest(head), &rows, limit));
     }
     lines
 }
 
+fn total(widths: &[usize]) -> usize {
+    widths.iter().sum::<usize>() + GAP.len() * widths.len().saturating_sub(1)
+}
+
 fn widths(head: &[String], rows: &[Vec<String>], limit: usize) -> Vec<usize> {
-    let total = |widths: &[usize]| widths.iter().sum::<usize>() + GAP.len() * (widths.len() - 1);
     let of_cells = |column: usize| rows.iter().map(|row| width_of(&row[column])).max().unwrap_or(0);
     let columns = 0..head.len();
     let mut widths: Vec<_> = columns.clone().map(|at| of_cells(at).max(head[at].len())).collect();
@@ -36,8 +53,12 @@ fn widths(head: &[String], rows: &[Vec<String>], limit: usize) -> Vec<usize> {
             widths[column] = of_cells(column).max(longest_word(column));
         }
     }
+    let is_text = |cell: &str| cell != "-" && cell.parse::<i64>().is_err();
+    let texts: Vec<bool> =
+        columns.clone().map(|at| rows.iter().any(|row| is_text(&row[at]))).collect();
     while total(&widths) > limit {
-        let can_shrink = |at: &usize| widths[*at] > WRAPPED_WIDTH_MIN.max(longest_word(*at));
+        let can_shrink =
+            |at: &usize| texts[*at] && widths[*at] > WRAPPED_WIDTH_MIN.max(longest_word(*at));
         let Some(widest) = columns.clone().filter(can_shrink).max_by_key(|at| widths[*at]) else {
             break;
         };
@@ -109,6 +130,8 @@ mod tests {
                 "               orders-2"
             ]
         );
+        let split = table(Some(20));
+        assert_eq!(split[..4], ["GROUP  LEADER EPOCH", "日本   7", "", "GROUP  PARTITIONS"]);
         assert_eq!(wrap("abcdefg", 3), ["abc", "def", "g"]);
     }
 }

@@ -44,7 +44,8 @@ async fn move_replicas(
     let held = drain::begin(admin, broker).await?;
     if held > 0 {
         output.done(format_args!("Moving {} off broker {broker}", count_of(held, "replica")))?;
-        return if waits { wait(output, admin, broker).await } else { Ok(()) };
+        let subject = || format!("the replicas to leave broker {broker}");
+        return if waits { announced(subject, wait(output, admin, broker)).await } else { Ok(()) };
     }
     output.done(format_args!("Broker {broker} has no replicas"))
 }

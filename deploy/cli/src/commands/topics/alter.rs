@@ -2,8 +2,9 @@
 
 use anyhow::ensure;
 use clap::{ArgGroup, Args};
+use ottla_cli_base::waiting::announced;
 use ottla_client::admin::{Admin, ConfigResource};
-use ottla_client::operations::reassignment::{self, Counts, PROGRESS_PAUSE};
+use ottla_client::operations::reassignment::{self, Counts, PROGRESS_PAUSE, Plan};
 use ottla_client::operations::topics::add_partitions;
 use ottla_client::operations::{configs, replication_factor};
 
@@ -76,12 +77,17 @@ async fn change_factor(
     if arguments.no_wait {
         return Ok(());
     }
-    let mut printed = 0;
+    announced(|| "the replicas to be in sync".to_owned(), wait(output, admin, &plan)).await?;
+    output.done(format_args!("Topic {topic} now has replication factor {factor}"))
+}
+
+async fn wait(output: Output, admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
+    let (mut printed, partitions) = (0, count_of(plan.partitions.len(), "partition"));
     loop {
-        let Counts { done, moving, elsewhere } = Counts::read(admin, &plan).await?;
+        let Counts { done, moving, elsewhere } = Counts::read(admin, plan).await?;
         if moving == 0 {
             ensure!(elsewhere == 0, "another reassignment moved {elsewhere} of the partitions");
-            return output.done(format_args!("Topic {topic} now has replication factor {factor}"));
+            return Ok(());
         }
         if std::mem::replace(&mut printed, done) != done {
             output.done(format_args!("Changed {done} of {partitions}"))?;

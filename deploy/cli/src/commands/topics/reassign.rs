@@ -4,6 +4,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use ottla_cli_base::waiting::announced;
 use ottla_client::admin::Admin;
 use ottla_client::operations::balance::propose;
 use ottla_client::operations::reassignment::{
@@ -115,7 +116,7 @@ async fn execute(
     if !arguments.wait {
         return Ok(());
     }
-    wait(output, admin, plan).await?;
+    announced(|| "the reassignment to end".to_owned(), wait(output, admin, plan)).await?;
     clear_throttles(output, admin, arguments, plan).await
 }
 

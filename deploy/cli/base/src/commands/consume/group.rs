@@ -45,6 +45,10 @@ struct Reader<'a> {
     next: BTreeMap<TopicPartition, i64>,
     /// The offsets that this member has committed, so that unchanged ones are not sent again.
     committed: BTreeMap<TopicPartition, i64>,
+    /// The last of them for each partition, also after its release.
+    last_commits: BTreeMap<TopicPartition, i64>,
+    /// Those of deleted topics. Commits go by name, so a late one lands in the topic's successor.
+    stale: BTreeMap<TopicPartition, i64>,
     committed_at: Instant,
     heartbeat_at: Instant,
 }
@@ -97,6 +101,8 @@ pub(crate) async fn read(
         has_warned: false,
         next: BTreeMap::new(),
         committed: BTreeMap::new(),
+        last_commits: BTreeMap::new(),
+        stale: BTreeMap::new(),
         committed_at: Instant::now(),
         heartbeat_at: Instant::now(),
     };
@@ -193,6 +199,7 @@ impl Reader<'_> {
         for replaced in added.iter().filter(|added| added.is_replacement) {
             // The offset belongs to the deleted topic.
             self.next.remove(&replaced.name);
+            self.stale.extend(self.last_commits.remove_entry(&replaced.name));
             must_join = true;
         }
         if must_join {
@@ -250,7 +257,8 @@ impl Reader<'_> {
             };
             self.warn_of_start(committed.len());
             for name in assigned {
-                let start = match committed.get(&name) {
+                let stale = self.stale.remove(&name);
+                let start = match committed.get(&name).filter(|offset| Some(**offset) != stale) {
                     _ if self.partitions.contains(&name) => continue,
                     Some(offset) => Start::At(Position::Offset(*offset)),
                     None if self.subscription.is_new(&name) => {
@@ -300,7 +308,10 @@ impl Reader<'_> {
             return Ok(());
         }
         match self.member.commit(&news).await {
-            Ok(()) => self.committed.extend(news),
+            Ok(()) => {
+                self.last_commits.extend(news.clone());
+                self.committed.extend(news);
+            }
             Err(error) if error.is_retriable() => self.recover(error).await?,
             Err(error) if error.code().is_some_and(is_rebalance) => {
                 tracing::debug!(%error, "offsets were not committed");
