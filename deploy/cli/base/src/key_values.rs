@@ -24,9 +24,22 @@ pub fn config_pairs(flag: &str, texts: &[String]) -> anyhow::Result<Vec<(String,
     Ok(pairs)
 }
 
+/// The same for one text that stays `key=value`.
+pub fn without_unit(text: &str) -> Result<String, String> {
+    let Some((key, value)) = text.split_once('=') else { return Ok(text.to_owned()) };
+    Ok(format!("{key}={}", config_value(key.trim(), value)?))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn units_are_replaced() {
+        assert_eq!(without_unit("log.retention.ms=1h").unwrap(), "log.retention.ms=3600000");
+        let error = config_pairs("configs", &["segment.bytes=1h".to_owned()]).unwrap_err();
+        assert!(error.to_string().starts_with("segment.bytes=1h: expected a size"), "{error}");
+    }
 
     #[test]
     fn an_error_quotes_no_secret() {

@@ -41,7 +41,7 @@ pub(crate) struct DevArguments {
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=100))]
     brokers: u16,
     /// A property of all brokers, with Kafka's name; can be repeated.
-    #[arg(long, value_name = "KEY=VALUE")]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = crate::key_values::without_unit)]
     config: Vec<String>,
     /// Require TLS, logins and ACLs, as "ottla secure init" does. The data folder stays secure.
     #[arg(long)]
