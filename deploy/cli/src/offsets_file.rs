@@ -118,7 +118,8 @@ fn parse(text: &str) -> Result<Vec<Row>, String> {
                 let name = row.partition;
                 return Err(format!("line {line}: {name} has another offset in line {first}"));
             }
-            _ => rows.push(row),
+            Some(_) => {}
+            None => rows.push(row),
         }
     }
     Ok(rows)
