@@ -177,6 +177,25 @@ const CLI: Order = &[
     ("kafka_tools", &["commands"]),
 ];
 
+const CONSOLE: Order = &[
+    ("limits", &[]),
+    ("links", &[]),
+    ("options", &[]),
+    ("text", &[]),
+    ("failure", &["text"]),
+    ("snapshot", &["limits"]),
+    ("history", &["snapshot"]),
+    ("problems", &["snapshot", "text"]),
+    ("viewer", &["failure", "history", "options", "problems"]),
+    ("sessions", &["viewer"]),
+    ("visit", &["links", "sessions"]),
+    ("ui", &["visit"]),
+    ("records", &["ui"]),
+    ("pages", &["records"]),
+    ("changes", &["pages"]),
+    ("router", &["changes"]),
+];
+
 const MODULES: &[(&str, Order)] = &[
     ("common/client/src/", CLIENT),
     ("common/src/", COMMON),
@@ -185,6 +204,7 @@ const MODULES: &[(&str, Order)] = &[
     ("broker/src/", BROKER),
     ("deploy/cli/base/src/", CLI_BASE),
     ("deploy/cli/src/", CLI),
+    ("deploy/console/src/", CONSOLE),
 ];
 
 /// The folders in which the name of a public type stands once: those of the crates, and the two of
@@ -200,6 +220,7 @@ const TYPE_FOLDERS: &[&str] = &[
     "broker/src/",
     "deploy/cli/base/src/",
     "deploy/cli/src/",
+    "deploy/console/src/",
     "tests/harness/",
     "tests/simulation/",
 ];

@@ -6,6 +6,7 @@ pub(crate) mod broker;
 pub(crate) mod cluster;
 pub(crate) mod completions;
 pub(crate) mod configs;
+pub(crate) mod console;
 pub(crate) mod coordinator;
 pub(crate) mod dev;
 mod examples;
@@ -46,6 +47,8 @@ pub(crate) struct Arguments {
 pub(crate) enum Command {
     /// Run a whole cluster in one process, to try things out.
     Dev(dev::DevArguments),
+    /// Serve the web console for a cluster.
+    Console(console::ConsoleArguments),
     /// Run a broker.
     Broker(Box<broker::BrokerArguments>),
     /// Run a coordinator member, manage the ensemble, read and write znodes.
@@ -138,6 +141,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
     let local_output = || global.check_without_client().map(|()| global.output());
     match command {
         Command::Dev(arguments) => dev::run(local_output()?, arguments),
+        Command::Console(arguments) => block_on(console::run(&context()?, arguments)),
         Command::Broker(arguments) => broker::run(&global, &arguments),
         Command::Coordinator(coordinator::CoordinatorCommand::Serve(arguments)) => {
             global.check_for_coordinator()?;

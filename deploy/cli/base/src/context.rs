@@ -106,6 +106,8 @@ pub struct Context {
     brokers_place: Option<String>,
     /// Whether a flag names brokers and none names coordinators.
     names_only_brokers: bool,
+    /// Whether brokers are named somewhere and coordinators nowhere.
+    lacks_coordinators: bool,
 }
 
 /// Runs a command on its own runtime.
@@ -169,6 +171,7 @@ impl Context {
         };
         let names_only_members = coordinators.is_some() && bootstrap_server.is_none();
         Ok(Self {
+            lacks_coordinators: brokers.is_some() && members.is_none(),
             bootstrap_servers,
             coordinators: checked(&members, 2181)?,
             output: arguments.output(),
@@ -182,6 +185,11 @@ impl Context {
     /// The same context with other coordinator members.
     pub fn with_coordinators(&self, coordinators: Vec<String>) -> Self {
         Self { coordinators, ..self.clone() }
+    }
+
+    /// Empty if only brokers are named: the default coordinators may be those of another cluster.
+    pub fn known_coordinators(&self) -> Vec<String> {
+        if self.lacks_coordinators { Vec::new() } else { self.coordinators.clone() }
     }
 
     /// For commands that talk only to coordinators.

@@ -109,7 +109,7 @@ impl Properties {
     }
 
     /// Prints a warning that names the properties that neither the client nor the caller reads.
-    pub(crate) fn warn_of_unused(&self, used: &[&str]) {
+    pub fn warn_of_unused(&self, used: &[&str]) {
         warn_of_keys(&self.unused(used));
     }
 
@@ -131,7 +131,7 @@ impl Properties {
         keys.filter(|key| !known.contains(key) && !is_other(key)).collect()
     }
 
-    pub(crate) fn cluster_options(
+    pub fn cluster_options(
         &self,
         defaults: ClusterOptions,
     ) -> anyhow::Result<ClusterOptions> {

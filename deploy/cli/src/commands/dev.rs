@@ -1,5 +1,6 @@
 //! `ottla dev`: a whole cluster in one process, to try things out and for tests.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Instant;
@@ -7,6 +8,7 @@ use std::time::Instant;
 use clap::Args;
 use ottla_cli_dev::{DevAddresses, DevOptions, DevRegistry, SecurityProperties};
 
+use super::console::{DevCluster, DevConsoleArguments};
 use super::secure::{Addresses, LocalSecurity};
 use crate::output::{Output, misuse};
 
@@ -46,6 +48,8 @@ pub(crate) struct DevArguments {
     /// Require TLS, logins and ACLs, as "ottla secure init" does. The data folder stays secure.
     #[arg(long)]
     secure: bool,
+    #[command(flatten)]
+    console: DevConsoleArguments,
 }
 
 /// Runs the cluster until SIGINT or SIGTERM, or until the coordinator fails.
@@ -70,6 +74,7 @@ pub(crate) fn run(output: Output, arguments: DevArguments) -> anyhow::Result<()>
         config: arguments.config,
         security: security.map(properties_of).transpose()?,
     };
+    let console = RefCell::new(None);
     ottla_cli_dev::run(&options, &|addresses| {
         let DevAddresses {
             coordinator,
@@ -82,7 +87,16 @@ pub(crate) fn run(output: Output, arguments: DevArguments) -> anyhow::Result<()>
         let for_clients =
             Addresses { brokers: secure_brokers.join(","), coordinators: coordinator.clone() };
         let written = security.map(|security| security.write_client_files(&for_clients));
+        let command_config = written.transpose()?;
+        console.replace(arguments.console.start(DevCluster {
+            brokers: if is_secure { secure_brokers } else { brokers.values().cloned().collect() },
+            coordinators: &coordinator,
+            command_config: command_config.as_deref(),
+            has_fixed_ports: options.port != 0,
+            is_demo: false,
+        })?);
         let ready = Ready {
+            console: console.borrow().as_ref().map(|console| console.url.clone()),
             coordinator,
             metrics,
             brokers,
@@ -90,7 +104,7 @@ pub(crate) fn run(output: Output, arguments: DevArguments) -> anyhow::Result<()>
             registry,
             dir: std::path::absolute(&options.dir)?,
             startup_ms: u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX),
-            command_config: written.transpose()?,
+            command_config,
         };
         ready.print(output, security)
     })
@@ -113,6 +127,8 @@ fn member_count_text(text: &str) -> Result<String, String> {
 /// What is printed when the cluster is ready.
 #[derive(serde::Serialize)]
 struct Ready {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    console: Option<String>,
     coordinator: String,
     metrics: Option<String>,
     brokers: BTreeMap<i32, String>,
@@ -144,6 +160,10 @@ impl Ready {
         }
         for (id, metrics) in self.brokers.keys().zip(&self.broker_metrics) {
             print(format!("             {metrics} (broker {id})"))?;
+        }
+        if let Some(url) = &self.console {
+            let login = if security.is_some() { " (log in as admin)" } else { "" };
+            print(format!("console      {url}{login}"))?;
         }
         print(format!("data         {}", self.dir.display()))?;
         print(match security {

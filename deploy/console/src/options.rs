@@ -1,0 +1,31 @@
+//! What the command line decides for a console.
+
+use ottla_client::cluster::ClusterOptions;
+use ottla_client::registry::RegistryClient;
+use ottla_common::coordination::login::CoordinatorLogin;
+use ottla_common::kafka_client::SaslLogin;
+use ottla_common::tls::Acceptor;
+
+/// Makes the client of a schema registry, for the user who has logged in or for everybody.
+pub type RegistryFor =
+    Box<dyn Fn(Option<&SaslLogin>) -> Result<RegistryClient, String> + Send + Sync>;
+
+pub struct ConsoleOptions {
+    pub bootstrap_servers: Vec<String>,
+    pub cluster: ClusterOptions,
+    /// Whether people log in. Their names and passwords then replace those in `cluster`, whose
+    /// mechanism must be PLAIN or SCRAM.
+    pub requires_login: bool,
+    pub allows_changes: bool,
+    /// The names under which browsers may reach the console, besides its addresses and `localhost`.
+    pub hosts: Vec<String>,
+    pub tls: Option<Acceptor>,
+    /// Empty if they are unknown.
+    pub coordinators: Vec<String>,
+    /// Must carry no identity if `requires_login` is set.
+    pub coordinator_login: CoordinatorLogin,
+    /// `None` uses the cluster's own registry, if it has one.
+    pub registry: Option<RegistryFor>,
+    /// Whether to collect history before the first visit. It takes a console without logins.
+    pub polls_always: bool,
+}

@@ -1,0 +1,188 @@
+//! Finds the problems for the overview. Pure.
+//!
+//! A snapshot gives suspects. Some are problems for certain, such as a broker that is down. For the
+//! others `why` decides, and for all it names the cause.
+
+use ottla_client::operations::why::{Answer, Subject, Verdict};
+
+use crate::snapshot::{GroupRow, Snapshot, TopicRow};
+use crate::text::{count, count_of, duration};
+
+pub(crate) const DISK_NEARLY_FULL: f64 = 0.9;
+/// Longer than the five seconds between the commits of most consumers.
+const SUSPECT_AFTER_MS: i64 = 6_000;
+/// Longer than the half minute between the commits of Kafka Streams.
+const CERTAIN_AFTER_MS: i64 = 60_000;
+/// With more topics in trouble the overview speaks of the cluster.
+const TOPICS_NAMED_MAX: usize = 3;
+
+#[derive(Clone)]
+pub(crate) struct Problem {
+    pub subject: Subject,
+    /// Whether records cannot be written or read.
+    pub is_outage: bool,
+    pub title: String,
+    pub sentence: String,
+    is_certain: bool,
+}
+
+fn certain(subject: Subject, is_outage: bool, title: &str, sentence: String) -> Problem {
+    Problem { subject, is_outage, title: title.to_owned(), sentence, is_certain: true }
+}
+
+/// The worst first.
+pub(crate) fn suspects(snapshot: &Snapshot) -> Vec<Problem> {
+    let mut found = Vec::new();
+    let mut of_cluster = |is_outage, title, sentence| {
+        found.push(certain(Subject::Cluster, is_outage, title, sentence));
+    };
+    if let Some(age) = snapshot.metadata_age {
+        let age = duration(age.as_millis() as i64);
+        of_cluster(true, "Coordinators lost", format!("A broker has not reached them for {age}."));
+    }
+    for broker in &snapshot.brokers {
+        let id = broker.id;
+        if broker.address.is_none() {
+            let replicas = count_of(broker.replicas, "replica");
+            of_cluster(true, "Broker down", format!("Broker {id} is down, with {replicas}."));
+        }
+        for disk in &broker.disks {
+            let (path, used) = (&disk.path, disk.used_share().unwrap_or(0.0));
+            if disk.is_offline {
+                of_cluster(true, "Disk offline", format!("{path} of broker {id} is offline."));
+            } else if used >= DISK_NEARLY_FULL {
+                let sentence = format!("{path} of broker {id} is {:.0} % full.", used * 100.0);
+                of_cluster(false, "Disk nearly full", sentence);
+            }
+        }
+    }
+    found.extend(of_partitions(snapshot, true));
+    found.extend(of_partitions(snapshot, false));
+    let mut groups: Vec<(i64, Problem)> = Vec::new();
+    for group in &snapshot.groups {
+        groups.extend(of_group(group, snapshot).map(|found| (-group.lag.unwrap_or(0), found)));
+    }
+    groups.sort_by_key(|(order, _)| *order);
+    found.extend(groups.into_iter().map(|(_, problem)| problem));
+    found
+}
+
+fn of_partitions(snapshot: &Snapshot, is_outage: bool) -> Vec<Problem> {
+    let (title, state) = match is_outage {
+        true => ("No leader", "without a leader"),
+        false => ("Under-replicated", "with replicas out of sync"),
+    };
+    let affected = |it: &TopicRow| if is_outage { it.offline } else { it.under_replicated };
+    let topics: Vec<&TopicRow> = snapshot.topics.iter().filter(|it| affected(it) > 0).collect();
+    if topics.len() > TOPICS_NAMED_MAX {
+        let partitions = count_of(topics.iter().map(|it| affected(it)).sum(), "partition");
+        let sentence = format!("{} have {partitions} {state}.", count_of(topics.len(), "topic"));
+        return vec![certain(Subject::Cluster, is_outage, title, sentence)];
+    }
+    let of_topic = |topic: &TopicRow| {
+        let (name, partitions) = (topic.name(), count_of(affected(topic), "partition"));
+        let sentence = format!("Topic {name} has {partitions} {state}.");
+        certain(Subject::Topic(name.to_owned()), is_outage, title, sentence)
+    };
+    topics.into_iter().map(of_topic).collect()
+}
+
+fn of_group(group: &GroupRow, snapshot: &Snapshot) -> Option<Problem> {
+    let (id, now_ms) = (&group.id, snapshot.at_ms);
+    let suspect = |since_ms: i64, title: &str, sentence: &dyn Fn(String) -> String| {
+        let age_ms = now_ms - since_ms;
+        (age_ms >= SUSPECT_AFTER_MS).then(|| Problem {
+            is_certain: age_ms >= CERTAIN_AFTER_MS,
+            ..certain(Subject::Group(id.to_string()), false, title, sentence(duration(age_ms)))
+        })
+    };
+    if group.is_rebalancing() {
+        let sentence = |age| format!("Group {id} has been rebalancing for {age}.");
+        return suspect(group.state_since_ms, "Rebalancing", &sentence);
+    }
+    let lag = group.lag.filter(|lag| *lag > 0)?;
+    let oldest = group.positions.iter().min_by_key(|at| at.moved_at_ms)?;
+    if group.members == Some(0) {
+        // A group that was abandoned together with its topics harms nobody.
+        group.behind_ms?;
+        let sentence = |_| format!("Group {id} has no members, and lags by {}.", count(lag));
+        return suspect(oldest.moved_at_ms, "Nobody consumes", &sentence);
+    }
+    let stuck = |age| format!("Group {id} has not advanced in {} for {age}.", oldest.partition);
+    suspect(oldest.moved_at_ms, "Stuck", &stuck).or_else(|| {
+        group.behind_ms.filter(|behind_ms| *behind_ms >= 2 * SUSPECT_AFTER_MS)?;
+        let sentence = |age| format!("The lag of group {id} has grown to {} in {age}.", count(lag));
+        suspect(group.rising_since_ms, "Falling behind", &sentence)
+    })
+}
+
+/// The problems among the suspects, given what `why` has answered about some of them.
+pub(crate) fn judge(suspects: Vec<Problem>, answers: &[Answer]) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for mut suspect in suspects {
+        let answer = answers.iter().find(|answer| answer.subject == suspect.subject);
+        match answer.map(|answer| (answer.verdict, &answer.finding)) {
+            Some((Verdict::NothingWrong, _)) => continue,
+            Some((Verdict::Problem, finding)) => {
+                suspect.sentence.clone_from(&finding.sentence);
+                if let Some(cause) = finding.cause {
+                    cause.title().clone_into(&mut suspect.title);
+                }
+            }
+            _ if !suspect.is_certain => continue,
+            _ => {}
+        }
+        problems.push(suspect);
+    }
+    problems
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_common::types::TopicPartition;
+
+    use super::*;
+    use crate::snapshot::{BrokerRow, LogRange, Position};
+
+    fn waiting_for(age_ms: i64, members: usize) -> Snapshot {
+        let position = Position {
+            partition: TopicPartition::new("orders", 3),
+            committed: 5,
+            log: LogRange::default(),
+            lag: Some(9),
+            moved_at_ms: 0,
+        };
+        let group = GroupRow {
+            id: "billing".into(),
+            members: Some(members),
+            lag: Some(9),
+            positions: vec![position],
+            ..GroupRow::default()
+        };
+        Snapshot { at_ms: age_ms, groups: vec![group], ..Snapshot::default() }
+    }
+
+    fn sentences(snapshot: &Snapshot) -> Vec<String> {
+        judge(suspects(snapshot), &[]).into_iter().map(|problem| problem.sentence).collect()
+    }
+
+    #[test]
+    fn without_an_answer_a_group_is_stuck_only_after_a_minute() {
+        assert!(suspects(&waiting_for(5_000, 1)).is_empty());
+        assert_eq!(suspects(&waiting_for(30_000, 1)).len(), 1);
+        assert!(sentences(&waiting_for(30_000, 1)).is_empty());
+        let expected = ["Group billing has not advanced in orders-3 for 2 min."];
+        assert_eq!(sentences(&waiting_for(120_000, 1)), expected);
+    }
+
+    #[test]
+    fn an_abandoned_group_of_an_idle_topic_is_no_problem() {
+        let mut snapshot = waiting_for(120_000, 0);
+        assert!(sentences(&snapshot).is_empty());
+        snapshot.groups[0].behind_ms = Some(1);
+        snapshot.brokers.push(BrokerRow { id: 2, replicas: 1, ..BrokerRow::default() });
+        let expected =
+            ["Broker 2 is down, with 1 replica.", "Group billing has no members, and lags by 9."];
+        assert_eq!(sentences(&snapshot), expected);
+    }
+}

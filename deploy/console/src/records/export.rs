@@ -1,0 +1,164 @@
+//! Downloads of all records that a search finds, as JSON lines or CSV. They are streamed, and one
+//! that fails breaks its connection, so that the browser does not take it for whole.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use ottla_client::operations::search::{Hit, Order, Search, SearchEvent};
+use ottla_client::registry::Part;
+use ottla_common::http::{BodySender, Response};
+use ottla_common::tasks;
+use ottla_registry::formats::Json;
+
+use super::{Content, query};
+use crate::failure::{Failure, Outcome};
+use crate::text::utc;
+use crate::visit::Visit;
+
+const CHUNK_BYTES: usize = 64 << 10;
+
+/// The header that makes a response a download. Topic names need no escaping, but are not trusted.
+pub(crate) fn attachment(response: Response, name: &str) -> Response {
+    let name = name.replace(|c: char| !c.is_ascii_alphanumeric() && !"-_.".contains(c), "_");
+    response.with_header("content-disposition", &format!("attachment; filename=\"{name}\""))
+}
+
+/// Gives the visit back with a failure, for the page that shows it.
+pub(crate) async fn respond(
+    visit: Visit,
+    topic: String,
+) -> Result<Response, Box<(Visit, Failure)>> {
+    let started = async {
+        let permits = query::stream_permits(&visit)?;
+        let mut options = query::options(&visit, &topic, None)?;
+        if options.order == Order::Live {
+            options.order = Order::NewestFirst;
+        }
+        Ok((permits, query::start(&visit, options).await?))
+    };
+    let (permits, search) = match started.await {
+        Ok(started) => started,
+        Err(failure) => return Err(Box::new((visit, failure))),
+    };
+    let is_csv = visit.parameter("format") == "csv";
+    let (content_type, extension) =
+        if is_csv { ("text/csv; charset=utf-8", "csv") } else { ("application/x-ndjson", "jsonl") };
+    let (response, sender) = Response::stream(content_type);
+    let response = attachment(response, &format!("{topic}.{extension}"));
+    tasks::spawn(async move {
+        let _permits = permits;
+        let written = tokio::select! {
+            () = sender.closed() => return,
+            written = write(&visit, &topic, search, is_csv, &sender) => written,
+        };
+        if let Err(Failure { message, .. }) = written {
+            tracing::warn!(topic, reason = message, "an export was cut short");
+            sender.abort().await;
+        }
+    });
+    Ok(response)
+}
+
+async fn write(
+    visit: &Visit,
+    topic: &str,
+    mut search: Search,
+    is_csv: bool,
+    sender: &BodySender,
+) -> Outcome<()> {
+    let decoder = super::decoder(visit).await;
+    let head = if is_csv { "partition,offset,timestamp,key,value,headers\r\n" } else { "" };
+    let mut chunk = head.to_owned();
+    loop {
+        let event = search.next().await?;
+        query::check_session(visit)?;
+        match &event {
+            Some(SearchEvent::Hit(hit)) => {
+                let key = Content::of(decoder.as_ref(), topic, &hit.record, Part::Key).await;
+                let value = Content::of(decoder.as_ref(), topic, &hit.record, Part::Value).await;
+                chunk += &if is_csv {
+                    csv_line(hit, &key, &value)
+                } else {
+                    json_line(hit, &key, &value)
+                };
+                if chunk.len() < CHUNK_BYTES {
+                    continue;
+                }
+            }
+            Some(SearchEvent::Warning(text)) => return Err(Failure::unavailable(text)),
+            Some(SearchEvent::Progress(_)) | None => {}
+        }
+        if !chunk.is_empty() && sender.send(std::mem::take(&mut chunk).into()).await.is_err() {
+            return Ok(());
+        }
+        if event.is_none() {
+            return Ok(());
+        }
+    }
+}
+
+/// `"name":value`: decoded records as JSON, text as a string, all else as `name_base64`.
+fn member(name: &str, content: &Content) -> String {
+    match content {
+        Content::Null => format!("\"{name}\":null"),
+        Content::Decoded(decoded) => format!("\"{name}\":{}", decoded.json),
+        Content::Text(_) => {
+            format!("\"{name}\":{}", Json::String(content.text().unwrap_or_default().to_owned()))
+        }
+        Content::Binary(bytes) | Content::Undecodable(bytes, _) => {
+            format!("\"{name}_base64\":\"{}\"", STANDARD.encode(bytes))
+        }
+    }
+}
+
+fn headers(hit: &Hit) -> String {
+    let mut all = Vec::new();
+    for header in &hit.record.headers {
+        let (key, value) =
+            (Content::plain(Some(&header.key)), Content::plain(header.value.as_ref()));
+        all.push(format!("{{{},{}}}", member("key", &key), member("value", &value)));
+    }
+    format!("[{}]", all.join(","))
+}
+
+fn json_line(hit: &Hit, key: &Content, value: &Content) -> String {
+    let (partition, offset, timestamp) = (hit.partition, hit.record.offset, hit.record.timestamp);
+    let (key, value, headers) = (member("key", key), member("value", value), headers(hit));
+    format!(
+        "{{\"partition\":{partition},\"offset\":{offset},\"timestamp\":{timestamp},\
+         {key},{value},\"headers\":{headers}}}\n"
+    )
+}
+
+/// A spreadsheet takes some first characters for the start of a formula, unless a `'` precedes.
+fn csv_cell(text: &str) -> String {
+    let is_formula =
+        text.starts_with(['\t', '\r']) || text.trim_start().starts_with(['=', '+', '-', '@']);
+    format!("\"{}{}\"", if is_formula { "'" } else { "" }, text.replace('"', "\"\""))
+}
+
+fn csv_line(hit: &Hit, key: &Content, value: &Content) -> String {
+    let cell = |content: &Content| match content {
+        Content::Null => String::new(),
+        Content::Binary(bytes) | Content::Undecodable(bytes, _) => {
+            format!("base64:{}", STANDARD.encode(bytes))
+        }
+        _ => csv_cell(content.text().unwrap_or_default()),
+    };
+    let (partition, offset) = (hit.partition, hit.record.offset);
+    let time = utc(hit.record.timestamp).filter(|_| hit.record.timestamp >= 0).unwrap_or_default();
+    let (key, value, headers) = (cell(key), cell(value), csv_cell(&headers(hit)));
+    format!("{partition},{offset},{time},{key},{value},{headers}\r\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cells_that_look_like_formulas_are_defused() {
+        for text in ["=1+1", "+1", "-1", "@SUM(A1)", "\t=1", "\r=1", "  =1"] {
+            assert_eq!(csv_cell(text), format!("\"'{text}\""));
+        }
+        assert_eq!(csv_cell("a\",=1"), "\"a\"\",=1\"");
+    }
+}

@@ -1,0 +1,330 @@
+//! Answers requests: checks who asks and from where, then hands over to a page, a change or a
+//! stream. The HTTP server has already refused foreign hosts and origins.
+
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use maud::{Markup, html};
+use ottla_common::config::Secret;
+use ottla_common::coordination::protocol::DigestCredential;
+use ottla_common::http::{Handler, Method, Parameters, Request, Response, StatusCode};
+use ottla_common::kafka_client::SaslLogin;
+use ottla_common::mac::{hmac_sha256, secrets_equal};
+use ottla_protocol::error_code::ErrorCode;
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+
+use crate::changes::{self, Step};
+use crate::failure::{Failure, FailureKind, Outcome};
+use crate::limits::{LOGINS_MAX, RECORD_READS_MAX, STREAMS_MAX};
+use crate::links::{self, name_in};
+use crate::options::ConsoleOptions;
+use crate::pages;
+use crate::records::{export, histogram, stream};
+use crate::sessions::{Session, Sessions};
+use crate::ui::frame::{self, Page};
+use crate::ui::{self, Tone, assets};
+use crate::viewer::Viewer;
+use crate::visit::{Permits, Visit};
+
+const POLICY: &str =
+    "default-src 'self'; frame-ancestors 'none'; base-uri 'none'; form-action 'self'";
+const HTML: &str = "text/html; charset=utf-8";
+
+pub(crate) struct Router {
+    options: Arc<ConsoleOptions>,
+    poll_runtime: Handle,
+    /// `None` if people log in.
+    shared: Option<Arc<Viewer>>,
+    sessions: Sessions,
+    permits: Arc<Permits>,
+    logins: Semaphore,
+    /// Cookies ignore ports, so the name has the port: two consoles on one host keep theirs apart.
+    cookie: String,
+    token_key: Vec<u8>,
+}
+
+impl Handler for Router {
+    fn handle(self: Arc<Self>, request: Request) -> BoxFuture<'static, Response> {
+        async move { secured(self.answer(request).await) }.boxed()
+    }
+
+    fn refuse(&self, status: StatusCode, reason: &str) -> Response {
+        let advice = match status {
+            StatusCode::FORBIDDEN => "\n\"ottla console --host NAME\" adds a name for the console.",
+            _ => "",
+        };
+        secured(Response::text(status, format!("{reason}{advice}\n")))
+    }
+}
+
+fn secured(response: Response) -> Response {
+    let response = match response.headers.contains_key("cache-control") {
+        true => response,
+        false => response.with_header("cache-control", "no-store"),
+    };
+    // With `no-referrer`, browsers would send our own forms with the origin `null`.
+    response
+        .with_header("content-security-policy", POLICY)
+        .with_header("referrer-policy", "same-origin")
+        .with_header("cross-origin-resource-policy", "same-origin")
+}
+
+fn redirect(target: &str) -> Response {
+    Response::text(StatusCode::SEE_OTHER, "").with_header("location", links::own(target))
+}
+
+fn markup(status: StatusCode, markup: Markup) -> Response {
+    Response::new(status, HTML, markup.0)
+}
+
+/// A page that says that something else is unavailable is itself a success, and keeps refreshing.
+fn page(visit: &Visit, page: Outcome<Page>) -> Response {
+    let failure = match page {
+        Ok(page) => return markup(StatusCode::OK, frame::render(visit, &page)),
+        Err(failure) => failure,
+    };
+    let status = match failure.kind {
+        FailureKind::NotFound => StatusCode::NOT_FOUND,
+        FailureKind::Denied => StatusCode::FORBIDDEN,
+        FailureKind::Invalid | FailureKind::Incomplete => StatusCode::BAD_REQUEST,
+        FailureKind::Unavailable => StatusCode::OK,
+    };
+    let section = frame::SECTIONS.iter().rfind(|section| visit.path().starts_with(section.href));
+    let title =
+        section.filter(|it| it.href != "/" || visit.path() == "/").map_or("Console", |it| it.label);
+    let body = html! { div data-retry[status == StatusCode::OK] { (ui::failure(&failure)) } };
+    markup(status, frame::render(visit, &Page { is_still: true, ..Page::new(title, body) }))
+}
+
+impl Router {
+    pub(crate) fn new(
+        options: ConsoleOptions,
+        poll_runtime: Handle,
+        port: u16,
+        token_key: Vec<u8>,
+    ) -> Self {
+        let options = Arc::new(options);
+        let shared = (!options.requires_login).then(|| Viewer::new(&options, &poll_runtime, None));
+        if let Some(viewer) = shared.as_ref().filter(|_| options.polls_always) {
+            viewer.note_visit();
+        }
+        let streams = Arc::new(Semaphore::new(STREAMS_MAX));
+        Self {
+            options,
+            poll_runtime,
+            shared,
+            sessions: Sessions::default(),
+            permits: Arc::new(Permits { streams, record_reads: Semaphore::new(RECORD_READS_MAX) }),
+            logins: Semaphore::new(LOGINS_MAX),
+            cookie: format!("ottla-session-{port}"),
+            token_key,
+        }
+    }
+
+    /// Other sites cannot read our pages, so they cannot learn it.
+    fn token(&self, session: Option<&Session>) -> String {
+        let mac = hmac_sha256(&self.token_key, &[session.map_or("", |it| &it.id).as_bytes()]);
+        mac.iter().map(|byte| format!("{byte:02x}")).collect()
+    }
+
+    async fn answer(&self, request: Request) -> Response {
+        let is_post = request.method == Method::POST;
+        if !is_post && request.method != Method::GET && request.method != Method::HEAD {
+            let response = Response::text(StatusCode::METHOD_NOT_ALLOWED, "use GET or POST\n");
+            return response.with_header("allow", "GET, HEAD, POST");
+        }
+        // Another site may link to a page, but not make the browser load one in the background.
+        let is_foreign =
+            matches!(request.header("sec-fetch-site"), Some("cross-site" | "same-site"));
+        if is_foreign && request.header("sec-fetch-dest") != Some("document") {
+            return Response::text(StatusCode::FORBIDDEN, "other sites may only link here\n");
+        }
+        match request.path()[..] {
+            ["assets", name] if !is_post => {
+                return assets::response(name).unwrap_or(Response::text(StatusCode::NOT_FOUND, ""));
+            }
+            ["health"] if !is_post => return Response::text(StatusCode::OK, "ok\n"),
+            _ => {}
+        }
+        let is_login = self.shared.is_none() && request.path() == ["login"];
+        let session = request.cookie(&self.cookie).and_then(|id| self.sessions.find(id));
+        let viewer = self.shared.clone().or(session.as_ref().map(|it| Arc::clone(&it.viewer)));
+        let token = self.token(session.as_deref().filter(|_| !is_login));
+        if viewer.is_none() && !is_login {
+            let next = if is_post { "" } else { &request.target };
+            return redirect(&links::with("/login", &[("next", next)]));
+        }
+        let form = if is_post { request.form() } else { Parameters::default() };
+        let has_token =
+            secrets_equal(form.get("token").unwrap_or_default().as_bytes(), token.as_bytes());
+        if is_post && !(has_token && request.header("origin").is_some()) {
+            let reason = "nothing was changed: the form is outdated or not ours; reload its page\n";
+            return Response::text(StatusCode::FORBIDDEN, reason);
+        }
+        let Some(viewer) = viewer.filter(|_| !is_login) else {
+            return self.log_in(&request, &form, &token).await;
+        };
+        if is_post
+            && let Some(session) = &session
+            && let Some(done) = self.manage(&request, &form, session)
+        {
+            return done;
+        }
+        let observed = viewer.observe().await;
+        let (options, permits) = (Arc::clone(&self.options), Arc::clone(&self.permits));
+        route(Visit { request, options, permits, viewer, session, token, observed }).await
+    }
+
+    /// The forms that change the session itself.
+    fn manage(&self, request: &Request, form: &Parameters, session: &Session) -> Option<Response> {
+        let value = |key| form.get(key).unwrap_or_default();
+        match request.path()[..] {
+            ["logout"] => {
+                self.sessions.close(session);
+                Some(
+                    redirect("/login")
+                        .with_header("set-cookie", &self.set_cookie(request, "; Max-Age=0")),
+                )
+            }
+            ["coordinators", "login"] => {
+                let digest =
+                    DigestCredential(format!("{}:{}", value("user").trim(), value("password")));
+                *session.coordinator_login.lock() = Some(digest);
+                Some(redirect(value("next")))
+            }
+            _ => None,
+        }
+    }
+
+    fn set_cookie(&self, request: &Request, value: &str) -> String {
+        // A proxy in front may have ended the TLS connection.
+        let is_secure =
+            request.is_tls || request.header("origin").is_some_and(|it| it.starts_with("https:"));
+        let secure = if is_secure { "; Secure" } else { "" };
+        format!("{}={value}; Path=/; HttpOnly; SameSite=Strict{secure}", self.cookie)
+    }
+
+    async fn open_session(&self, user: &str, password: &str) -> Outcome<Arc<Session>> {
+        let template = self.options.cluster.client.security.sasl.clone();
+        let template = template.ok_or_else(|| Failure::unavailable("the cluster has no logins"))?;
+        let login = SaslLogin {
+            user: user.to_owned(),
+            password: Secret::new(password.to_owned()),
+            ..template
+        };
+        let viewer = Viewer::new(&self.options, &self.poll_runtime, Some(login));
+        let _permit = self.logins.acquire().await;
+        match viewer.admin().await {
+            Ok(_) => self.sessions.open(viewer),
+            Err(error) if error.code() == Some(ErrorCode::SaslAuthenticationFailed) => {
+                Err(Failure::new(FailureKind::Denied, "the name or the password is wrong"))
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    async fn log_in(&self, request: &Request, form: &Parameters, token: &str) -> Response {
+        let (user, mut refusal) = (form.get("user").unwrap_or_default().trim(), None);
+        if request.method == Method::POST {
+            match self.open_session(user, form.get("password").unwrap_or_default()).await {
+                Ok(session) => {
+                    let response = redirect(request.query.get("next").unwrap_or_default());
+                    return response
+                        .with_header("set-cookie", &self.set_cookie(request, &session.id));
+                }
+                Err(Failure { message, .. }) => {
+                    let (user, peer) = (ui::message(user), request.peer);
+                    tracing::warn!(user, %peer, reason = message, "a login failed");
+                    refusal = Some(message);
+                }
+            }
+        }
+        let cluster = self.options.bootstrap_servers.first().map_or("", String::as_str);
+        let body = html! {
+            main.login {
+                div.brand { (frame::brand()) }
+                form.card method="post" action=(request.target) {
+                    h1 { "Log in" }
+                    p.faint { "With your user of the cluster at " (ui::name(cluster)) "." }
+                    @if let Some(refusal) = &refusal {
+                        div role="alert" { (ui::note(Tone::Bad, refusal)) }
+                    }
+                    input type="hidden" name="token" value=(token);
+                    label.field {
+                        span { "User" }
+                        input name="user" value=(user) required autofocus autocomplete="username"
+                            autocapitalize="none";
+                    }
+                    label.field {
+                        span { "Password" }
+                        input type="password" name="password" required
+                            autocomplete="current-password";
+                    }
+                    button.button.primary { "Log in" }
+                }
+            }
+        };
+        let status = if refusal.is_some() { StatusCode::FORBIDDEN } else { StatusCode::OK };
+        markup(status, frame::document("Log in", body))
+    }
+}
+
+async fn route(mut visit: Visit) -> Response {
+    let segments = visit.request.segments.clone();
+    let path: Vec<&str> = segments.iter().map(String::as_str).collect();
+    let is_new = match path[..] {
+        ["topics", name, ..] => visit.snapshot().topic(name_in(name)).is_none(),
+        ["groups", id, ..] => visit.snapshot().group(name_in(id)).is_none(),
+        _ => false,
+    };
+    // It may have been created since the last snapshot.
+    if is_new && visit.observed.outage.is_none() {
+        visit.observed = visit.viewer.refresh().await;
+    }
+    match path[..] {
+        ["change", kind] => match changes::step(&visit, kind).await {
+            Ok(Step::Done(next)) => redirect(&next),
+            Ok(Step::Form(form, true)) => {
+                markup(StatusCode::UNPROCESSABLE_ENTITY, frame::render(&visit, &form))
+            }
+            Ok(Step::Form(form, false)) => page(&visit, Ok(form)),
+            Err(failure) => page(&visit, Err(failure)),
+        },
+        _ if visit.request.method == Method::POST => {
+            Response::text(StatusCode::METHOD_NOT_ALLOWED, "use GET\n")
+                .with_header("allow", "GET, HEAD")
+        }
+        ["goto", "results"] => markup(StatusCode::OK, pages::goto_results(&visit)),
+        // The page is whole without it, and says itself why records cannot be read.
+        ["topics", name, "histogram"] => markup(
+            StatusCode::OK,
+            histogram::render(&visit, name_in(name)).await.unwrap_or_default(),
+        ),
+        ["topics", name, "stream"] => stream::respond(visit, name_in(name).to_owned()),
+        ["topics", name, "export"] => {
+            match export::respond(visit, name_in(name).to_owned()).await {
+                Ok(response) => response,
+                Err(failed) => no_download(&failed.0, failed.1),
+            }
+        }
+        ["topics", name, partition, offset, part @ ("key" | "value")] => {
+            let download = pages::download(&visit, name_in(name), [partition, offset, part]).await;
+            download.unwrap_or_else(|failure| no_download(&visit, failure))
+        }
+        _ => {
+            let rendered = pages::render(&visit, &path).await;
+            page(&visit, rendered)
+        }
+    }
+}
+
+/// Never a success, so that no script saves the page as the data.
+fn no_download(visit: &Visit, failure: Failure) -> Response {
+    let mut response = page(visit, Err(failure));
+    if response.status == StatusCode::OK {
+        response.status = StatusCode::SERVICE_UNAVAILABLE;
+    }
+    response
+}

@@ -1,0 +1,204 @@
+//! Numbers, sizes, times and shell commands as text for people. Pure.
+
+use std::borrow::Cow;
+use std::fmt::Write as _;
+
+use ottla_common::text::printable;
+
+/// `1,234,567`.
+pub(crate) fn count(number: i64) -> String {
+    let digits = number.unsigned_abs().to_string();
+    let mut text = String::from(if number < 0 { "-" } else { "" });
+    for (index, digit) in digits.chars().enumerate() {
+        if index > 0 && (digits.len() - index).is_multiple_of(3) {
+            text.push(',');
+        }
+        text.push(digit);
+    }
+    text
+}
+
+/// `1 topic`, `2,000 topics`.
+pub(crate) fn count_of(number: usize, noun: &str) -> String {
+    format!("{} {noun}{}", count(number as i64), if number == 1 { "" } else { "s" })
+}
+
+/// At most three digits, with the first unit that makes them suffice.
+fn scaled(mut value: f64, units: &[&str]) -> String {
+    let mut step = 0;
+    while value >= 999.5 && step + 1 < units.len() {
+        (value, step) = (value / 1000.0, step + 1);
+    }
+    let digits = if value < 99.95 { format!("{value:.1}") } else { format!("{value:.0}") };
+    format!("{}{}", digits.strip_suffix(".0").unwrap_or(&digits), units[step])
+}
+
+/// `12.3k`.
+pub(crate) fn compact(value: f64) -> String {
+    scaled(if value >= 10.0 { value.round() } else { value }, &["", "k", "M", "G", "T"])
+}
+
+/// `1.5 MB`, in powers of 1000 like the command line.
+pub(crate) fn size(bytes: f64) -> String {
+    scaled(bytes.round(), &[" B", " kB", " MB", " GB", " TB", " PB"])
+}
+
+pub(crate) fn byte_rate(bytes: f64) -> String {
+    size(bytes) + "/s"
+}
+
+pub(crate) fn rate(value: f64) -> String {
+    compact(value) + "/s"
+}
+
+/// `3 min`, in the largest unit that fits.
+pub(crate) fn duration(ms: i64) -> String {
+    let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "min"), (1_000, "s")];
+    let Some((length, unit)) = units.into_iter().find(|(length, _)| ms >= *length) else {
+        return format!("{} ms", ms.max(0));
+    };
+    let value = ms as f64 / length as f64;
+    let digits = if value < 10.0 { format!("{value:.1}") } else { format!("{value:.0}") };
+    format!("{} {unit}", digits.strip_suffix(".0").unwrap_or(&digits))
+}
+
+/// `2026-01-31T12:00:00.000Z`; `None` beyond the year 9999.
+pub(crate) fn utc(ms: i64) -> Option<String> {
+    jiff::Timestamp::from_millisecond(ms).ok().map(|time| format!("{time:.3}"))
+}
+
+/// A name with its control characters escaped, cut in the middle to `length` characters.
+pub(crate) fn shortened(name: &str, length: usize) -> String {
+    let name = printable(name);
+    let all = if name.len() <= length { 0 } else { name.chars().count() };
+    if all <= length {
+        return name.into_owned();
+    }
+    let head: String = name.chars().take(length / 2).collect();
+    let tail: String = name.chars().skip(all - (length - 1) / 2).collect();
+    format!("{head}…{tail}")
+}
+
+/// A message of a library as a sentence.
+pub(crate) fn sentence(message: &str) -> String {
+    let mut characters = message.chars();
+    let first = characters.next().map(|first| first.to_uppercase().to_string());
+    let end = if message.ends_with(['.', '?', '!']) { "" } else { "." };
+    format!("{}{}{end}", first.unwrap_or_default(), characters.as_str())
+}
+
+/// Whether a character can end a line, command a terminal, or reorder the text around it.
+pub(crate) fn is_unprintable(c: char) -> bool {
+    let mut bytes = [0; 4];
+    !matches!(c, ' '..='~') && matches!(printable(c.encode_utf8(&mut bytes)), Cow::Owned(_))
+}
+
+/// One word for a shell.
+pub(crate) fn shell_word(word: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.,:/=@+%".contains(c);
+    if !word.is_empty() && word.chars().all(is_plain) {
+        return word.to_owned();
+    }
+    if !word.chars().any(is_unprintable) {
+        return format!("'{}'", word.replace('\'', r"'\''"));
+    }
+    let mut quoted = String::from("$'");
+    for c in word.chars() {
+        match c {
+            '\n' => quoted.push_str(r"\n"),
+            '\'' | '\\' => quoted.extend(['\\', c]),
+            _ if is_unprintable(c) => c.to_string().bytes().for_each(|byte| {
+                let _ = write!(quoted, r"\x{byte:02x}");
+            }),
+            _ => quoted.push(c),
+        }
+    }
+    quoted + "'"
+}
+
+/// A call of `ottla`.
+pub(crate) struct CommandLine {
+    start: String,
+    arguments: Vec<String>,
+    flags: String,
+}
+
+impl CommandLine {
+    /// `start` is taken as it is.
+    pub(crate) fn new(start: String) -> Self {
+        Self { start, arguments: Vec::new(), flags: String::new() }
+    }
+
+    pub(crate) fn argument(mut self, argument: &str) -> Self {
+        self.arguments.push(argument.to_owned());
+        self
+    }
+
+    /// Leaves the flag out if the value is empty.
+    pub(crate) fn flag(mut self, flag: &str, value: &str) -> Self {
+        if !value.is_empty() {
+            let separator = if value.starts_with('-') { '=' } else { ' ' };
+            let _ = write!(self.flags, " {flag}{separator}{}", shell_word(value));
+        }
+        self
+    }
+
+    pub(crate) fn switch(mut self, flag: &str, is_on: bool) -> Self {
+        if is_on {
+            let _ = write!(self.flags, " {flag}");
+        }
+        self
+    }
+
+    pub(crate) fn text(&self) -> String {
+        let Self { start, arguments, flags } = self;
+        let words: String = arguments.iter().map(|word| format!(" {}", shell_word(word))).collect();
+        match arguments.iter().any(|word| word.len() > 1 && word.starts_with('-')) {
+            true => format!("{start}{flags} --{words}"),
+            false => format!("{start}{words}{flags}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_are_written_for_people() {
+        assert_eq!(count(i64::MIN), "-9,223,372,036,854,775,808");
+        assert_eq!(
+            [0.0, 0.26, 12.4, 999.6, 12_345.0].map(compact),
+            ["0", "0.3", "12", "1k", "12.3k"]
+        );
+        assert_eq!([999.0, 1_500_000.0].map(size), ["999 B", "1.5 MB"]);
+        assert_eq!(
+            [-5, 1_500, 90_000, 604_800_000].map(duration),
+            ["0 ms", "1.5 s", "1.5 min", "7 d"]
+        );
+        assert_eq!(utc(1).as_deref(), Some("1970-01-01T00:00:00.001Z"));
+        assert_eq!(utc(i64::MAX), None);
+    }
+
+    #[test]
+    fn long_names_are_cut_in_the_middle() {
+        assert_eq!(shortened("ääääää", 6), "ääääää");
+        assert_eq!(shortened("abcdefghij", 7), "abc…hij");
+        assert!(!shortened("a\u{202e}b", 20).contains('\u{202e}'));
+    }
+
+    #[test]
+    fn a_shell_reads_each_word_back() {
+        for word in ["plain", "", "it's $(x) `y` \\", "two\nlines '\\ \u{202e}\u{1b}", "*"] {
+            let script = format!("printf %s {}", shell_word(word));
+            let output = std::process::Command::new("bash").args(["-c", &script]).output().unwrap();
+            assert_eq!(String::from_utf8(output.stdout).unwrap(), word);
+        }
+    }
+
+    #[test]
+    fn a_name_with_a_dash_is_not_taken_for_a_flag() {
+        let line = CommandLine::new("ottla groups reset".to_owned()).argument("-g");
+        assert_eq!(line.flag("--to", "-5").text(), "ottla groups reset --to=-5 -- -g");
+    }
+}

@@ -1,0 +1,24 @@
+#!/usr/bin/env bash
+# Tests the console in Chromium, with Playwright and axe-core.
+# usage: run.sh FOLDER [pages|tasks|safety|login|kafka]...
+#        run.sh FOLDER screenshots DIR    every page of `ottla dev --demo`, at three widths and in both themes
+# Needs chromium on the PATH (or $CHROMIUM), and node and npm, which downloads the rest into $SUITES_DIR.
+set -euo pipefail
+here=$(cd "$(dirname "$0")" && pwd)
+. "$here/../harness/suite.sh"
+use_binaries "${1:-}"
+shift
+command -v npm >/dev/null || { echo "skipped: no npm on the PATH"; exit 77; }
+CHROMIUM=${CHROMIUM:-$(command -v chromium)} || { echo "skipped: no chromium on the PATH"; exit 77; }
+work=$SUITES_DIR/console
+if ! cmp -s "$here/package.json" "$work/installed"; then
+    mkdir -p "$work"
+    cp "$here/package.json" "$work"
+    (cd "$work" && npm install --silent --no-audit --no-fund && cp package.json installed)
+fi
+export CHROMIUM NODE_PATH=$work/node_modules PATH=$binaries:$PATH OTTLA_COMMAND_CONFIG=
+[ "${1:-}" != screenshots ] || exec node "$here/screenshots.js" "${@:2}"
+[ $# -gt 0 ] || set -- pages tasks safety login kafka
+status=0
+for part in "$@"; do node --test-reporter=spec "$here/$part.js" || status=1; done
+exit $status
