@@ -5,6 +5,7 @@ use anyhow::Context as _;
 use clap::Args;
 use ottla_client::cluster::Cluster;
 use ottla_client::registry::{Login, RegistryClient};
+use ottla_common::tls::ConnectorOptions;
 use ottla_common::tls::properties::SslProperties;
 
 use crate::context::Context;
@@ -52,13 +53,16 @@ impl RegistryArguments {
 
 /// The registry at `url`, with the login and the TLS settings that the properties have for it.
 pub fn named(url: &str, properties: &Properties) -> anyhow::Result<RegistryClient> {
-    // The stores for the brokers apply unless the registry has its own.
+    let (login, tls) = (login(properties)?, tls(properties)?);
+    RegistryClient::new(url, login, tls).map_err(|error| misuse(error.to_string()))
+}
+
+/// The stores for the brokers apply unless the registry has its own.
+pub fn tls(properties: &Properties) -> anyhow::Result<ConnectorOptions> {
     let own_keys = format!("{REGISTRY_PREFIX}ssl.");
     let has_own = properties.pairs().iter().any(|(key, _)| key.starts_with(&own_keys));
     let prefix = if has_own { REGISTRY_PREFIX } else { "" };
-    let tls =
-        SslProperties(&|key| properties.get(&format!("{prefix}{key}"))).connector_options()?;
-    RegistryClient::new(url, login(properties)?, tls).map_err(|error| misuse(error.to_string()))
+    Ok(SslProperties(&|key| properties.get(&format!("{prefix}{key}"))).connector_options()?)
 }
 
 fn setting(properties: &Properties, name: &str) -> Option<String> {
