@@ -131,10 +131,7 @@ impl Properties {
         keys.filter(|key| !known.contains(key) && !is_other(key)).collect()
     }
 
-    pub fn cluster_options(
-        &self,
-        defaults: ClusterOptions,
-    ) -> anyhow::Result<ClusterOptions> {
+    pub fn cluster_options(&self, defaults: ClusterOptions) -> anyhow::Result<ClusterOptions> {
         let mut options = defaults;
         options.client.client_id = self.text("client.id", &options.client.client_id);
         let client = &mut options.client;

@@ -97,7 +97,9 @@ pub(crate) async fn run(context: &Context, arguments: ConsoleArguments) -> anyho
         )));
     }
     if !is_local && options.requires_login && options.tls.is_none() {
-        eprintln!("Warning: without --tls-key-store or a proxy with TLS, passwords are unencrypted");
+        eprintln!(
+            "Warning: without --tls-key-store or a proxy with TLS, passwords are unencrypted"
+        );
     }
     if let Some(exposure) = options.cluster.client.security.exposure(&options.bootstrap_servers) {
         eprintln!("Warning: {exposure}");
@@ -123,10 +125,15 @@ fn options(
 ) -> anyhow::Result<ConsoleOptions> {
     let upper = |key| properties.text(key, "").trim().to_ascii_uppercase();
     let has_sasl = upper("security.protocol").starts_with("SASL");
-    let has_tokens = ["sasl.mechanism", "sasl.mechanisms"].map(upper).contains(&"OAUTHBEARER".into());
+    let has_tokens =
+        ["sasl.mechanism", "sasl.mechanisms"].map(upper).contains(&"OAUTHBEARER".into());
     let tls = ottla_common::tls::properties::SslProperties(&|key| properties.get(key));
     let has_certificate = upper("security.protocol") == "SSL" && tls.key_store()?.is_some();
-    refuse("--shared-login", is_login_shared && !has_sasl && !has_certificate, "there is no login")?;
+    refuse(
+        "--shared-login",
+        is_login_shared && !has_sasl && !has_certificate,
+        "there is no login",
+    )?;
     if (has_certificate || (has_sasl && has_tokens)) && !is_login_shared {
         return Err(misuse(
             "people can log in to the console only with PLAIN or SCRAM; --shared-login lets every \
@@ -140,7 +147,8 @@ fn options(
         matches!(key, "sasl.jaas.config" | "sasl.username" | "sasl.password")
             || own.iter().any(|start| of_coordinators.starts_with(start))
     };
-    let kept = properties.pairs().into_iter().filter(|(key, _)| !requires_login || !is_identity(key));
+    let kept =
+        properties.pairs().into_iter().filter(|(key, _)| !requires_login || !is_identity(key));
     let mut texts: Vec<String> = kept.map(|(key, value)| format!("{key}={value}")).collect();
     if requires_login {
         // Each login replaces these.
@@ -164,7 +172,11 @@ fn options(
 }
 
 /// With logins the registry gets each visitor's name and password, never those of the properties.
-fn registry_for(url: &str, properties: &Properties, has_logins: bool) -> anyhow::Result<RegistryFor> {
+fn registry_for(
+    url: &str,
+    properties: &Properties,
+    has_logins: bool,
+) -> anyhow::Result<RegistryFor> {
     if has_logins && url.contains('@') {
         return Err(misuse("visitors log in to the registry too: take the user out of its URL"));
     }
