@@ -11,3 +11,4 @@ mod operations;
 mod replication;
 mod security;
 mod storage;
+mod why;

@@ -12,6 +12,7 @@ use ottla_common::shutdown::Shutdown;
 use ottla_common::types::BrokerId;
 use ottla_coordinator::server::{Config, Server};
 use ottla_metadata::config::BrokerConfig;
+use ottla_storage::disk::files::FileSystem;
 use tempfile::TempDir;
 
 use crate::ports::free_port;
@@ -74,6 +75,11 @@ impl Brokers {
     /// Starts a broker with its earlier data, if any, and on its earlier port, where clients expect
     /// it after a restart.
     pub async fn start_broker(&mut self, id: i32) -> anyhow::Result<()> {
+        self.start_broker_on(id, FileSystem::real()).await
+    }
+
+    /// Like [`Brokers::start_broker`], on disks that the test controls.
+    pub async fn start_broker_on(&mut self, id: i32, disks: FileSystem) -> anyhow::Result<()> {
         let port = *self.ports.entry(id).or_insert_with(free_port);
         let listeners = format!("PLAINTEXT://127.0.0.1:{port}");
         let (id_text, coordinators) = (id.to_string(), self.coordinator.to_string());
@@ -90,7 +96,7 @@ impl Brokers {
         ];
         let own = self.properties.iter().map(|(key, value)| (key.as_str(), value.as_str()));
         let config = BrokerConfig::from_properties(needed.into_iter().chain(own))?;
-        let broker = Broker::start(config, Shutdown::new()).await?;
+        let broker = Broker::start_on(config, disks, Shutdown::new()).await?;
         self.running.insert(id, broker);
         Ok(())
     }

@@ -24,6 +24,7 @@ pub(crate) mod top;
 pub(crate) mod topics;
 pub(crate) mod transactions;
 pub(crate) mod users;
+pub(crate) mod why;
 
 use std::ffi::OsString;
 
@@ -92,6 +93,8 @@ pub(crate) enum Command {
     Groups(groups::GroupsCommand),
     /// Show the lag of consumer groups.
     Lag(groups::LagArguments),
+    /// Say why a group lags, or what holds up a topic, a client or the cluster.
+    Why(why::WhyArguments),
     /// Show transactions, find and abort hanging ones.
     #[command(subcommand)]
     Transactions(transactions::TransactionsCommand),
@@ -170,6 +173,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
         Command::Tokens(command) => block_on(tokens::run(&context()?, command)),
         Command::Groups(command) => block_on(groups::run(&context()?, command)),
         Command::Lag(arguments) => block_on(groups::lag(&context()?, &arguments)),
+        Command::Why(arguments) => block_on(why::run(&context()?, arguments)),
         Command::Transactions(command) => block_on(transactions::run(&context()?, command)),
         Command::Cluster(command) => block_on(cluster::run(&context()?, command)),
         Command::Top(arguments) => block_on(top::run(&context()?, &arguments)),

@@ -1,0 +1,114 @@
+//! `ottla why`: names the cause of a lag or an outage, with the evidence and the next step.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+use ottla_client::operations::why::{self, Answer, Finding, Subject, Verdict, WhyOptions};
+use ottla_client::units::duration_ms;
+
+use crate::context::Context;
+use crate::output::{Color, Output, paint, printable};
+
+/// Flags of `ottla why`.
+#[derive(Args, Debug)]
+pub(crate) struct WhyArguments {
+    #[command(subcommand)]
+    subject: WhySubject,
+    /// For how long a record may wait for its group before that counts as lag.
+    #[arg(long, global = true, default_value = "1min", value_name = "TIME", value_parser = duration_ms)]
+    patience: u64,
+    /// For how long to watch the offsets if the brokers keep no history, as Kafka's do not.
+    #[arg(long, global = true, default_value = "6s", value_name = "TIME", value_parser = duration_ms)]
+    watch: u64,
+}
+
+#[derive(Debug, Subcommand)]
+enum WhySubject {
+    /// Say why a consumer group lags.
+    Group {
+        /// The group's ID.
+        name: String,
+    },
+    /// Say why a topic cannot be written or read.
+    Topic {
+        /// The topic's name.
+        name: String,
+    },
+    /// Say why a client is refused or slow.
+    Client {
+        /// A client ID, a user or an IP address.
+        name: String,
+    },
+    /// Say what is wrong with brokers, disks and partitions.
+    Cluster,
+}
+
+pub(crate) async fn run(context: &Context, arguments: WhyArguments) -> anyhow::Result<()> {
+    let subject = match arguments.subject {
+        WhySubject::Group { name } => Subject::Group(name),
+        WhySubject::Topic { name } => Subject::Topic(name),
+        WhySubject::Client { name } => Subject::Client(name),
+        WhySubject::Cluster => Subject::Cluster,
+    };
+    let options = WhyOptions {
+        patience: Duration::from_millis(arguments.patience),
+        watch: Duration::from_millis(arguments.watch),
+        ..WhyOptions::default()
+    };
+    let answer = why::explain(&context.admin().await?, &subject, &options).await;
+    if context.output.json { context.output.value(&answer) } else { print(context.output, &answer) }
+}
+
+fn print(output: Output, answer: &Answer) -> anyhow::Result<()> {
+    let color = match answer.verdict {
+        Verdict::Problem => Color::Red,
+        Verdict::NothingWrong => Color::Green,
+        Verdict::CannotTell => Color::Yellow,
+    };
+    output.line(paint(color, printable(&answer.finding.sentence)))?;
+    print_details(output, &answer.finding, answer.at_ms)?;
+    for finding in &answer.also {
+        output
+            .line(format_args!("\nAlso: {}", paint(Color::Bold, printable(&finding.sentence))))?;
+        print_details(output, finding, answer.at_ms)?;
+    }
+    for (index, spot) in answer.blind_spots.iter().enumerate() {
+        let gap = if index == 0 { "\n" } else { "" };
+        output.line(format_args!("{gap}Note: {}", printable(spot)))?;
+    }
+    Ok(())
+}
+
+fn print_details(output: Output, finding: &Finding, now_ms: i64) -> anyhow::Result<()> {
+    let times: Vec<String> =
+        finding.evidence.iter().map(|it| time_text(it.at_ms, now_ms)).collect();
+    let width = times.iter().map(String::len).max().unwrap_or(0);
+    if !times.is_empty() {
+        output.line("")?;
+    }
+    for (time, fact) in times.iter().zip(&finding.evidence) {
+        let time = paint(Color::Dim, format!("{time:>width$}"));
+        output.line(format_args!("  {time}  {}", printable(&fact.text)))?;
+    }
+    if let Some(next_step) = &finding.next_step {
+        output.line(format_args!("\nNext: {}", printable(next_step)))?;
+    }
+    if let Some(command) = &finding.command {
+        output.line(format_args!("  {}", printable(command)))?;
+    }
+    Ok(())
+}
+
+/// Local time, with the date unless it is today's.
+fn time_text(at_ms: Option<i64>, now_ms: i64) -> String {
+    let local = |ms| Some(Timestamp::from_millisecond(ms).ok()?.to_zoned(TimeZone::system()));
+    match at_ms.and_then(local) {
+        None => "now".to_owned(),
+        Some(at) if local(now_ms).is_some_and(|now| now.date() == at.date()) => {
+            at.strftime("%H:%M:%S").to_string()
+        }
+        Some(at) => at.strftime("%Y-%m-%d %H:%M:%S").to_string(),
+    }
+}

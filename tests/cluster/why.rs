@@ -1,0 +1,6 @@
+//! `why`: each cause is made on purpose on real brokers, and has to be named.
+
+mod access;
+mod brokers;
+mod groups;
+mod rig;
