@@ -1,5 +1,7 @@
 //! `ottla dev`: a whole cluster in one process, to try things out and for tests.
 
+mod demo;
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -48,6 +50,10 @@ pub(crate) struct DevArguments {
     /// Require TLS, logins and ACLs, as "ottla secure init" does. The data folder stays secure.
     #[arg(long)]
     secure: bool,
+    /// Run a small shop on the cluster: topics with schemas, producers, and groups, some of which
+    /// lag. Its data stays in the data folder.
+    #[arg(long)]
+    demo: bool,
     #[command(flatten)]
     console: DevConsoleArguments,
 }
@@ -88,12 +94,17 @@ pub(crate) fn run(output: Output, arguments: DevArguments) -> anyhow::Result<()>
             Addresses { brokers: secure_brokers.join(","), coordinators: coordinator.clone() };
         let written = security.map(|security| security.write_client_files(&for_clients));
         let command_config = written.transpose()?;
+        let bootstrap: Vec<String> =
+            if is_secure { secure_brokers } else { brokers.values().cloned().collect() };
+        if arguments.demo {
+            demo::start(bootstrap.clone(), command_config.as_deref())?;
+        }
         console.replace(arguments.console.start(DevCluster {
-            brokers: if is_secure { secure_brokers } else { brokers.values().cloned().collect() },
+            brokers: bootstrap,
             coordinators: &coordinator,
             command_config: command_config.as_deref(),
             has_fixed_ports: options.port != 0,
-            is_demo: false,
+            is_demo: arguments.demo,
         })?);
         let ready = Ready {
             console: console.borrow().as_ref().map(|console| console.url.clone()),
@@ -106,7 +117,7 @@ pub(crate) fn run(output: Output, arguments: DevArguments) -> anyhow::Result<()>
             startup_ms: u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX),
             command_config,
         };
-        ready.print(output, security)
+        ready.print(output, security, arguments.demo)
     })
 }
 
@@ -143,7 +154,12 @@ struct Ready {
 }
 
 impl Ready {
-    fn print(&self, output: Output, security: Option<&LocalSecurity>) -> anyhow::Result<()> {
+    fn print(
+        &self,
+        output: Output,
+        security: Option<&LocalSecurity>,
+        has_demo: bool,
+    ) -> anyhow::Result<()> {
         if output.json {
             return output.value(self);
         }
@@ -181,6 +197,10 @@ impl Ready {
             address => format!(" -b {address}"),
         };
         print("Try in another terminal:".to_owned())?;
+        if has_demo {
+            print(format!("  ottla{flag} lag"))?;
+            return print(format!("  ottla{flag} why group fraud-check"));
+        }
         print(format!("  ottla{flag} topics create greetings --partitions 3"))?;
         print(format!("  echo 'hello, world' | ottla{flag} produce greetings"))?;
         print(format!("  ottla{flag} consume greetings --from-beginning"))

@@ -29,17 +29,17 @@ enum WhySubject {
     /// Say why a consumer group lags.
     Group {
         /// The group's ID.
-        name: String,
+        group: String,
     },
     /// Say why a topic cannot be written or read.
     Topic {
         /// The topic's name.
-        name: String,
+        topic: String,
     },
     /// Say why a client is refused or slow.
     Client {
         /// A client ID, a user or an IP address.
-        name: String,
+        client: String,
     },
     /// Say what is wrong with brokers, disks and partitions.
     Cluster,
@@ -47,9 +47,9 @@ enum WhySubject {
 
 pub(crate) async fn run(context: &Context, arguments: WhyArguments) -> anyhow::Result<()> {
     let subject = match arguments.subject {
-        WhySubject::Group { name } => Subject::Group(name),
-        WhySubject::Topic { name } => Subject::Topic(name),
-        WhySubject::Client { name } => Subject::Client(name),
+        WhySubject::Group { group } => Subject::Group(group),
+        WhySubject::Topic { topic } => Subject::Topic(topic),
+        WhySubject::Client { client } => Subject::Client(client),
         WhySubject::Cluster => Subject::Cluster,
     };
     let options = WhyOptions {

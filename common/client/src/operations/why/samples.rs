@@ -17,12 +17,15 @@ use super::evidence::{Evidence, Sample};
 use crate::cluster::{Cluster, Isolation};
 use crate::consumer::single_fetch;
 use crate::operations::history::within;
+use crate::registry::{Decoder, Part, RegistryClient};
 
 const PARTITIONS_MAX: usize = 8;
 const FETCH_BYTES: i32 = 256 << 10;
 const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
 /// As many as Kafka's consumer hands to its application at once, by default.
 const RECORDS_MAX: usize = 500;
+/// How many of them are decoded with their schemas.
+const DECODED_MAX: usize = 20;
 const KEYS_MAX: usize = 3;
 const KEY_CHARS_MAX: usize = 60;
 
@@ -32,6 +35,8 @@ struct Wanted {
     name: TopicPartition,
     leader: BrokerId,
     from: i64,
+    /// Whether a group makes no progress there.
+    stands_still: bool,
 }
 
 pub(super) async fn take(cluster: &Cluster, evidence: &mut Evidence, time_limit: Duration) {
@@ -44,7 +49,12 @@ pub(super) async fn take(cluster: &Cluster, evidence: &mut Evidence, time_limit:
     for (each, records) in wanted.iter().zip(join_all(asked).await) {
         match (records, evidence.partitions.get_mut(each.place)) {
             (Ok(records), Some(partition)) => {
-                partition.sample = Some(summarize(each.from, &records, wall_time_ms()));
+                let mut sample = summarize(each.from, &records, wall_time_ms());
+                if sample.odd.is_none() && each.stands_still {
+                    let decoding = undecodable(cluster, &each.name.topic, &records);
+                    sample.odd = tokio::time::timeout(time_limit, decoding).await.ok().flatten();
+                }
+                partition.sample = Some(sample);
             }
             (Err(error), _) => failure = Some(error),
             (Ok(_), None) => {}
@@ -71,9 +81,12 @@ fn wanted(evidence: &Evidence) -> Vec<Wanted> {
         let (Some(from), Some(leader)) = (from, partition.leader) else { continue };
         let from = from.max(partition.start.unwrap_or(0));
         // Those that stand still first, then by lag.
-        let rank = (evidence.is_moving(partition), -evidence.lag(partition));
-        wanted
-            .push((rank, Wanted { place, name: partition.key(), leader: BrokerId(leader), from }));
+        let stands_still = evidence.group_name().is_some() && !evidence.is_moving(partition);
+        let rank = (!stands_still, -evidence.lag(partition));
+        wanted.push((
+            rank,
+            Wanted { place, name: partition.key(), leader: BrokerId(leader), from, stands_still },
+        ));
     }
     wanted.sort_by_key(|(rank, _)| *rank);
     wanted.into_iter().take(PARTITIONS_MAX).map(|(_, wanted)| wanted).collect()
@@ -116,11 +129,33 @@ fn summarize(from: i64, records: &[Record], now_ms: i64) -> Sample {
     }
 }
 
+/// Whether a value begins with the ID of a schema.
+fn is_framed(value: &[u8]) -> bool {
+    matches!(value, [0, _, _, _, _, ..])
+}
+
+/// The first value that does not fit its schema, if the cluster has a registry. Another one has to
+/// fit: otherwise the registry, or our right to ask it, is more likely at fault.
+async fn undecodable(cluster: &Cluster, topic: &str, records: &[Record]) -> Option<(i64, String)> {
+    records.iter().find(|record| record.value.as_deref().is_some_and(is_framed))?;
+    let decoder = Decoder::new(RegistryClient::discover(cluster).await.ok()??);
+    let (mut first, mut fits) = (None, false);
+    for record in records.iter().take(DECODED_MAX) {
+        match decoder.decode(topic, record, Part::Value).await {
+            Some(Err(error)) if first.is_none() => {
+                first = Some((record.offset, format!("cannot be decoded ({error})")));
+            }
+            decoded => fits |= matches!(decoded, Some(Ok(_))),
+        }
+    }
+    first.filter(|_| fits)
+}
+
 /// The first value that lacks the form which nine in ten have.
 fn odd_one(records: &[Record]) -> Option<(i64, String)> {
     type Test = fn(&[u8]) -> bool;
     let forms: [(Test, &str); 2] = [
-        (|value| matches!(value, [0, _, _, _, _, ..]), "does not begin with a schema ID"),
+        (is_framed, "does not begin with a schema ID"),
         (|value| serde_json::from_slice::<serde::de::IgnoredAny>(value).is_ok(), "is not JSON"),
     ];
     let values = || records.iter().filter_map(|it| Some((it.offset, it.value.as_deref()?)));
