@@ -2,5 +2,6 @@
 
 mod access;
 mod brokers;
+mod demo;
 mod groups;
 mod rig;

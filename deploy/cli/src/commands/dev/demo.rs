@@ -48,7 +48,7 @@ pub(super) fn start(bootstrap: Vec<String>, properties: Option<&Path>) -> anyhow
     let (opened, opening) = mpsc::channel();
     std::thread::Builder::new().name("demo".to_owned()).spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let ended = runtime.map_err(Into::into).and_then(|runtime| {
+        let ended = runtime.map_err(anyhow::Error::from).and_then(|runtime| {
             runtime.block_on(async {
                 let shop = open(&access).await?;
                 let _ = opened.send(Ok(()));

@@ -1,0 +1,37 @@
+//! `ottla dev --demo` and `ottla why`, as processes.
+
+use std::time::{Duration, Instant};
+
+use ottla_tests::process::{DevProcess, printed};
+
+use super::rig::TIMEOUT;
+
+/// Runs a command until its output has these words.
+fn until(dev: &DevProcess, line: &str, words: &str) -> String {
+    let (arguments, deadline) = (line.split(' ').collect::<Vec<_>>(), Instant::now() + TIMEOUT);
+    loop {
+        match printed(&dev.ottla(&arguments, "").unwrap()) {
+            Ok(text) if text.contains(words) => return text,
+            other => assert!(Instant::now() < deadline, "ottla {line}: {other:?}"),
+        }
+        std::thread::sleep(Duration::from_millis(500));
+    }
+}
+
+#[test]
+fn the_demo_has_groups_that_lag_for_a_reason_and_keeps_moving_after_a_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut dev = DevProcess::start(dir.path(), &["--demo"]).unwrap();
+    let stuck = until(&dev, "why group fraud-check --patience 10s", "of orders-2: that record");
+    assert!(stuck.contains("\n  ottla groups reset fraud-check --topic orders:2 --to "), "{stuck}");
+    until(&dev, "why group warehouse-export --json", r#""cause":"nobody_consumes""#);
+    for group in ["billing", "shipping", "analytics"] {
+        until(&dev, &format!("why group {group}"), "Nothing is wrong");
+    }
+
+    assert_eq!(dev.stop().unwrap().code(), Some(0));
+    dev.restart().unwrap();
+    // A broker's history begins with its start.
+    until(&dev, "why topic payments", "Client payment-gateway (127.0.0.1) wrote payments.");
+    until(&dev, "why client billing-1", "read orders.");
+}
