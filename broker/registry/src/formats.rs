@@ -204,14 +204,20 @@ impl Schema {
         }
     }
 
-    /// Checks a payload without its framing. Avro and Protobuf take time linear in its size.
+    /// Checks a payload without its framing. The work is at most linear in its size.
     pub fn validate(&self, path: &[u32], payload: &[u8]) -> Result<(), PayloadError> {
         match &self.0.model {
             Model::Avro(avro) => avro::validate(avro, payload),
             Model::Protobuf(protobuf) => protobuf.validate(path, payload),
+            #[cfg(feature = "json-payloads")]
             Model::Json(schema) => {
                 schema.validate(payload, self.text(), &|| texts(&transitive(&self.0.imports)))
             }
+            #[cfg(not(feature = "json-payloads"))]
+            Model::Json(_) => Err(PayloadError::new(
+                "this build cannot check payloads against a JSON Schema: use a released package, \
+                 or build with --features json-payloads",
+            )),
         }
     }
 

@@ -2,11 +2,14 @@
 //! Confluent's verdicts compare like with like: `{"type": "string", "enum": [..]}` is an `allOf` of
 //! an enum and a string. A `$ref` is never fetched.
 
+#[cfg(feature = "json-payloads")]
+mod bundle;
 mod compatibility;
 mod containers;
 mod documents;
 mod loader;
 mod matching;
+#[cfg(feature = "json-payloads")]
 mod payloads;
 #[cfg(test)]
 mod tests;
@@ -21,7 +24,8 @@ pub(super) struct JsonSchema {
     nodes: Vec<Node>,
     root: usize,
     title: Option<String>,
-    payloads: payloads::Checker,
+    #[cfg(feature = "json-payloads")]
+    checker: payloads::Checker,
 }
 
 struct Node {

@@ -49,5 +49,14 @@ pub const fn payload_values_max(payload_bytes: usize) -> usize {
     payload_bytes.saturating_mul(32).saturating_add(1024)
 }
 
+/// The work of checking a JSON payload of this size. A step applies about one keyword to one value.
+pub const fn json_payload_steps_max(payload_bytes: usize) -> usize {
+    payload_bytes.saturating_mul(200).saturating_add(50_000)
+}
+
+/// Targets of references, and patterns, in a JSON Schema against which payloads are checked. Each
+/// is compiled, and freeing a chain of targets recurses.
+pub const JSON_PARTS_MAX: usize = 1000;
+
 const _: () = assert!(SCHEMA_BYTES_MAX <= IMPORT_BYTES_MAX);
 const _: () = assert!(2 * PAYLOAD_NESTING_MAX <= JSON_NESTING_MAX);

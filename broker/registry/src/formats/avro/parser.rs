@@ -18,7 +18,17 @@ impl Avro {
         imports: &[ImportText<'_>],
         strictness: Strictness,
     ) -> Result<Avro, SchemaError> {
-        let mut parser = Parser::default();
+        let parse = |parser| Avro::parse_with(parser, text, imports, strictness);
+        parse(Parser::default())
+            .or_else(|_| parse(Parser { falls_back_to_enclosing: true, ..Parser::default() }))
+    }
+
+    fn parse_with(
+        mut parser: Parser,
+        text: &str,
+        imports: &[ImportText<'_>],
+        strictness: Strictness,
+    ) -> Result<Avro, SchemaError> {
         let mut imported = Vec::new();
         for import in imports {
             let root = parser.document(import.text);
@@ -49,6 +59,11 @@ struct Parser {
     /// The first and a later definition of one name.
     redefinitions: Vec<(usize, usize)>,
     checks_names: bool,
+    /// The records that are being defined.
+    enclosing: Vec<usize>,
+    /// A name that its namespace lacks may mean a type outside all namespaces. Java's Avro 1.12
+    /// excludes enclosing records from that; older versions do not, and all print such schemas.
+    falls_back_to_enclosing: bool,
 }
 
 impl Parser {
@@ -101,7 +116,8 @@ impl Parser {
         let full = Name::new(name, namespace);
         check_name_size(&full.0)?;
         let defined = |name: &Name| self.names.get(name).filter(|i| !self.undefined.contains(i));
-        let found = defined(&full).or_else(|| defined(&Name::new(name, "")));
+        let is_visible = |i: &&usize| self.falls_back_to_enclosing || !self.enclosing.contains(i);
+        let found = defined(&full).or_else(|| defined(&Name::new(name, "")).filter(is_visible));
         if let Some(index) = found.or_else(|| self.names.get(&full)) {
             return Ok(*index);
         }
@@ -124,11 +140,13 @@ impl Parser {
         };
         let is_new = self.names.insert(named.name.clone(), first).is_none();
         let is_first = is_new || self.undefined.remove(&first);
+        self.enclosing.push(first);
         let kind = match keyword {
             "enum" => self.enumeration(json),
             "fixed" => fixed(json),
             _ => self.record(json, named.name.namespace()),
         };
+        self.enclosing.pop();
         let kind =
             kind.map_err(|e| e.within(format_args!("{keyword} {}", excerpt(&named.name.0))))?;
         let ty = Type { named: Some(named), ..with_properties(kind, json) };

@@ -72,10 +72,12 @@ impl Printer<'_> {
         }
         self.properties(&mut entries, &ty.properties, leading_properties(ty));
         if let Some(named) = &ty.named {
-            let mut aliases: Vec<&str> = named.aliases.iter().map(|a| a.0.as_str()).collect();
-            self.sort(&mut aliases);
-            let namespace = named.name.namespace();
-            push_aliases(&mut entries, aliases.iter().map(|a| alias(a, namespace)).collect());
+            let mut aliases: Vec<&Name> = named.aliases.iter().collect();
+            if self.normalizes {
+                aliases.sort_unstable_by_key(|alias| &alias.0);
+            }
+            let aliases = aliases.iter().map(|a| relative(a, named.name.namespace()).into());
+            push_aliases(&mut entries, aliases.collect());
         }
         Some(Json::Object(entries))
     }
@@ -100,7 +102,9 @@ impl Printer<'_> {
         }
         entries.extend(field.order.map(|order| entry("order", order.into())));
         let mut aliases: Vec<&str> = field.aliases.iter().map(String::as_str).collect();
-        self.sort(&mut aliases);
+        if self.normalizes {
+            aliases.sort_unstable();
+        }
         push_aliases(&mut entries, aliases.into_iter().map(Json::from).collect());
         self.properties(&mut entries, &field.properties, &[]);
         Some(Json::Object(entries))
@@ -119,12 +123,6 @@ impl Printer<'_> {
         let value = with_java_numbers(value);
         if self.normalizes { value.sorted() } else { value }
     }
-
-    fn sort(&self, names: &mut [&str]) {
-        if self.normalizes {
-            names.sort_unstable();
-        }
-    }
 }
 
 fn entry(key: &str, value: Json) -> (String, Json) {
@@ -135,14 +133,6 @@ fn push_aliases(entries: &mut Entries, aliases: Vec<Json>) {
     if !aliases.is_empty() {
         entries.push(entry("aliases", Json::Array(aliases)));
     }
-}
-
-/// An alias outside all namespaces needs a leading dot, or it would join that of its type.
-fn alias(full_name: &str, namespace: &str) -> Json {
-    if !full_name.contains('.') && !namespace.is_empty() {
-        return Json::String(format!(".{full_name}"));
-    }
-    relative(&Name(full_name.to_owned()), namespace).into()
 }
 
 fn relative<'a>(name: &'a Name, namespace: &str) -> &'a str {

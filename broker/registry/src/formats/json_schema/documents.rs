@@ -102,12 +102,17 @@ impl<'a> Documents<'a> {
     }
 }
 
+/// Whether a reference is to the schema of JSON Schema itself, which needs no import.
+pub(super) fn is_meta_schema(reference: &str) -> bool {
+    reference.split('/').nth(2) == Some("json-schema.org")
+}
+
 fn split_fragment(uri: &str) -> (&str, &str) {
     uri.split_once('#').unwrap_or((uri, ""))
 }
 
 /// Resolves a URI without a fragment against a base, which may itself be relative.
-pub(super) fn join(base: &str, uri: &str) -> String {
+fn join(base: &str, uri: &str) -> String {
     if uri.is_empty() {
         return base.to_owned();
     }

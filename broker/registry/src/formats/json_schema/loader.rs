@@ -3,7 +3,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use super::documents::{Documents, Place};
+use super::documents::{Documents, Place, is_meta_schema};
 use super::{
     Additional, Array, Bounds, Combinator, JsonSchema, Kind, Node, Number, Object, Property,
     Remainder,
@@ -73,7 +73,13 @@ impl JsonSchema {
         }
         shorten_references(&mut loader.nodes);
         let title = document.get("title").and_then(Json::as_str).map(str::to_owned);
-        Ok(JsonSchema { nodes: loader.nodes, root, title, payloads: Default::default() })
+        Ok(JsonSchema {
+            nodes: loader.nodes,
+            root,
+            title,
+            #[cfg(feature = "json-payloads")]
+            checker: Default::default(),
+        })
     }
 }
 
@@ -160,10 +166,11 @@ impl<'a> Loader<'a> {
         if self.documents.steps() > STEPS_MAX {
             return Err(SchemaError::TooLarge("the schema has too many references".to_owned()));
         }
-        let is_meta_schema = reference.split('/').nth(2) == Some("json-schema.org");
         match target {
             Some(target) => Ok(Kind::Reference(self.node(target, reference))),
-            None if is_meta_schema || !self.is_strict => Ok(Kind::Foreign(reference.to_owned())),
+            None if is_meta_schema(reference) || !self.is_strict => {
+                Ok(Kind::Foreign(reference.to_owned()))
+            }
             None => invalid(format!(
                 "the $ref {} is neither in the schema nor in a reference, and is never fetched",
                 quoted(reference)
