@@ -5,3 +5,4 @@ mod import;
 mod operators;
 mod readme;
 mod records;
+mod schemas;

@@ -3,3 +3,4 @@
 mod bootstrap;
 mod coordination_client;
 mod kafka_client;
+mod search;

@@ -3,6 +3,7 @@
 
 pub(crate) mod acls;
 mod audit;
+mod search;
 mod table;
 mod visibility;
 

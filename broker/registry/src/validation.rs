@@ -145,6 +145,17 @@ impl<'a> Validator<'a> {
 }
 
 impl ParsedSchemas {
+    /// The schema with this id, if it is a version of `subject` and parses.
+    pub fn of_subject(&self, registry: &Registry, subject: &str, id: SchemaId) -> Option<Schema> {
+        let ids = match &id {
+            SchemaId::Id(number) => std::slice::from_ref(number),
+            SchemaId::Guid(guid) => registry.ids_of_guid(DEFAULT_CONTEXT, guid),
+        };
+        let mut usages = ids.iter().filter_map(|id| registry.usage(DEFAULT_CONTEXT, *id));
+        let usage = usages.find(|usage| usage.versions.iter().any(|(own, _)| **own == *subject))?;
+        self.get(registry, &usage.schema).ok()
+    }
+
     fn get(&self, registry: &Registry, stored: &Arc<Stored>) -> Result<Schema, String> {
         let lock = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let address = Arc::as_ptr(stored).addr();

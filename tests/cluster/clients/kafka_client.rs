@@ -21,7 +21,7 @@ use ottla_protocol::records::{Record, RecordHeader, RecordLimits};
 use ottla_tests::node::Node;
 
 /// The cluster to test. The returned node has to be kept until the end of the test.
-async fn cluster() -> (Option<Node>, Cluster) {
+pub(super) async fn cluster() -> (Option<Node>, Cluster) {
     let elsewhere = std::env::var("OTTLA_TEST_BOOTSTRAP").ok();
     let node = match elsewhere {
         Some(_) => None,
@@ -36,7 +36,7 @@ async fn cluster() -> (Option<Node>, Cluster) {
     (node, Cluster::connect(&servers, options).await.unwrap())
 }
 
-fn topic_name() -> String {
+pub(super) fn topic_name() -> String {
     format!("client-test-{:016x}", fastrand::u64(..))
 }
 

@@ -5,6 +5,9 @@
 //! fetch quota, and its time towards the request quota. It has no session, and does not wait for
 //! records.
 
+mod decoding;
+
+use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -16,7 +19,6 @@ use ottla_protocol::messages::fetch::response::{FetchableTopicResponse, Partitio
 use ottla_protocol::messages::fetch::{FetchRequest, FetchResponse};
 use ottla_protocol::records::RecordView;
 use ottla_protocol::traffic::Traffic;
-use ottla_search::Content;
 use ottla_search::fetch_fields::{self, Decoding, Query, Searched};
 use ottla_search::framing::Part;
 use ottla_storage::log::reader::LogReadError;
@@ -27,6 +29,7 @@ use crate::handlers::shared::authorization::{Operation, Resource};
 use crate::handlers::shared::context::Context;
 use crate::network::{Close, Reply};
 use crate::replication::partition::{Isolation, Partition};
+use decoding::TopicDecoder;
 
 pub(super) fn serve(context: Context, request: FetchRequest, limits: Limits) -> Reply {
     Reply::Later(Box::pin(async move {
@@ -34,11 +37,17 @@ pub(super) fn serve(context: Context, request: FetchRequest, limits: Limits) -> 
         if context.charge.as_ref().is_some_and(|charge| !charge.fetched(0)) {
             return answer.encode(FetchResponse::default());
         }
-        let searches = Arc::clone(&context.parts.searches);
-        let searched =
-            searches.run(move |is_awaited| respond(&context, &request, limits, is_awaited));
+        let parts = Arc::clone(&context.parts);
+        let searched = parts.searches.run(move |is_awaited| {
+            let lacks_schema = Cell::new(false);
+            (respond(&context, &request, limits, is_awaited, &lacks_schema), lacks_schema.get())
+        });
         let failed = |error| Close::Refused(format!("cannot run a search: {error}"));
-        answer.encode(searched.await.map_err(failed)?)
+        let (response, lacks_schema) = searched.await.map_err(failed)?;
+        if lacks_schema {
+            parts.schemas.views.refresh();
+        }
+        answer.encode(response)
     }))
 }
 
@@ -47,6 +56,7 @@ fn respond(
     request: &FetchRequest,
     limits: Limits,
     is_awaited: &dyn Fn() -> bool,
+    lacks_schema: &Cell<bool>,
 ) -> FetchResponse {
     let started = Instant::now();
     let quota = context.charge.as_ref().and_then(|charge| charge.fetch_bytes_max());
@@ -60,6 +70,7 @@ fn respond(
         scanned_bytes_max: quota.unwrap_or(u64::MAX),
         scanned_bytes: 0,
         has_begun: false,
+        lacks_schema,
     };
     let responses = request.topics.iter().map(|topic| search.topic(topic)).collect();
     if let Some(charge) = &context.charge {
@@ -78,6 +89,7 @@ struct FetchSearch<'a> {
     scanned_bytes: u64,
     /// The first partition with records makes progress whatever the limits are.
     has_begun: bool,
+    lacks_schema: &'a Cell<bool>,
 }
 
 impl FetchSearch<'_> {
@@ -168,7 +180,11 @@ impl FetchSearch<'_> {
                 Searched { next_offset, first_timestamp, last_timestamp, ..Searched::default() };
             return Ok(LogMatches { searched, ..LogMatches::default() });
         }
-        let decode = |_: Part, _: &RecordView<'_>| Content::Encoded;
+        let (topic, is_shared) =
+            (&partition.topic_partition().topic, self.query.decoding == Decoding::Shared);
+        let decoder =
+            TopicDecoder::new(&self.context.parts.schemas, topic, is_shared, self.lacks_schema);
+        let decode = |part: Part, record: &RecordView<'_>| decoder.decode(part, record);
         let partition_max = usize::try_from(wanted.partition_max_bytes).unwrap_or(0);
         let log = partition.log();
         let found = log.search(&LogSearch {

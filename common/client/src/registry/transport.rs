@@ -249,9 +249,8 @@ mod tests {
     fn a_url_may_hold_a_login_and_lack_its_scheme() {
         let parsed = server("HTTPS://me:p%40ss:@host:1/base/", &Login::None).unwrap();
         assert_eq!(parsed.url, "https://host:1/base");
-        assert!(
-            matches!(parsed.login, Login::Basic { user, password } if user == "me" && password == "p@ss:")
-        );
+        let Login::Basic { user, password } = parsed.login else { panic!("no login") };
+        assert_eq!([user, password], ["me", "p@ss:"]);
         assert_eq!(server("host:8081", &Login::None).unwrap().url, "http://host:8081");
         for url in ["", "ftp://me:hush@host", "http://", "http://host?key=hush"] {
             assert!(!server(url, &Login::None).unwrap_err().to_string().contains("hush"));

@@ -57,7 +57,7 @@ pub(super) struct Lane {
     pub capacity: Capacity,
     /// The offsets that are still to be searched, with those of the window.
     left: Range<i64>,
-    /// Where the partition ended when that was last seen; `None` until `left` is cut to what exists.
+    /// The last known end of the partition; `None` until `left` is cut to what exists.
     end: Option<i64>,
     searched: u64,
     /// Oldest first. While there is a window they are its hits, and not released yet.

@@ -1,0 +1,154 @@
+//! `ottla schemas`, and `produce`, `consume` and `search` with records that have schemas.
+
+use ottla_tests::process::{DevProcess, printed};
+use serde_json::Value;
+
+const ORDER: &str = r#"{"type":"record","name":"Order","fields":[{"name":"id","type":"long"},
+    {"name":"state","type":{"type":"enum","name":"State","symbols":["OPEN","SHIPPED"]}}]}"#;
+const MONEY: &str = "syntax = \"proto3\";\nmessage Money { int32 cents = 1; }\n";
+const PAYMENT: &str = "syntax = \"proto3\";\nimport \"money.proto\";\nmessage Other {}\n\
+    message Payment { string payer = 1; Money sum = 2; }\n";
+
+struct Dev {
+    process: DevProcess,
+    dir: tempfile::TempDir,
+}
+
+impl Dev {
+    fn start() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        Self { process: DevProcess::start(&dir.path().join("data"), &[]).unwrap(), dir }
+    }
+
+    fn ok(&self, line: &str, input: &str) -> String {
+        let arguments: Vec<&str> = line.split(' ').collect();
+        printed(&self.process.ottla(&arguments, input).unwrap()).unwrap()
+    }
+
+    /// Returns all that the command has printed.
+    fn failing(&self, line: &str, input: &str) -> String {
+        let output = self.process.ottla(&line.split(' ').collect::<Vec<_>>(), input).unwrap();
+        let all = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        assert!(!output.status.success(), "{line}: {all}");
+        all
+    }
+
+    fn register_payments(&self) {
+        self.ok("schemas register shop/money.proto -", MONEY);
+        self.ok("schemas register payments-value - -r money.proto=shop/money.proto", PAYMENT);
+    }
+}
+
+fn with_field(field: &str) -> String {
+    format!("{},{field}]}}", ORDER.strip_suffix("]}").unwrap())
+}
+
+#[test]
+fn a_schema_is_registered_checked_compared_and_deleted() {
+    let dev = Dev::start();
+    let file = dev.dir.path().join("order.avsc");
+    std::fs::write(&file, format!("\u{feff}{}", ORDER.replace('\n', "\r\n"))).unwrap();
+    let registered = dev.ok(&format!("schemas register orders-value {}", file.display()), "");
+    assert_eq!(registered, "Registered version 1 of orders-value (ID 1)\n");
+    let again = dev.ok("schemas register orders-value -", &dev.ok("schemas get --id 1", ""));
+    assert_eq!(again, "This is already version 1 of orders-value (ID 1)\n");
+
+    let (required, optional) = (
+        with_field(r#"{"name":"note","type":"string"}"#),
+        with_field(r#"{"name":"note","type":"string","default":""}"#),
+    );
+    let refusal = dev.failing("schemas check orders-value -", &required);
+    assert!(refusal.contains("note") && refusal.contains("(BACKWARD)"), "{refusal}");
+    assert!(dev.failing("schemas register orders-value -", &required).contains("note"));
+    assert!(dev.ok("schemas check orders-value -", &optional).contains("is compatible"));
+    let planned = dev.ok("schemas diff orders-value --file -", &optional);
+    dev.ok("schemas register orders-value -", &optional);
+    for diff in [planned, dev.ok("schemas diff orders-value", "")] {
+        assert!(diff.lines().any(|line| line.starts_with("+ ") && line.contains("note")), "{diff}");
+        assert!(!diff.contains("\n- "), "{diff}");
+    }
+    assert_eq!(dev.ok("schemas compatibility orders-value --set none", ""), "NONE\n");
+    let list = |flags: &str| dev.ok(&format!("schemas list {flags}--json"), "");
+    assert_eq!(
+        list(""),
+        "{\"id\":2,\"subject\":\"orders-value\",\"type\":\"AVRO\",\"version\":2}\n"
+    );
+    dev.ok("schemas delete orders-value --version 1", "");
+    assert!(
+        list("--deleted ").contains("\"version\":1") && list("orders-value ").lines().count() == 1
+    );
+    assert!(dev.failing("schemas delete orders-value --permanent", "").contains("--yes"));
+    dev.ok("schemas delete orders-value --permanent --yes", "");
+    assert_eq!(list("") + &list("--deleted "), "");
+    assert!(dev.failing("schemas get orders-value", "").contains("not found"));
+}
+
+#[test]
+fn records_are_encoded_decoded_and_searched_by_their_schemas() {
+    let dev = Dev::start();
+    dev.ok("schemas register orders-value -", ORDER);
+    dev.ok("schemas register orders-key -", "\"long\"");
+    let orders =
+        "1\t{\"id\":9007199254740993,\"state\":\"SHIPPED\"}\n2\t{\"id\":2,\"state\":\"OPEN\"}\n";
+    let produce = "produce orders --schema orders-value --key-schema orders-key -K \\t";
+    let mistake = dev.failing(produce, &format!("{orders}3\t{{\"id\":3,\"state\":\"LOST\"}}\n"));
+    assert!(mistake.contains("line 3") && mistake.contains("field state"), "{mistake}");
+    assert_eq!(dev.ok("consume orders -f -e --keys --decode", ""), orders);
+    assert_eq!(dev.ok("consume orders -o 1 -e", ""), "\0\0\0\0\x01\x04\0\n", "a pipe gets bytes");
+
+    let exported = dev.ok("consume orders -f -e --json --decode", "");
+    assert!(exported.contains(r#""value_json":{"id":9007199254740993,"#), "{exported}");
+    dev.ok("produce copy --json", &exported);
+    assert_eq!(dev.ok("consume copy -f -e --keys --decode", ""), orders);
+
+    for filter in ["shipped", "key:1", "value.id>9007199254740992", "NOT value.state:OPEN"] {
+        assert_eq!(dev.ok(&format!("search orders {filter} --format %o"), ""), "0", "{filter}");
+    }
+    assert!(
+        dev.ok("search orders -n 1", "").ends_with("Z\t0/1\t2\t{\"id\":2,\"state\":\"OPEN\"}\n")
+    );
+    assert_eq!(dev.ok("search orders shipped --raw", ""), "");
+    let output = dev.process.ottla(&["search", "orders", "value.id:5", "--json"], "").unwrap();
+    let report: Value = serde_json::from_slice(&output.stderr).unwrap();
+    assert_eq!(report["bytes_received"], 0, "the broker decodes: {report}");
+    assert!(dev.failing("search orders state:OPEN", "").contains("write value.state"));
+
+    dev.register_payments();
+    let payment = "{\"payer\":\"Ann\",\"sum\":{\"cents\":5}}\n";
+    dev.ok("produce payments --schema payments-value --message Payment", payment);
+    dev.ok("produce payments", "\0\0\0\0\x63unknown\nplain\n");
+    let output = dev.process.ottla(&["consume", "payments", "-f", "-e", "--decode"], "").unwrap();
+    assert_eq!(printed(&output).unwrap(), format!("{payment}\0\0\0\0\x63unknown\nplain\n"));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("schema 99"));
+}
+
+#[test]
+fn a_registry_is_imported_with_its_ids() {
+    let (old, new) = (Dev::start(), Dev::start());
+    old.ok("schemas register gone -", "\"int\"");
+    old.ok("schemas delete gone --permanent --yes", "");
+    old.ok("schemas register orders-value -", ORDER);
+    old.register_payments();
+    old.ok("schemas compatibility orders-value --set NONE", "");
+    old.ok("schemas register orders-value -", "\"string\"");
+    old.ok("schemas delete orders-value --version 1", "");
+    old.ok("schemas register :.test:orders-value -", "\"long\"");
+    let import = format!("schemas import --from {}", old.process.registry);
+    assert!(new.ok(&format!("{import} --dry-run"), "").starts_with("Would import 5 versions"));
+    assert!(new.ok(&import, "").starts_with("Imported 5 versions of 4 subjects"));
+    for line in
+        ["list", "list --deleted", "get payments-value --json", "compatibility orders-value"]
+    {
+        let line = format!("schemas {line}");
+        assert_eq!(new.ok(&line, ""), old.ok(&line, ""), "{line}");
+    }
+    assert!(new.ok(&import, "").starts_with("Imported 0 versions"));
+
+    assert!(new.ok("schemas register orders-value -", "\"bytes\"").contains("version 3 of"));
+    old.ok("schemas register other -", "\"double\"");
+    let refusal = new.failing(&import, "");
+    assert!(
+        refusal.contains("ID 6 of other") && refusal.contains("nothing was changed"),
+        "{refusal}"
+    );
+}
