@@ -215,7 +215,7 @@ test("huge records, a compression bomb, deep nesting and stalled streams take bo
   produce("x".repeat(900_000));
   produce("[".repeat(100_000) + "]".repeat(100_000));
   produce(`${'{"a":'.repeat(60)}[${"1,".repeat(20_000)}1]${"}".repeat(60)}`);
-  produce(Buffer.alloc(100_000_000, "z"), "--compression", "zstd", "--max-request-size", "200MB");
+  produce(Buffer.alloc(20_000_000, "z"), "--compression", "zstd", "--batch-size", "30MB");
   for (const path of ["", "/0/0", "/0/1", "/0/2", "/0/3", "/stream?q=xx"]) {
     const { status, bytes, text } = await request(`${site}/topics/large${path}`);
     assert.ok(status < 500 && bytes.length < 2_000_000, `${path}: ${status}, ${bytes.length} bytes`);

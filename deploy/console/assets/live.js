@@ -74,8 +74,11 @@ function patchRows(body, fresh) {
 
 // Only the answer to the latest request counts.
 let latestRefresh = 0;
+let isFiltering = false;
 
 async function refresh(isAsked) {
+  if (isFiltering && !isAsked) return;
+  isFiltering = isAsked;
   const number = ++latestRefresh;
   const retries = one("[data-retry]");
   const headers = isAsked || retries ? {} : { "x-refresh": "1" };
@@ -85,9 +88,11 @@ async function refresh(isAsked) {
   try {
     page = await load(isLive ? location.href : "/goto", { headers });
   } catch {
-    return document.body.classList.add("offline");
+    document.body.classList.add("offline");
   }
-  if (!page || number !== latestRefresh) return;
+  if (number !== latestRefresh) return;
+  isFiltering = false;
+  if (!page) return;
   document.body.classList.remove("offline");
   if (retries && !one("[data-retry]", page)) return location.reload();
   if (!isAsked && !getSelection().isCollapsed) return;

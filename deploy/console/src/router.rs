@@ -94,7 +94,10 @@ fn page(visit: &Visit, page: Outcome<Page>) -> Response {
     let section = frame::SECTIONS.iter().rfind(|section| visit.path().starts_with(section.href));
     let title =
         section.filter(|it| it.href != "/" || visit.path() == "/").map_or("Console", |it| it.label);
-    let body = html! { div data-retry[status == StatusCode::OK] { (ui::failure(&failure)) } };
+    // Only pages are tried again: not a change, and not a download.
+    let is_page = visit.request.method == Method::GET && !visit.path().ends_with("/export");
+    let retries = status == StatusCode::OK && is_page;
+    let body = html! { div data-retry[retries] { (ui::failure(&failure)) } };
     markup(status, frame::render(visit, &Page { is_still: true, ..Page::new(title, body) }))
 }
 

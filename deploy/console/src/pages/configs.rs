@@ -36,6 +36,10 @@ fn meaning(entry: &ConfigEntry) -> Option<String> {
 }
 
 pub(super) async fn table(visit: &Visit, resource: ConfigResource) -> Outcome<Markup> {
+    // A refresh is only for the figures above.
+    if visit.is_refresh() {
+        return Ok(Markup::default());
+    }
     let kind = if resource.kind == ConfigResourceType::Topic { "topic" } else { "broker" };
     let name = resource.name.clone();
     let mut entries = configs::describe(&visit.admin().await?, resource).await?;
