@@ -176,7 +176,7 @@ fn all_mistakes_are_reported_together_each_with_file_and_line() {
         (4, "tickTime"),
         (5, "clientPotr"),
         (6, "readonlymode.enabled"),
-        (7, "server.0"),
+        (7, "server.x"),
         (8, "server.2"),
         (11, "maxClientCnxns"),
         (12, "ssl.keyStore.location"),
