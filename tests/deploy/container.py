@@ -15,6 +15,7 @@ import subprocess
 import sys
 import tempfile
 import traceback
+import urllib.request
 from pathlib import Path
 
 from confluent_kafka import Consumer, Producer
@@ -102,6 +103,16 @@ def from_container(engine, address):
 def is_listening(container, port):
     with socket.socket() as probe:
         return probe.connect_ex((container.address, port)) == 0
+
+
+def page(port, path, host="localhost"):
+    """The text at a published port, or None while it is not served."""
+    request = urllib.request.Request(f"http://127.0.0.1:{port}{path}", headers={"Host": f"{host}:{port}"})
+    try:
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=TIMEOUT_S) as response:
+            return response.read().decode()
+    except OSError:
+        return None
 
 
 def refused(container, advice):
@@ -290,6 +301,18 @@ def our_compose_file(engine):
     assert output(broker.exec("ottla", "consume", "peer", "--from-beginning", "-n", "1")) == "hello\n"
     assert "ignoring a folder" not in broker.log()
     from_host("localhost:9092")
+    for host in ("localhost", "ottla"):
+        until(lambda: page(8081, "/subjects", host) == "[]", f"the registry answers as {host}", TIMEOUT_S)
+
+
+@check
+def console_as_in_the_docs(engine):
+    text = (DEPLOY.parents[1] / "docs/containers.md").read_text()
+    broker = engine.create("kafka", dict(re.findall(r"^ +((?:KAFKA|OTTLA)_\w+): (.*)$", text, re.M))).start()
+    broker.until_logged(READY)
+    output(broker.exec("ottla", "topics", "create", "greetings"))
+    engine.create("console", command=re.search(r"command: (console .*)", text)[1].split(), ports="9080:9080").start()
+    until(lambda: "greetings" in (page(9080, "/topics") or ""), "the console shows the topic", TIMEOUT_S)
 
 
 def run_checks(folder, binaries, names):
