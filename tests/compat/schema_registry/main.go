@@ -91,7 +91,7 @@ func evolve(client *sr.Client, f format) {
 
 func importWithID(client *sr.Client) {
 	equal("types", len(must(client.SupportedTypes(ctx))), 3)
-	equal("set mode", client.SetMode(ctx, sr.ModeImport, false, "go-import")[0].Err, nil)
+	equal("set mode", client.SetMode(ctx, sr.ModeImport, "go-import")[0].Err, nil)
 	equal("mode", client.Mode(ctx, "go-import")[0].Mode, sr.ModeImport)
 	imported := must(client.CreateSchemaWithIDAndVersion(ctx, "go-import", sr.Schema{Schema: `"bytes"`}, 5000, 9))
 	equal("imported", []int{imported.ID, imported.Version}, []int{5000, 9})

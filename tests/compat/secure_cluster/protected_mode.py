@@ -19,6 +19,7 @@ SKIPPED = 77
 NEAR, FAR = "192.0.2.1", "192.0.2.2"
 # The namespaces are new, so all their ports are free.
 KAFKA_PORT, CLIENT_PORT, PEER_PORT, BROKER_HTTP_PORT, COORDINATOR_HTTP_PORT = 9092, 2181, 2888, 8092, 8181
+REGISTRY_PORT = 8081
 GET = """
 import http.client, sys
 connection = http.client.HTTPConnection(sys.argv[1], int(sys.argv[2]), timeout=20)
@@ -91,7 +92,7 @@ class Servers:
         return self.start(machine, ["ottla-broker", "serve"], "log.dirs", {
             "node.id": 1, "listeners": f"PLAINTEXT://:{KAFKA_PORT}", "advertised.listeners": f"PLAINTEXT://{NEAR}:{KAFKA_PORT}",
             "coordinator.connect": f"127.0.0.1:{CLIENT_PORT}", "http.listen": f"0.0.0.0:{BROKER_HTTP_PORT}",
-            "insecure.listeners": insecure})
+            "schema.registry.listen": f"0.0.0.0:{REGISTRY_PORT}", "insecure.listeners": insecure})
 
     def until(self, condition, what):
         def holds():
@@ -137,9 +138,13 @@ def client_ports(base, near, far, named):
         def reads_metrics(port):
             return lambda machine, _flags: machine.get(port, "/metrics").startswith("200")
 
+        def lists_subjects(machine, _flags):
+            return machine.get(REGISTRY_PORT, "/subjects").startswith("200")
+
         for kind, server, http_port, listener, is_served in (
             ("broker", broker, BROKER_HTTP_PORT, "PLAINTEXT", lists_topics),
             ("broker", broker, BROKER_HTTP_PORT, "HTTP", reads_metrics(BROKER_HTTP_PORT)),
+            ("broker", broker, BROKER_HTTP_PORT, "REGISTRY", lists_subjects),
             ("coordinator", coordinator, COORDINATOR_HTTP_PORT, "CLIENT", reads_tree),
             ("coordinator", coordinator, COORDINATOR_HTTP_PORT, "HTTP", reads_metrics(COORDINATOR_HTTP_PORT)),
         ):
@@ -208,7 +213,7 @@ def main():
         with tempfile.TemporaryDirectory() as base:
             client_ports(base, near, far, {})
             client_ports(base, near, far, {"broker": "PLAINTEXT", "coordinator": "HTTP"})
-            client_ports(base, near, far, {"broker": "HTTP", "coordinator": "CLIENT"})
+            client_ports(base, near, far, {"broker": "HTTP,REGISTRY", "coordinator": "CLIENT"})
             peer_ports(base, near, far, insecure="PEER")
             peer_ports(base, near, far, key="the peer key of a test")
             peer_ports(base, near, far)

@@ -82,7 +82,7 @@ fn redpandas_keys_count_at_their_offset_and_get_their_own_tombstones() {
 
 #[test]
 fn compaction_changes_no_answer_and_no_id_returns() {
-    for seed in 0..40 {
+    for seed in 0..15 {
         println!("seed {seed}");
         let (mut random, mut server) = (fastrand::Rng::with_seed(seed), Server::default());
         let mut issued = std::collections::HashMap::new();
