@@ -126,8 +126,10 @@ class Bench:
         for number, (kind, size, codec) in enumerate(CASES):
             topic, runs = f"bench-{number}", {level: [] for level in LEVELS}
             batch, count = self.batch_of(topic, kind, size, codec)
+            if kind == "JSON" and self.arguments.no_json_payloads:
+                del runs["payload"]
             for _ in range(self.arguments.rounds):
-                for level in random.sample(list(LEVELS), len(LEVELS)):
+                for level in random.sample(list(runs), len(runs)):
                     runs[level].append(self.produce(topic, batch, LEVELS[level]))
             medians = {level: [statistics.median(column) for column in zip(*found)] for level, found in runs.items()}
             for level, (rate, cpu_us) in medians.items():
@@ -162,6 +164,7 @@ def main():
     parser.add_argument("--rounds", type=int, default=7)
     parser.add_argument("--batches", type=int, default=15_000, help="for each topic and round")
     parser.add_argument("--schemas", type=int, default=10_000)
+    parser.add_argument("--no-json-payloads", action="store_true", help="for a build without that feature")
     arguments = parser.parse_args()
     for part in (Bench.schemas, Bench.validation):
         with tempfile.TemporaryDirectory(prefix="bench-schemas-") as base, Servers(arguments.ottla, base) as servers:

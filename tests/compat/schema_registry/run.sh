@@ -15,9 +15,11 @@ registry=$(sed -n 's/.*"registry": *"\([^"]*\)".*/\1/p' "$scratch/dev.ready")
 mkdir -p "$work"
 
 run_python() {
-    local environment
+    local environment json_level=payload
+    # Only a build without that feature has this advice.
+    if grep -q 'features json-payloads' "$ottla"; then json_level=id; fi
     environment=$(venv schema_registry 'confluent-kafka[avro,protobuf,json]==2.16.1') &&
-        timeout 240 "$environment/bin/python" "$here/serializers.py" "$address" "$registry"
+        timeout 240 "$environment/bin/python" "$here/serializers.py" "$address" "$registry" "$json_level"
 }
 
 run_javascript() {

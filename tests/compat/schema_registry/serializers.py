@@ -1,7 +1,7 @@
 """Confluent's Python client sends records of all three formats through a broker that validates their payloads, and reads
 them back. Each schema refers to another one. Each format runs with the id in the payload and in a header.
 
-usage: serializers.py BROKER REGISTRY
+usage: serializers.py BROKER REGISTRY JSON_LEVEL        JSON_LEVEL: payload, or id if the broker cannot check JSON
 """
 
 import json
@@ -19,7 +19,7 @@ from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, Proto
 from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf import descriptor_pb2, descriptor_pool, json_format, message_factory, timestamp_pb2
 
-BROKER, REGISTRY = sys.argv[1:]
+BROKER, REGISTRY, JSON_LEVEL = sys.argv[1:]
 ORDERS = [{"id": number, "customer": {"name": f"Zoë {number}"}} for number in range(1, 6)]
 Field = descriptor_pb2.FieldDescriptorProto
 
@@ -29,7 +29,7 @@ def client():
     return SchemaRegistryClient({"url": REGISTRY})
 
 
-def avro_record(name, **fields):
+def avro_record(name, /, **fields):
     fields = [{"name": field, "type": kind} for field, kind in fields.items()]
     return json.dumps({"type": "record", "name": name, "namespace": "shop", "fields": fields})
 
@@ -96,7 +96,8 @@ def consume(topic, count):
 
 def round_trip(admin, make, place, id_serializer):
     topic = f"{make.__name__}-{place}"
-    validation = {"confluent.value.schema.validation": "true", "schema.validation.level": "payload"}
+    level = JSON_LEVEL if make is json_schema else "payload"
+    validation = {"confluent.value.schema.validation": "true", "schema.validation.level": level}
     admin.create_topics([NewTopic(topic, 1, config=validation)])[topic].result(120)
     serializer, deserializer, orders = make({"schema.id.serializer": id_serializer})
     contexts = [SerializationContext(topic, MessageField.VALUE, []) for _ in orders]
@@ -109,7 +110,7 @@ def round_trip(admin, make, place, id_serializer):
     assert read == orders, read
 
     value, headers = records[0]
-    for misfit in [(value[:-1], headers), (b"plain text", [])]:
+    for misfit in [(b"plain text", [])] + [(value[:-1], headers)] * (level == "payload"):
         [error] = produce(topic, [misfit])
         assert error and error.code() == KafkaError.INVALID_RECORD, error
 
