@@ -111,9 +111,11 @@ pub(super) async fn check(context: &Context, batches: Vec<Unchecked>) -> Refusal
         let Some(Failure { refused, .. }) = failure else { continue };
         parts.metrics.failed_schema_validations.add(1);
         if let Some(batches) = parts.schemas.misfits.count(batch.topic.clone()) {
+            let first = refused.record_errors.first().map(|error| error.message.as_str());
+            let reason = first.or(refused.message.as_deref());
             warn!(
                 topic = %batch.topic, client_id = context.header.client_id.as_deref(),
-                reason = refused.message.as_deref(), batches, is_refused = !batch.rules.only_warns,
+                reason, batches, is_refused = !batch.rules.only_warns,
                 "records fail schema validation"
             );
         }
@@ -208,8 +210,10 @@ impl Unchecked {
                 }
             }
         }
-        let Some(RecordError { batch_index, message }) = errors.first() else { return Ok(None) };
-        let mut failure = Failure::of(format!("record {batch_index} fails validation: {message}"));
+        if errors.is_empty() {
+            return Ok(None);
+        }
+        let mut failure = Failure::of("the batch fails schema validation");
         (failure.refused.record_errors, failure.is_unregistered) = (errors, is_unregistered);
         Ok(Some(failure))
     }
