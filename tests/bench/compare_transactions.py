@@ -126,7 +126,7 @@ def main():
     figures, running = {}, []
     try:
         for kind in ("ottla", "kafka"):
-            running.append(SingleBroker(kind, arguments, configs=arguments.config))
+            running.append(SingleBroker(kind, arguments, arguments.config if kind == "ottla" else ()))
         servers = list(running)
         for server in servers:
             server.create_topic("transactions")
