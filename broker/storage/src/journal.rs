@@ -35,7 +35,7 @@ use super::segment::Segment;
 use crate::disk::files::{DataFile, FileSystem};
 use crate::disk::volume::{Volume, sync_files};
 use file::{FILE_BYTES_MIN, JournalFile};
-use format::{CommitBuffer, LapId};
+use format::{BLOCK_BYTES, CommitBuffer, LapId};
 use policy::{Backlog, DiskSpeed, LAP_BYTES_MIN};
 
 /// Each file takes at most one in this many of the bytes that the volume has free for the journal.
@@ -171,11 +171,10 @@ impl Journal {
                 known.or_insert_with(|| journaled.clone()).before = journaled.before;
             }
             outcome.lap = lap.id.number;
-            let (blocks, overwrites) =
-                (buffer.seal(lap.id), lap.position + size <= lap.file.size());
+            let blocks = buffer.seal(lap.id);
             let began = Instant::now();
             let written = lap.file.write(blocks, lap.position);
-            if overwrites && written.is_ok() {
+            if written.is_ok() {
                 self.speed.lock().note(size, began.elapsed());
             }
             lap.position += size;
@@ -345,8 +344,13 @@ impl Journal {
             self.laps.lock().ended.push_front(lap);
             return Err(error);
         }
+        let began = Instant::now();
         match lap.file.clear() {
-            Ok(()) => self.add_spare(lap.file),
+            Ok(()) => {
+                // A load of large commits has no other small writes.
+                self.speed.lock().note(BLOCK_BYTES as u64, began.elapsed());
+                self.add_spare(lap.file);
+            }
             Err(error) => self.abandon(&lap.file, &error)?,
         }
         self.retired.store(lap.id.number, Ordering::Release);

@@ -6,7 +6,8 @@
 //! runtime, which gets its turn when the connection that asked has appended all that it has read.
 //! While the disk is fast, the driver makes small commits by itself. That saves two wake-ups of
 //! threads, which together take about as long as such a commit. The committer's thread then only
-//! looks now and then whether the disk has stalled.
+//! looks now and then whether the disk has stalled. Large commits bypass the driver, so that the disk
+//! writes while connections append.
 //!
 //! The journal has two files, which it fills in turn. A **lap** is one filling of a file.
 
@@ -30,6 +31,9 @@ const FAST_COMMIT: Duration = Duration::from_micros(500);
 /// A driver leaves commits of more records than this to the committer's thread: their producers
 /// keep a worker busy, which can append their next requests while the disk writes.
 const DRIVEN_RECORDS_MAX: i64 = 64;
+
+/// After a commit of more bytes than this, the next one goes straight to the committer's thread.
+const BULK_BYTES: usize = 32 * 1024;
 
 /// How often the committer's thread looks at a driver that commits by itself.
 const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(20);
@@ -68,8 +72,10 @@ struct Work {
     driver_steps: u64,
     /// The committer's thread wakes each [`STALL_CHECK_INTERVAL`].
     is_watching: bool,
-    /// The committer's thread is to take `logs`.
+    /// The committer's thread is to take `logs`. Stays set as long as it finds more.
     is_thread_called: bool,
+    /// The last commit was too large for a driver, so the next one will probably be.
+    is_bulk: bool,
     /// The journal needs attention, and the maintenance thread knows.
     is_maintaining: bool,
     is_stopping: bool,
@@ -110,9 +116,9 @@ impl JournalCommitter {
         work.logs.push(log);
         match &work.driver {
             // The driver or thread that was woken for the first log takes all of them.
-            _ if work.logs.len() > 1 => {}
-            Some(driver) => driver.due.notify_one(),
-            None => self.call_thread(&mut work),
+            _ if work.logs.len() > 1 || work.is_thread_called => {}
+            Some(driver) if !work.is_bulk => driver.due.notify_one(),
+            _ => self.call_thread(&mut work),
         }
     }
 
@@ -153,10 +159,10 @@ impl JournalCommitter {
     pub(crate) fn run_commits(&self) {
         loop {
             let mut work = self.work.lock();
+            work.is_thread_called = !work.logs.is_empty();
             while !work.is_thread_called && !work.is_stopping {
                 self.wait_and_watch(&mut work);
             }
-            work.is_thread_called = false;
             let is_stopping = work.is_stopping;
             drop(work);
             self.commit_now();
@@ -306,8 +312,9 @@ impl JournalCommitter {
             let recent_us = took_us.max(recent_us - recent_us / DECAY_DIVISOR);
             self.recent_commit_us.store(recent_us, Ordering::Relaxed);
         }
-        if outcome.needs_attention && !std::mem::replace(&mut self.work.lock().is_maintaining, true)
-        {
+        let mut work = self.work.lock();
+        work.is_bulk = buffer.padded_size() > BULK_BYTES;
+        if outcome.needs_attention && !std::mem::replace(&mut work.is_maintaining, true) {
             self.maintenance_due.notify_one();
         }
         outcome.is_on_disk

@@ -6,7 +6,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use super::format::{AlignedBuffer, BLOCK_BYTES, COMMIT_BYTES_MAX};
 use super::policy::DiskSpeed;
@@ -33,7 +33,7 @@ pub(crate) fn paths(dir: &Path) -> [PathBuf; 2] {
 pub(crate) const FILE_BYTES_MIN: u64 = COMMIT_BYTES_MAX as u64;
 
 /// How often each size is written to measure the disk.
-const PROBES: usize = if cfg!(test) { 1 } else { 3 };
+const PROBES: usize = if cfg!(test) { 1 } else { 5 };
 
 #[derive(Debug)]
 pub(crate) struct JournalFile {
@@ -62,13 +62,11 @@ impl JournalFile {
     pub(crate) fn probe(&mut self, speed: &mut DiskSpeed) -> io::Result<()> {
         for size in [BLOCK_BYTES, COMMIT_BYTES_MAX] {
             let mut zeros = AlignedBuffer::new(size);
-            let mut fastest = Duration::MAX;
             for _ in 0..PROBES {
                 let began = Instant::now();
                 self.write(zeros.bytes(), 0)?;
-                fastest = fastest.min(began.elapsed());
+                speed.note(size as u64, began.elapsed());
             }
-            speed.note(size as u64, fastest);
         }
         Ok(())
     }

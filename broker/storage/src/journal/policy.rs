@@ -11,6 +11,9 @@ const SMALL_WRITE_BYTES: u64 = 16 * 1024;
 /// From this size on, the duration of a write shows the disk's bandwidth.
 const LARGE_WRITE_BYTES: u64 = COMMIT_BYTES_MAX as u64 / 4;
 
+/// The sync of a growing file waits for its data and then for its length.
+const OWN_SYNC_WRITES: f64 = 2.0;
+
 /// Below this, system calls cost more than the disk does, whatever the measurements say.
 const BREAK_EVEN_BYTES_MIN: f64 = 32.0 * 1024.0;
 
@@ -19,7 +22,7 @@ const BURST_DIVISOR: f64 = 16.0;
 
 /// Outside of bursts a segment is synced with this many times the break-even size. Less would
 /// waste syncs, and more would delay commits for longer.
-const STEP_FACTOR: f64 = 8.0;
+const STEP_FACTOR: f64 = 4.0;
 
 /// No smaller lap is retired before the next checkpoint.
 pub(super) const LAP_BYTES_MIN: u64 = 4 * COMMIT_BYTES_MAX as u64;
@@ -33,31 +36,31 @@ pub(crate) struct DiskSpeed {
 }
 
 impl DiskSpeed {
-    /// Takes in the duration of a synced write that changed no metadata.
+    /// Takes in the duration of a synced write.
     pub(super) fn note(&mut self, bytes: u64, took: Duration) {
         let took = took.as_secs_f64();
         if bytes >= LARGE_WRITE_BYTES {
-            let transfer = (took - self.seconds_per_sync).max(took / 16.0);
-            follow_low(&mut self.seconds_per_byte, transfer / bytes as f64);
-        } else if bytes <= SMALL_WRITE_BYTES {
-            follow_low(&mut self.seconds_per_sync, took);
+            follow_fastest(&mut self.seconds_per_byte, took / bytes as f64);
+        }
+        if bytes <= SMALL_WRITE_BYTES || took < self.seconds_per_sync {
+            follow_fastest(&mut self.seconds_per_sync, took);
         }
     }
 
-    /// As many bytes as the disk writes in the time of one sync.
+    /// As many bytes as the disk writes in the time that a log's own sync takes without them.
+    /// Infinite until the journal has measured the disk.
     fn break_even_bytes(&self) -> f64 {
-        // `max` ignores the NaN of a disk that was not measured.
-        (self.seconds_per_sync / self.seconds_per_byte).max(BREAK_EVEN_BYTES_MIN)
+        if self.seconds_per_byte == 0.0 {
+            return f64::INFINITY;
+        }
+        (OWN_SYNC_WRITES * self.seconds_per_sync / self.seconds_per_byte).max(BREAK_EVEN_BYTES_MIN)
     }
 }
 
-/// Moves an estimate towards a low quantile of its samples: the slow ones waited for other work.
-fn follow_low(estimate: &mut f64, sample: f64) {
-    *estimate = match *estimate {
-        0.0 => sample,
-        known if sample < known => sample.max(known * 0.9),
-        known => sample.min(known * 1.02),
-    };
+/// Other work only ever adds to a duration, so the fastest samples show the disk. The estimate
+/// creeps up between them, in case the disk has become slower.
+fn follow_fastest(estimate: &mut f64, sample: f64) {
+    *estimate = if *estimate == 0.0 { sample } else { sample.min(*estimate * 1.002) };
 }
 
 /// How a log has been flushed lately.
@@ -129,10 +132,10 @@ mod tests {
         for (disk, bytes, is_own) in [
             (spinning, 400 * KB, false),
             (throttled, 400 * KB, true),
-            (throttled, 50 * KB, false),
-            (fast, 50 * KB, true),
+            (throttled, 100 * KB, false),
+            (fast, 100 * KB, true),
             (fast, 10 * KB, false),
-            (DiskSpeed::default(), 10 * KB, false),
+            (DiskSpeed::default(), 400 * KB, false),
         ] {
             let found = settles_on_own_sync(&mut FlushHistory::default(), bytes, &disk);
             assert_eq!(found, is_own, "{bytes} bytes on {disk:?}");
@@ -141,7 +144,7 @@ mod tests {
 
     #[test]
     fn a_log_keeps_its_way_through_single_flushes_and_small_differences() {
-        let (disk, mut history) = (disk(1000., 100.), FlushHistory::default());
+        let (disk, mut history) = (disk(500., 100.), FlushHistory::default());
         assert!(!settles_on_own_sync(&mut history, 70 * KB, &disk));
         assert!(!history.prefers_own_sync(400 * KB, &disk));
         assert!(settles_on_own_sync(&mut history, 200 * KB, &disk));
@@ -153,7 +156,7 @@ mod tests {
     fn the_estimate_ignores_stalls_and_follows_a_lasting_change() {
         let mut speed = DiskSpeed::default();
         let mut sync_us_after = |took_us: fn(u64) -> u64| {
-            (0..500).for_each(|round| speed.note(512, Duration::from_micros(took_us(round))));
+            (0..2000).for_each(|round| speed.note(512, Duration::from_micros(took_us(round))));
             speed.seconds_per_sync * 1e6
         };
         let with_stalls = sync_us_after(|round| if round % 3 == 0 { 50_000 } else { 200 });
