@@ -11,8 +11,9 @@ const SMALL_WRITE_BYTES: u64 = 16 * 1024;
 /// From this size on, the duration of a write shows the disk's bandwidth.
 const LARGE_WRITE_BYTES: u64 = COMMIT_BYTES_MAX as u64 / 4;
 
-/// The sync of a growing file waits for its data and then for its length.
-const OWN_SYNC_WRITES: f64 = 2.0;
+/// A log's own sync, in commits: it waits for the disk three times (data, file length, cache
+/// flush), and a commit twice.
+const OWN_SYNC_COST: f64 = 1.5;
 
 /// Below this, system calls cost more than the disk does, whatever the measurements say.
 const BREAK_EVEN_BYTES_MIN: f64 = 32.0 * 1024.0;
@@ -53,14 +54,14 @@ impl DiskSpeed {
         if self.seconds_per_byte == 0.0 {
             return f64::INFINITY;
         }
-        (OWN_SYNC_WRITES * self.seconds_per_sync / self.seconds_per_byte).max(BREAK_EVEN_BYTES_MIN)
+        (OWN_SYNC_COST * self.seconds_per_sync / self.seconds_per_byte).max(BREAK_EVEN_BYTES_MIN)
     }
 }
 
 /// Other work only ever adds to a duration, so the fastest samples show the disk. The estimate
 /// creeps up between them, in case the disk has become slower.
 fn follow_fastest(estimate: &mut f64, sample: f64) {
-    *estimate = if *estimate == 0.0 { sample } else { sample.min(*estimate * 1.002) };
+    *estimate = if *estimate == 0.0 { sample } else { sample.min(*estimate * 1.0002) };
 }
 
 /// How a log has been flushed lately.
@@ -144,7 +145,7 @@ mod tests {
 
     #[test]
     fn a_log_keeps_its_way_through_single_flushes_and_small_differences() {
-        let (disk, mut history) = (disk(500., 100.), FlushHistory::default());
+        let (disk, mut history) = (disk(600., 100.), FlushHistory::default());
         assert!(!settles_on_own_sync(&mut history, 70 * KB, &disk));
         assert!(!history.prefers_own_sync(400 * KB, &disk));
         assert!(settles_on_own_sync(&mut history, 200 * KB, &disk));
@@ -156,7 +157,7 @@ mod tests {
     fn the_estimate_ignores_stalls_and_follows_a_lasting_change() {
         let mut speed = DiskSpeed::default();
         let mut sync_us_after = |took_us: fn(u64) -> u64| {
-            (0..2000).for_each(|round| speed.note(512, Duration::from_micros(took_us(round))));
+            (0..20_000).for_each(|round| speed.note(512, Duration::from_micros(took_us(round))));
             speed.seconds_per_sync * 1e6
         };
         let with_stalls = sync_us_after(|round| if round % 3 == 0 { 50_000 } else { 200 });
