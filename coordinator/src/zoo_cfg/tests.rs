@@ -168,7 +168,7 @@ fn what_cannot_be_kept_is_refused_and_names_its_line() {
 #[test]
 fn all_mistakes_are_reported_together_each_with_file_and_line() {
     let text = "dataDir=DIR\nclientPort=2181\nssl.crl=true\ntickTime=0\nclientPotr=1\n\
-        readonlymode.enabled=perhaps\nserver.0=a:1:2\nserver.2=a\nserver.1=192.0.2.1:1:2\n\
+        readonlymode.enabled=perhaps\nserver.x=a:1:2\nserver.2=a\nserver.1=192.0.2.1:1:2\n\
         server.3=192.0.2.3:1:2\nmaxClientCnxns=many\nsecureClientPort=1\n";
     let error = error(text);
     for (line, key) in [
