@@ -244,6 +244,12 @@ impl Leadership {
         known.map(|(id, follower)| (id, follower.ends.log_end_offset)).collect()
     }
 
+    /// The in-sync followers that have not stored everything before this offset.
+    pub(crate) fn followers_short_of(&self, offset: i64, durability: Durability) -> Vec<BrokerId> {
+        let known = self.record.isr.iter().filter_map(|id| Some((*id, self.followers.get(id)?)));
+        known.filter(|(_, it)| it.ends.of(durability) < offset).map(|(id, _)| id).collect()
+    }
+
     /// The lowest log start offset of the followers that are in sync or about to join; -1 if one of
     /// them has not fetched yet, `None` if there are no such followers.
     pub(crate) fn lowest_follower_start(&self) -> Option<i64> {

@@ -74,13 +74,11 @@ pub struct ReplicaReport {
     pub topic: String,
     pub partition: i32,
     pub high_watermarks: Vec<Point>,
-    /// Everything before this offset is on this replica's disk.
-    pub flushed_offset: i64,
     /// On the leader: it has had the records before offset `value` for so long, and not all of them
     /// are committed yet.
     pub uncommitted: Option<Point>,
-    /// The in-sync followers that have not fetched these records.
-    pub awaited_followers: Vec<i32>,
+    /// The in-sync replicas that have not stored these records.
+    pub awaited: Vec<i32>,
     pub readers: Vec<FlowReport>,
     pub writers: Vec<FlowReport>,
     /// Whether readers may be missing because there are too many.

@@ -110,8 +110,9 @@ impl Asker<'_> {
     fn replica(&self, partition: &Partition, is_named: bool) -> Option<ReplicaReport> {
         let history = &self.context.parts.metrics.history;
         sample(history, partition);
-        let (followers, offsets) = (partition.in_sync_followers(), partition.log().offsets());
-        let is_unstable = partition.last_stable_offset() < offsets.high_watermark;
+        let is_unstable = partition.last_stable_offset() < partition.log().high_watermark();
+        let tail = history.replicas.get(&key_of(partition))?.uncommitted;
+        let awaited = tail.map(|tail| partition.replicas_short_of(tail.end_offset));
         let (replica, now_ms) = (history.replicas.get(&key_of(partition))?, now_ms());
         let is_shown = |client: &ClientName| {
             let is_asked = self.query.client.as_deref().is_some_and(|name| client.is(name));
@@ -119,22 +120,18 @@ impl Asker<'_> {
         };
         let readers = replica.readers.report(&is_shown, now_ms);
         let writers = replica.writers.report(&is_shown, now_ms);
-        let is_troubled = self.query.troubled && (is_unstable || replica.uncommitted.is_some());
+        let is_troubled = self.query.troubled && (is_unstable || tail.is_some());
         if !is_named && !is_troubled && readers.is_empty() && writers.is_empty() {
             return None;
         }
-        let uncommitted = replica
-            .uncommitted
+        let uncommitted = tail
             .map(|tail| Point { ago_ms: age_ms(tail.since_ms, now_ms), value: tail.end_offset });
-        let is_awaited = |end: i64| uncommitted.is_some_and(|tail| end < tail.value);
-        let awaited = followers.iter().filter(|(_, end)| is_awaited(*end));
         Some(ReplicaReport {
             topic: partition.topic_partition().topic.to_string(),
             partition: partition.topic_partition().partition,
             high_watermarks: replica.high_watermarks.points(now_ms),
-            flushed_offset: offsets.flushed,
             uncommitted,
-            awaited_followers: awaited.map(|(id, _)| id.0).collect(),
+            awaited: awaited.into_iter().flatten().map(|id| id.0).collect(),
             readers,
             writers,
             is_crowded: replica.readers.is_crowded(),

@@ -314,6 +314,15 @@ impl Partition {
         self.with_leadership(|leadership, _| leadership.in_sync_followers()).unwrap_or_default()
     }
 
+    /// The in-sync replicas, this one included, that keep the high watermark below an offset.
+    pub(crate) fn replicas_short_of(&self, offset: i64) -> Vec<BrokerId> {
+        let durability = self.settings().durability;
+        let short =
+            self.with_leadership(|leadership, _| leadership.followers_short_of(offset, durability));
+        let own = (self.ends().of(durability) < offset).then_some(self.shared.broker_id);
+        short.into_iter().flatten().chain(own).collect()
+    }
+
     /// Whether sends to this follower are throttled. Followers in the ISR never are.
     pub(crate) fn is_throttled_for(&self, follower: BrokerId) -> bool {
         self.throttled.0.load(Ordering::Relaxed)

@@ -103,17 +103,10 @@ pub(super) fn slow(evidence: &Evidence) -> Option<Finding> {
     Some(finding.advise(CHECK_BROKER, command("cluster log-dirs", &[])))
 }
 
-/// The in-sync replicas that lack the leader's uncommitted records: in their log, or else on disk.
+/// The in-sync replicas that have not stored the leader's uncommitted records.
 fn holders(partition: &PartitionEvidence) -> Vec<i32> {
     let leader = partition.leader.and_then(|leader| partition.reports.get(&leader));
-    let Some((leader, tail)) = leader.and_then(|it| Some((it, it.uncommitted?))) else {
-        return Vec::new();
-    };
-    let lacks = |id: &&i32| {
-        leader.awaited_followers.contains(id)
-            || partition.reports.get(id).is_some_and(|report| report.flushed_offset < tail.value)
-    };
-    partition.in_sync.iter().filter(lacks).copied().collect()
+    leader.map(|report| report.awaited.clone()).unwrap_or_default()
 }
 
 /// The average of the last minute.
