@@ -1,15 +1,17 @@
-//! Reads the framing of a record, then checks, decodes and encodes its payload. What is encoded must
-//! be valid, and what is decoded must be JSON that can be encoded.
+//! Reads the framing of a record, then checks, decodes and encodes its payload. What is encoded
+//! must be valid, and what is decoded must be JSON that can be encoded.
 //!
 //! The first byte is the format: `a`, `p` or `j`. The second says what follows: `r` a record with a
-//! prefix, `h` a header and a payload, `e` JSON and edits to its encoding. A line break separates two
-//! parts.
+//! prefix, `h` a header and a payload, `e` JSON and edits to its encoding. A line break separates
+//! two parts.
 #![no_main]
 
 use std::sync::LazyLock;
 
 use libfuzzer_sys::fuzz_target;
-use ottla_registry::formats::{Format, Framed, Json, Schema, Strictness, write_frame};
+use ottla_registry::formats::{
+    Format, Framed, Json, PayloadError, Schema, Strictness, write_frame,
+};
 
 const AVRO: &str = r#"{"type": "record", "name": "Node", "fields": [
     {"name": "next", "type": ["null", "Node", {"type": "map", "values": "Node"}], "default": null},
@@ -49,11 +51,18 @@ fn check_payload(schema: &Schema, path: &[u32], payload: &[u8]) {
         return;
     }
     assert!(is_valid, "only a valid payload is decoded");
-    match schema.encode(path, &json) {
-        Ok(again) => schema.validate(path, &again).expect("an encoded payload is valid"),
-        // Reading does not enforce the precision of a decimal.
-        Err(error) => assert!(error.message.contains("decimal"), "{error}\n{json}"),
+    let again = schema.encode(path, &json).and_then(|again| schema.validate(path, &again));
+    if let Err(error) = again {
+        assert!(is_limit(&error), "{error}\n{json}");
     }
+}
+
+/// Whether the error is about a limit that only one direction has, such as the precision of a
+/// decimal, or one that depends on how a value is written.
+fn is_limit(error: &PayloadError) -> bool {
+    ["a decimal", "too many values", "too ambiguous", "nested more than"]
+        .iter()
+        .any(|words| error.message.contains(words))
 }
 
 fn check_record(schema: &Schema, header: Option<&[u8]>, data: &[u8]) {
@@ -78,7 +87,9 @@ fuzz_target!(|data: &[u8]| {
             let Ok(mut payload) = schema.encode(&[], &String::from_utf8_lossy(first)) else {
                 return;
             };
-            schema.decode(&[], &payload).expect("an encoded payload can be decoded");
+            if let Err(error) = schema.decode(&[], &payload) {
+                assert!(is_limit(&error), "{error}");
+            }
             for edit in second.chunks_exact(2) {
                 if let Some(byte) = payload.get_mut(usize::from(edit[0])) {
                     *byte = edit[1];

@@ -1,6 +1,6 @@
 //! Rewrites a JSON Schema of any draft and its imports as one document of draft 2019-09, for the
-//! `jsonschema` crate. References then mean what they mean to the compatibility check, and the crate
-//! has nothing to fetch.
+//! `jsonschema` crate. References then mean what they mean to the compatibility check, and the
+//! crate has nothing to fetch.
 //!
 //! The crate has no limits of its own, so each schema that can be costly becomes
 //! `{"allOf": [{GUARD: cost}, schema]}`. A guard that fails ends the work.

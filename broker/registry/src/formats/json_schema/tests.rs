@@ -160,7 +160,8 @@ fn a_pass_that_assumed_a_failing_pair_is_forgotten() {
     // In the trial of `a`, `b` passes only because `a` is assumed to.
     let with = |ty: &str, more: &str| {
         json(&format!(
-            "{{'properties':{{'p':{{'anyOf':[{{'$ref':'#/$defs/a'}},{more}]}},'q':{{'$ref':'#/$defs/b'}}}},
+            "{{'properties':{{'p':{{'anyOf':[{{'$ref':'#/$defs/a'}},{more}]}},
+                             'q':{{'$ref':'#/$defs/b'}}}},
               '$defs':{{'a':{{'properties':{{'b':{{'$ref':'#/$defs/b'}},'n':{{'type':'{ty}'}}}}}},
                         'b':{{'items':{{'$ref':'#/$defs/a'}}}}}}}}"
         ))
@@ -205,7 +206,8 @@ fn payloads_are_checked_by_the_draft_of_their_schema() {
     let draft = |name: &str, rest: &str| {
         format!("{{'$schema':'https://json-schema.org/{name}/schema',{rest}}}")
     };
-    let closed = "'$ref':'#/$defs/a','$defs':{'a':{'properties':{'a':{'type':'null'}}}},'unevaluatedProperties':false";
+    let closed = "'$ref':'#/$defs/a','$defs':{'a':{'properties':{'a':{'type':'null'}}}},
+        'unevaluatedProperties':false";
     for (text, good, bad) in [
         (draft("draft-04", "'minimum':1,'exclusiveMinimum':true"), "2", "1"),
         (draft("draft-07", closed), "{'b':1}", "{'a':1}"),

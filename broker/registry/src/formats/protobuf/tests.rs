@@ -85,7 +85,8 @@ fn a_descriptor_is_the_same_schema_as_its_text() {
         extend google.protobuf.MessageOptions { repeated sint32 marks = 5000; }
         message M { option (p.marks) = -1; option (p.marks) = 2; extensions 100 to max;
           required bytes b = 1 [default = '\\001\"']; optional double d = 2 [default = 1e300];
-          repeated group G = 3 { optional E e = 1 [default = B]; } repeated int32 n = 4 [packed = true];
+          repeated group G = 3 { optional E e = 1 [default = B]; }
+          repeated int32 n = 4 [packed = true];
           enum E { option allow_alias = true; B = 1; A = 0; C = 0; } }";
     for text in [ORDER, proto2] {
         let original = schema(Format::Protobuf, text);
@@ -101,7 +102,8 @@ fn a_descriptor_is_the_same_schema_as_its_text() {
 fn normalizing_resolves_names_and_sorts_all_but_messages() {
     let schema = proto3(
         "package p; import 'confluent/meta.proto';
-         message B { A a = 2 [(confluent.field_meta).tags = 'x']; map<int32, A> m = 1; } message A {}",
+         message B { A a = 2 [(confluent.field_meta).tags = 'x']; map<int32, A> m = 1; }
+         message A {}",
     );
     let expected = "syntax = \"proto3\";\npackage p;\n\nimport \"confluent/meta.proto\";\n\n\
         message B {\n  map<int32, .p.A> m = 1;\n  .p.A a = 2 [(confluent.field_meta) = {\n    \
@@ -132,8 +134,8 @@ fn message_indexes_count_only_messages_that_the_text_shows() {
 
 #[test]
 fn built_in_files_need_no_reference() {
-    let types = "calendar_period color date datetime dayofweek decimal expr fraction interval latlng \
-        localized_text money month phone_number postal_address quaternion timeofday";
+    let types = "calendar_period color date datetime dayofweek decimal expr fraction interval \
+        latlng localized_text money month phone_number postal_address quaternion timeofday";
     let imports: String =
         types.split(' ').map(|t| format!("import 'google/type/{t}.proto';")).collect();
     let schema = proto3(&format!(
