@@ -71,7 +71,7 @@ def file(name, text):
 
 
 def partitions(topic):
-    done = ottla("topics", "describe", topic, "--json")
+    done = ottla("topics", "describe", topic, "--json", "--offsets")
     return json.loads(done.stdout)["partitions"] if done.returncode == 0 else []
 
 
@@ -318,6 +318,8 @@ def times_topics_and_trim():
     assert read("early", "-f") == ["h1", "h2"]
     until(lambda: [(p["start_offset"], p["end_offset"], bool(p["size_bytes"])) for p in partitions("early")] == [(1, 3, True)],
           "the description has offsets and sizes")
+    assert "end_offset" not in rows("topics", "describe", "early")[0]["partitions"][0], "scripts keep their fields"
+    until(lambda: lines(ottla("topics", "describe", "early"))[-1].split()[7:9] == ["1", "3"], "the table has the offsets")
     commit("behind", "early,0,0\n")
     assert lags("behind") == [2]
 

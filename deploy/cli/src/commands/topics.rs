@@ -31,6 +31,9 @@ pub(crate) enum TopicsCommand {
     Describe {
         /// Only these topics; all by default.
         topics: Vec<String>,
+        /// Include offsets and sizes with --json too, where they are left out by default.
+        #[arg(long)]
+        offsets: bool,
     },
     /// Add partitions, or change the replication factor.
     Alter(alter::AlterArguments),
@@ -91,7 +94,9 @@ pub(crate) async fn run(context: &Context, command: TopicsCommand) -> anyhow::Re
     match command {
         TopicsCommand::Create(arguments) => create(output, &admin, &arguments).await,
         TopicsCommand::List { all } => list(output, &admin, all).await,
-        TopicsCommand::Describe { topics } => describe::run(output, &admin, &topics).await,
+        TopicsCommand::Describe { topics, offsets } => {
+            describe::run(output, &admin, &topics, offsets || !output.json).await
+        }
         TopicsCommand::Alter(arguments) => alter::run(output, &admin, &arguments).await,
         TopicsCommand::Trim(arguments) => trim::run(output, &admin, &arguments).await,
         TopicsCommand::Reassign(arguments) => reassign::run(output, &admin, &arguments).await,

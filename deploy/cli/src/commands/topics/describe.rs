@@ -20,15 +20,22 @@ use crate::partitions::warn_of_failures;
 const LEADER_TIMEOUT: Duration = Duration::from_millis(1_200);
 
 /// What the leaders report of their logs.
+#[derive(Default)]
 struct Logs {
     starts: Offsets,
     ends: Offsets,
     sizes: BTreeMap<TopicPartition, i64>,
 }
 
-pub(crate) async fn run(output: Output, admin: &Admin, names: &[String]) -> anyhow::Result<()> {
+/// Without `with_logs`, no leader is asked.
+pub(crate) async fn run(
+    output: Output,
+    admin: &Admin,
+    names: &[String],
+    with_logs: bool,
+) -> anyhow::Result<()> {
     let topics = describe(admin, names).await?;
-    let logs = Logs::read(admin, &topics).await;
+    let logs = if with_logs { Logs::read(admin, &topics).await } else { Logs::default() };
     for (number, topic) in topics.iter().enumerate() {
         let name = topic.name.as_deref().unwrap_or_default();
         let configs = configs::describe(admin, ConfigResource::topic(name)).await?;
@@ -38,7 +45,13 @@ pub(crate) async fn run(output: Output, admin: &Admin, names: &[String]) -> anyh
         if output.json {
             let configs: serde_json::Map<String, Value> =
                 set.iter().map(|(key, value)| ((*key).to_owned(), (*value).into())).collect();
-            let partitions = topic.partitions.iter().map(|partition| logs.json(name, partition));
+            let partitions = topic.partitions.iter().map(|partition| {
+                let mut object = partition_json(partition);
+                if with_logs {
+                    logs.add_to(&mut object, &TopicPartition::new(name, partition.partition_index));
+                }
+                object
+            });
             output.value(&json!({
                 "topic": name,
                 "id": topic.topic_id.to_string(),
@@ -108,21 +121,23 @@ impl Logs {
         ]
     }
 
-    fn json(&self, topic: &str, partition: &Partition) -> Value {
-        let name = TopicPartition::new(topic, partition.partition_index);
-        json!({
-            "partition": partition.partition_index,
-            "leader": leader(partition),
-            "leader_epoch": partition.leader_epoch,
-            "replicas": partition.replica_nodes,
-            "isr": partition.isr_nodes,
-            "elr": partition.eligible_leader_replicas,
-            "offline": partition.offline_replicas,
-            "start_offset": self.starts.get(&name),
-            "end_offset": self.ends.get(&name),
-            "size_bytes": self.sizes.get(&name),
-        })
+    fn add_to(&self, object: &mut Value, name: &TopicPartition) {
+        object["start_offset"] = json!(self.starts.get(name));
+        object["end_offset"] = json!(self.ends.get(name));
+        object["size_bytes"] = json!(self.sizes.get(name));
     }
+}
+
+fn partition_json(partition: &Partition) -> Value {
+    json!({
+        "partition": partition.partition_index,
+        "leader": leader(partition),
+        "leader_epoch": partition.leader_epoch,
+        "replicas": partition.replica_nodes,
+        "isr": partition.isr_nodes,
+        "elr": partition.eligible_leader_replicas,
+        "offline": partition.offline_replicas,
+    })
 }
 
 /// The size of each leader's log. A user who may not describe the cluster gets none.
