@@ -7,7 +7,7 @@ use ottla_client::operations::configs;
 use ottla_client::operations::why::{Cause, Subject};
 use ottla_common::types::{BrokerId, TopicPartition};
 
-use super::rig::{GROUP, Rig, TOPIC, client, group, send, topic};
+use super::rig::{GROUP, Rig, TOPIC, client, group, retry, send, topic};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_that_is_down_leaves_too_few_replicas_or_no_leader() {
@@ -26,9 +26,12 @@ async fn a_broker_that_is_down_leaves_too_few_replicas_or_no_leader() {
 
     for subject in [group(), Subject::Cluster] {
         let words = "There is no leader for single-0: broker 2 is down.";
-        let answer = rig.named(subject, Cause::Unavailable, words).await;
-        let is_dated = answer.finding.evidence.iter().any(|fact| fact.at_ms.is_some());
-        assert!(is_dated, "{answer:#?}");
+        retry(async || {
+            let answer = rig.named(subject.clone(), Cause::Unavailable, words).await;
+            let is_dated = answer.finding.evidence.iter().any(|fact| fact.at_ms.is_some());
+            if is_dated { Ok(()) } else { Err(answer) }
+        })
+        .await;
     }
     rig.named(topic(), Cause::Unavailable, "leaves orders-0 short of replicas").await;
     set_minimum(&rig, "2").await;

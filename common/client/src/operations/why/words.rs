@@ -32,6 +32,11 @@ pub(super) fn times(number: u64) -> String {
     if number == 1 { "once".to_owned() } else { counted(number, "time") }
 }
 
+/// `once`, `5 times in 2 min`.
+pub(super) fn times_in(number: u64, span_ms: u64) -> String {
+    if number == 1 { times(1) } else { format!("{} in {}", times(number), duration(span_ms)) }
+}
+
 pub(super) fn rate(per_second: f64) -> String {
     if per_second < 10.0 { format!("{per_second:.1}/s") } else { format!("{per_second:.0}/s") }
 }

@@ -9,7 +9,7 @@ use ottla_protocol::ErrorCode;
 use super::{FACTS_MAX, OFTEN, RECENT_MS, RECURRING_MS};
 use crate::operations::why::answer::{Cause, Fact, Finding, Subject};
 use crate::operations::why::evidence::{Evidence, is_same};
-use crate::operations::why::words::{self, capital, command, count, duration, times};
+use crate::operations::why::words::{self, capital, command, count, duration, times_in};
 
 /// A storm is at least this many, at this rate or more.
 const STORM_COUNT: u64 = 200;
@@ -56,11 +56,10 @@ pub(super) fn throttled(evidence: &Evidence) -> Option<Finding> {
     let mut finding = Finding::of(Cause::Quota, sentence);
     for incident in found.iter().take(FACTS_MAX) {
         let text = capital(&format!(
-            "{} was delayed by {} ({} in {}, by {}).",
+            "{} was delayed by {} ({}, by {}).",
             words::client(&incident.client),
             duration(incident.delay_ms),
-            times(incident.count),
-            duration(incident.first_ago_ms),
+            times_in(incident.count, incident.first_ago_ms),
             incident.what
         ));
         finding.evidence.push(evidence.fact(incident.last_ago_ms, text));
@@ -101,8 +100,8 @@ pub(super) fn refused(evidence: &Evidence) -> Option<Finding> {
     let first = *found.first()?;
     let mut finding = Finding::of(Cause::Refused, format!("{}.", refusal(first)));
     for incident in found.iter().take(FACTS_MAX) {
-        let (often, since) = (times(incident.count), duration(incident.first_ago_ms));
-        let text = format!("{} ({often} in {since}).", refusal(incident));
+        let often = times_in(incident.count, incident.first_ago_ms);
+        let text = format!("{} ({often}).", refusal(incident));
         finding.evidence.push(evidence.fact(incident.last_ago_ms, text));
     }
     let (next_step, command) = remedy(first);

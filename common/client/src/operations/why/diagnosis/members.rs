@@ -197,7 +197,7 @@ pub(super) fn nobody(evidence: &Evidence) -> Option<Finding> {
         (None, None) => {}
     }
     let still_ms = unread.iter().filter_map(|partition| partition.still_ms()).min();
-    let text = format!("Its offsets in {partitions} have not moved since.");
+    let text = format!("Its offsets in {partitions} have not moved since then.");
     finding.evidence.extend(still_ms.map(|ago_ms| evidence.fact(ago_ms, text)));
     finding.evidence.extend(behind(evidence));
     Some(finding.advise(next_step, describe_group(evidence)))

@@ -94,7 +94,7 @@ fn last_commit(evidence: &Evidence, partition: &PartitionEvidence) -> Fact {
     let name = partition.name();
     match partition.committed().zip(partition.still_ms()) {
         Some((offset, ago_ms)) => {
-            evidence.fact(ago_ms, format!("Its offset in {name} has been {offset} since."))
+            evidence.fact(ago_ms, format!("Its offset in {name} has been {offset} since then."))
         }
         None => Fact { at_ms: None, text: format!("It has never committed an offset in {name}.") },
     }
@@ -281,9 +281,11 @@ fn hot(
 }
 
 fn too_slow(evidence: &Evidence, lagging: &[&PartitionEvidence]) -> Option<Finding> {
-    lagging.first()?;
     let subject = &evidence.subject;
     let (appends, commits) = (append_rate(evidence, lagging), commit_rate(evidence, lagging));
+    if appends <= 0.0 && commits <= 0.0 {
+        return None;
+    }
     let lag: i64 = lagging.iter().map(|partition| evidence.lag(partition)).sum();
     let catch_up = std::time::Duration::try_from_secs_f64(lag as f64 / (commits - appends)).ok();
     let catch_up_ms = catch_up.and_then(|time| u64::try_from(time.as_millis()).ok());
@@ -335,9 +337,10 @@ pub(super) fn doubt(evidence: &Evidence) -> Option<(String, Finding)> {
         finding.evidence.extend(behind(evidence));
         finding.record = first.record(evidence.position(first)?);
         let (why, next_step) = match evidence.sees_readers(first) {
-            true => {
-                ("its consumers have only just begun, or are not members", "Ask again in a minute.")
-            }
+            true => (
+                "its consumers have only just begun, commit rarely, or are not members",
+                "Ask again in a minute.",
+            ),
             false => (
                 "its fetches are unknown: a hung consumer, a poison record and missing commits \
                  look alike",

@@ -215,7 +215,13 @@ fn describe(
 ) -> Finding {
     let mut finding = Finding::of(cause, sentence);
     let shown = partitions.get(..PARTITIONS_MAX).unwrap_or(partitions);
+    let has_left = |id: i32| {
+        let mut own = evidence.events.iter().filter(|it| it.broker == id && it.topic.is_empty());
+        own.any(|event| event.change != ClusterChange::BrokerJoined)
+    };
     let concerns = |event: &&ClusterEvent| match event.topic.is_empty() {
+        // The start of the cluster explains nothing.
+        true if !has_left(event.broker) => false,
         true => {
             let is_of_now =
                 event.ago_ms <= RECURRING_MS || !evidence.brokers.contains_key(&event.broker);

@@ -1,4 +1,4 @@
-//! The shop's producers: some twenty records a second, in waves.
+//! The shop's producers: some thirty records a second, in waves.
 
 use std::collections::VecDeque;
 use std::time::Duration;
