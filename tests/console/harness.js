@@ -9,7 +9,7 @@ const path = require("node:path");
 const readline = require("node:readline");
 const { chromium } = require("playwright-core");
 
-const PATIENCE_MS = 90_000;
+const PATIENCE_MS = Number(process.env.PATIENCE_S ?? 90) * 1000;
 const scratch = fs.mkdtempSync(path.join(os.tmpdir(), "ottla-console-"));
 const children = [];
 let browser;

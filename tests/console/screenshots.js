@@ -10,7 +10,7 @@ const PAGES = {
   topics: "/topics",
   records: "/topics/orders",
   panel: "/topics/orders",
-  search: "/topics/page-views?q=checkout",
+  search: "/topics/page-views?q=product",
   tail: "/topics/orders?order=live",
   partitions: "/topics/orders/partitions",
   clients: "/topics/orders/clients",

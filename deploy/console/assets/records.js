@@ -30,7 +30,8 @@ function startStream(box) {
     on("rows", (html) => {
       if (!isTail) return body.append(fragment(html));
       // Rows must not move while someone reads them.
-      const isRead = body.getBoundingClientRect().top < 48 || body.matches(":focus-within") || one("#panel");
+      const isScrolled = body.firstChild && body.getBoundingClientRect().top < 48;
+      const isRead = isScrolled || body.matches(":focus-within") || one("#panel");
       if (isPaused || isRead) return skip(1);
       body.prepend(fragment(html));
       body.children[TAIL_ROWS_MAX]?.remove();

@@ -216,7 +216,8 @@ impl Viewer {
         observed.attempts = self.attempts_begun.load(Relaxed);
         match read {
             Ok(snapshot) => {
-                if observed.snapshot.at_ms > 0 {
+                // The first has no rates, and those of the second are too brief to plot.
+                if observed.snapshot.at_ms > 0 && observed.attempts > 2 {
                     self.history.lock().add(&snapshot);
                 }
                 let suspects = problems::suspects(&snapshot);

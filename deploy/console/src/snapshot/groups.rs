@@ -25,6 +25,8 @@ const SEVERAL_GROUPS_FROM: i16 = 8;
 const TOPIC_NAMES_UNTIL: i16 = 9;
 /// The largest difference of offsets in which [`Lags`] counts the records.
 const COUNTED_GAP_MAX: i64 = 1_000;
+/// Up to this difference they are counted at first sight, before it is known to stand still.
+const LIKELY_MARKERS_MAX: i64 = 3;
 
 /// The number of records in a partition from one offset to another.
 pub(super) type CountedLags = HashMap<(TopicPartition, i64, i64), i64>;
@@ -199,7 +201,10 @@ async fn count_records(
         for at in &mut group.positions {
             let (Some(1..=COUNTED_GAP_MAX), Some(end)) = (at.lag, at.log.end) else { continue };
             let key = (at.partition.clone(), at.committed, end);
-            let is_still = earlier(before, at).is_none_or(|then| then.log.end == at.log.end);
+            let is_still = match earlier(before, at) {
+                Some(then) => then.log.end == at.log.end && then.committed == at.committed,
+                None => at.lag <= Some(LIKELY_MARKERS_MAX),
+            };
             if is_still && wanted.len() < COUNTED_LAGS_MAX && !counted.contains_key(&key) {
                 wanted.insert(at.partition.clone(), at.committed);
             }

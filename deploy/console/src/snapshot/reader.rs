@@ -101,6 +101,13 @@ impl SnapshotReader {
         let earlier = std::mem::replace(&mut self.traffic, reading);
         let (Some(now), Some(earlier)) = (&self.traffic, earlier) else { return };
         let mut rates = now.rates_since(&earlier, usize::MAX);
+        // Looking at a quiet cluster must not make it look busy.
+        let own_id = &self.admin.cluster().options().client.client_id;
+        if let Some(index) = rates.clients.iter().position(|client| client.name == *own_id) {
+            let own = rates.clients.remove(index).consumed_bytes_per_second;
+            let total = &mut rates.total.consumed_bytes_per_second;
+            *total = total.saturating_sub(own);
+        }
         snapshot.totals.flow = flow(&rates.total);
         for broker in &mut snapshot.brokers {
             let id = broker.id.to_string();
