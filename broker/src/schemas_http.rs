@@ -8,7 +8,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use ottla_common::http::{self, Handler, Hosts, Request, Response, ServerOptions, StatusCode};
+use ottla_common::http::{
+    self, Handler, Hosts, HttpRequest, HttpResponse, ServerOptions, StatusCode,
+};
 use ottla_common::net::{self, ConnectionLimits, LimitKeys, Listener, is_loopback_host};
 use ottla_common::protected_mode::{GuardedListener, PeerGuard, ProtectedMode, REGISTRY};
 use ottla_common::shutdown::Shutdown;
@@ -107,17 +109,17 @@ struct RegistryApi {
 }
 
 impl Handler for RegistryApi {
-    fn handle(self: Arc<Self>, request: Request) -> BoxFuture<'static, Response> {
+    fn handle(self: Arc<Self>, request: HttpRequest) -> BoxFuture<'static, HttpResponse> {
         Box::pin(async move {
             match self.answer(request).await {
-                Ok(body) if body.is_empty() => Response::text(StatusCode::NO_CONTENT, body),
-                Ok(body) => Response::new(StatusCode::OK, CONTENT_TYPE, body),
+                Ok(body) if body.is_empty() => HttpResponse::text(StatusCode::NO_CONTENT, body),
+                Ok(body) => HttpResponse::new(StatusCode::OK, CONTENT_TYPE, body),
                 Err(error) => refusal(&error),
             }
         })
     }
 
-    fn refuse(&self, status: StatusCode, reason: &str) -> Response {
+    fn refuse(&self, status: StatusCode, reason: &str) -> HttpResponse {
         let advice = match status == StatusCode::FORBIDDEN && reason.contains("host names") {
             true => ": add it to schema.registry.hosts",
             false => "",
@@ -127,7 +129,7 @@ impl Handler for RegistryApi {
 }
 
 impl RegistryApi {
-    async fn answer(&self, request: Request) -> Result<String, ApiError> {
+    async fn answer(&self, request: HttpRequest) -> Result<String, ApiError> {
         let principal = self.logins.principal(&self.parts, &request).await?;
         let request = Authorized::new(self.parts.clone(), principal, request);
         let mut known = None;
@@ -148,9 +150,9 @@ impl RegistryApi {
     }
 }
 
-fn refusal(error: &ApiError) -> Response {
+fn refusal(error: &ApiError) -> HttpResponse {
     let status = StatusCode::from_u16(error.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    let response = Response::new(status, CONTENT_TYPE, error.body());
+    let response = HttpResponse::new(status, CONTENT_TYPE, error.body());
     match status {
         StatusCode::UNAUTHORIZED => {
             response.with_header("www-authenticate", "Basic realm=\"ottla\"")

@@ -402,20 +402,6 @@ pub fn parse_size_bytes(text: &str) -> Result<u64, String> {
     scale(number, 1 << shift).ok_or_else(|| "expected a size such as 1048576 or 1MiB".to_owned())
 }
 
-/// Parses a duration into milliseconds: `1500`, `1500ms`, `30s`, `5min`, `12h` or `7d`.
-pub fn parse_duration_ms(text: &str) -> Result<u64, String> {
-    let (number, unit) = split_unit(text);
-    let factor = match unit.to_ascii_lowercase().as_str() {
-        "" | "ms" => 1,
-        "s" => 1000,
-        "m" | "min" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
-        _ => return Err("expected a duration such as 1500, 30s, 5min or 7d".to_owned()),
-    };
-    scale(number, factor).ok_or_else(|| "expected a duration such as 1500 or 30s".to_owned())
-}
-
 fn split_unit(text: &str) -> (&str, &str) {
     let text = text.trim();
     let (number, unit) = match text.find(|c: char| !c.is_ascii_digit()) {
@@ -700,18 +686,14 @@ mod tests {
     }
 
     #[test]
-    fn sizes_and_durations_have_units() {
+    fn sizes_have_units() {
         for (text, bytes) in
             [("0", 0), ("12", 12), ("1k", 1024), ("2 MB", 2 << 20), ("1TiB", 1 << 40)]
         {
             assert_eq!(parse_size_bytes(text), Ok(bytes), "{text}");
         }
-        for (text, ms) in [("0", 0), ("15", 15), ("15ms", 15), ("2s", 2000), ("1h", 3_600_000)] {
-            assert_eq!(parse_duration_ms(text), Ok(ms), "{text}");
-        }
         for bad in ["", "x", "-1", "1.5s", "1y", "99999999999999999999", "18446744073709551615k"] {
             assert!(parse_size_bytes(bad).is_err(), "{bad}");
-            assert!(parse_duration_ms(bad).is_err(), "{bad}");
         }
     }
 }

@@ -12,8 +12,8 @@ mod stall;
 pub use hosts::Hosts;
 pub use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 pub use hyper::{Method, StatusCode};
-pub use request::{Credentials, Parameters, Request};
-pub use response::{BodySender, PeerGone, Response};
+pub use request::{Credentials, HttpRequest, Parameters};
+pub use response::{BodySender, HttpResponse, PeerGone};
 pub use server::{Handler, ServerOptions, serve};
 
 #[cfg(test)]

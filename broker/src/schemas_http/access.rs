@@ -8,7 +8,7 @@ use ottla_common::acl::{
     Access, AclOperation, CLUSTER_NAME, Requester, ResourceType, SUBJECT_PREFIX, Verdict,
 };
 use ottla_common::audit::{AuditKind, shortened};
-use ottla_common::http::Request;
+use ottla_common::http::HttpRequest;
 use ottla_common::principal::Principal;
 use ottla_common::protected_mode::REGISTRY;
 use ottla_common::topic_name::is_valid_name;
@@ -30,7 +30,7 @@ pub(super) struct Authorized {
     parts: Arc<Parts>,
     image: Arc<MetadataImage>,
     principal: Principal,
-    request: Request,
+    request: HttpRequest,
     deadline: Instant,
 }
 
@@ -62,7 +62,7 @@ impl Asked {
 }
 
 impl Authorized {
-    pub(super) fn new(parts: Arc<Parts>, principal: Principal, request: Request) -> Self {
+    pub(super) fn new(parts: Arc<Parts>, principal: Principal, request: HttpRequest) -> Self {
         let (image, deadline) = (parts.image.load(), Instant::now() + REQUEST_TIMEOUT);
         Self { parts, image, principal, request, deadline }
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ottla_common::clock::wall_time_ms;
 use ottla_common::config::Secret;
-use ottla_common::http::{Credentials, Request};
+use ottla_common::http::{Credentials, HttpRequest};
 use ottla_common::mac::hmac_sha256;
 use ottla_common::principal::Principal;
 use ottla_common::protected_mode::{PeerGuard, REGISTRY};
@@ -49,7 +49,7 @@ impl HttpLogins {
     pub(super) async fn principal(
         &self,
         parts: &Arc<Parts>,
-        request: &Request,
+        request: &HttpRequest,
     ) -> Result<Principal, ApiError> {
         let secured_as = &parts.config.registry.secured_as;
         let Some(listener) = parts.logins.authenticator.listener(secured_as) else {
@@ -77,7 +77,7 @@ impl HttpLogins {
         Err(unauthorized(&failure.told))
     }
 
-    fn without_sasl(&self, parts: &Parts, request: &Request) -> Result<Principal, ApiError> {
+    fn without_sasl(&self, parts: &Parts, request: &HttpRequest) -> Result<Principal, ApiError> {
         if !request.is_admitted {
             self.guard.log_refusal(request.peer);
             let text = "The registry has no login, so it serves only its own machine. Set up \
@@ -97,7 +97,7 @@ impl HttpLogins {
     async fn verify(
         &self,
         parts: &Arc<Parts>,
-        request: &Request,
+        request: &HttpRequest,
         user: String,
         password: Secret,
     ) -> Result<Principal, LoginFailure> {
@@ -129,6 +129,6 @@ impl HttpLogins {
     }
 }
 
-fn connection_of(parts: &Parts, request: &Request) -> ConnectionInfo {
+fn connection_of(parts: &Parts, request: &HttpRequest) -> ConnectionInfo {
     ConnectionInfo::new(0, request.peer, REGISTRY.into(), parts.config.registry.protocol)
 }

@@ -23,7 +23,7 @@ use futures_util::future::BoxFuture;
 use hyper::{Method, StatusCode};
 use prometheus_client::encoding::{MetricEncoder, NoLabelSet};
 
-use super::{Credentials, Handler, Hosts, Request, Response, ServerOptions};
+use super::{Credentials, Handler, Hosts, HttpRequest, HttpResponse, ServerOptions};
 use crate::config::Secret;
 use crate::mac::secrets_equal;
 use crate::metrics::{BOUNDS_MICROS, Durations};
@@ -103,13 +103,13 @@ struct Monitor {
 }
 
 impl Handler for Monitor {
-    fn handle(self: Arc<Self>, request: Request) -> BoxFuture<'static, Response> {
+    fn handle(self: Arc<Self>, request: HttpRequest) -> BoxFuture<'static, HttpResponse> {
         Box::pin(async move { self.answer(&request).await })
     }
 }
 
 impl Monitor {
-    fn is_trusted(&self, request: &Request) -> bool {
+    fn is_trusted(&self, request: &HttpRequest) -> bool {
         let Some(token) = &self.access.token else { return request.is_admitted };
         request.credentials().is_some_and(|credentials| {
             let (Credentials::Bearer(sent) | Credentials::Basic { password: sent, .. }) =
@@ -118,19 +118,19 @@ impl Monitor {
         })
     }
 
-    fn refusal(&self, request: &Request) -> Response {
+    fn refusal(&self, request: &HttpRequest) -> HttpResponse {
         if self.access.token.is_some() {
             let text = "send http.auth.token as a bearer token or as the password\n";
-            let response = Response::text(StatusCode::UNAUTHORIZED, text);
+            let response = HttpResponse::text(StatusCode::UNAUTHORIZED, text);
             return response.with_header("www-authenticate", "Basic realm=\"ottla\"");
         }
         self.access.guard.log_refusal(request.peer);
         let text =
             "only for this machine: set http.auth.token, or add HTTP to insecure.listeners\n";
-        Response::text(StatusCode::FORBIDDEN, text)
+        HttpResponse::text(StatusCode::FORBIDDEN, text)
     }
 
-    async fn answer(&self, request: &Request) -> Response {
+    async fn answer(&self, request: &HttpRequest) -> HttpResponse {
         let is_read = matches!(request.method, Method::GET | Method::HEAD);
         let is_trusted = self.is_trusted(request);
         let verdict = |result: Result<(), String>| match result {
@@ -144,7 +144,7 @@ impl Monitor {
             _ if !is_read => (StatusCode::METHOD_NOT_ALLOWED, "GET only\n".to_owned()),
             ["metrics"] if !is_trusted => return self.refusal(request),
             ["metrics"] => match self.pages.metrics() {
-                Ok(text) => return Response::new(StatusCode::OK, METRICS, text),
+                Ok(text) => return HttpResponse::new(StatusCode::OK, METRICS, text),
                 Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
             },
             ["health"] => {
@@ -160,7 +160,7 @@ impl Monitor {
             }
             _ => (StatusCode::NOT_FOUND, "/metrics, /health, /ready\n".to_owned()),
         };
-        Response::text(status, body)
+        HttpResponse::text(status, body)
     }
 }
 
@@ -218,7 +218,7 @@ mod tests {
 
     /// A request from another machine.
     async fn get(monitor: &Monitor, path: &str, name: &'static str, value: &str) -> String {
-        let mut request = Request::new(Method::GET, path).unwrap();
+        let mut request = HttpRequest::new(Method::GET, path).unwrap();
         request.is_admitted = monitor.access.token.is_some();
         request.headers.insert(name, value.parse().unwrap());
         let response = monitor.answer(&request).await;
@@ -281,7 +281,8 @@ mod tests {
     #[tokio::test]
     async fn cve_2026_82266_the_http_port_takes_no_changes() {
         for method in [Method::POST, Method::PUT, Method::DELETE] {
-            let response = monitor(None).answer(&Request::new(method, "/health").unwrap()).await;
+            let response =
+                monitor(None).answer(&HttpRequest::new(method, "/health").unwrap()).await;
             assert_eq!(response.status, StatusCode::METHOD_NOT_ALLOWED);
         }
     }

@@ -12,7 +12,7 @@ use percent_encoding::percent_decode_str;
 use crate::config::Secret;
 
 #[derive(Clone)]
-pub struct Request {
+pub struct HttpRequest {
     pub method: Method,
     /// The path and the query as they were sent.
     pub target: String,
@@ -41,7 +41,7 @@ pub enum Credentials {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Parameters(Vec<(String, String)>);
 
-impl Request {
+impl HttpRequest {
     /// A request from this machine, without headers and body. `None` if the path is not UTF-8.
     pub fn new(method: Method, target: &str) -> Option<Self> {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));

@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 const PIECES_MAX: usize = 2;
 
 #[derive(Debug)]
-pub struct Response {
+pub struct HttpResponse {
     pub status: StatusCode,
     pub headers: HeaderMap,
     body: Body,
@@ -34,7 +34,7 @@ pub struct BodySender(mpsc::Sender<Result<Bytes, PeerGone>>);
 #[error("the connection is closed")]
 pub struct PeerGone;
 
-impl Response {
+impl HttpResponse {
     pub fn new(status: StatusCode, content_type: &'static str, body: impl Into<Bytes>) -> Self {
         Self::of(status, content_type, Body::Whole(body.into()))
     }

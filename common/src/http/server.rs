@@ -20,8 +20,8 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
 use super::hosts::{Addressed, Hosts};
-use super::request::Request;
-use super::response::Response;
+use super::request::HttpRequest;
+use super::response::HttpResponse;
 use super::stall::StallGuard;
 use crate::net::Listener;
 use crate::protected_mode::PeerGuard;
@@ -42,11 +42,11 @@ const HEAD_SIZE_MAX: usize = 64 << 10;
 
 pub trait Handler: Send + Sync + 'static {
     /// The future is dropped if the peer leaves.
-    fn handle(self: Arc<Self>, request: Request) -> BoxFuture<'static, Response>;
+    fn handle(self: Arc<Self>, request: HttpRequest) -> BoxFuture<'static, HttpResponse>;
 
     /// The response to a request that the server itself refuses.
-    fn refuse(&self, status: StatusCode, reason: &str) -> Response {
-        Response::text(status, format!("{reason}\n"))
+    fn refuse(&self, status: StatusCode, reason: &str) -> HttpResponse {
+        HttpResponse::text(status, format!("{reason}\n"))
     }
 }
 
@@ -54,7 +54,7 @@ pub trait Handler: Send + Sync + 'static {
 pub struct ServerOptions {
     /// If set, the port speaks only TLS.
     pub tls: Option<Acceptor>,
-    /// Decides [`Request::is_admitted`].
+    /// Decides [`HttpRequest::is_admitted`].
     pub guard: PeerGuard,
     pub hosts: Hosts,
     pub body_size_max: usize,
@@ -160,7 +160,7 @@ impl Server {
         &self,
         ends: Ends,
         request: hyper::Request<Incoming>,
-    ) -> Result<Response, Refused> {
+    ) -> Result<HttpResponse, Refused> {
         let (head, body) = request.into_parts();
         let is_tls = self.options.tls.is_some();
         // A value that is not ASCII must not pass as a missing one.
@@ -169,13 +169,14 @@ impl Server {
         let checked = self.options.hosts.check(&addressed);
         checked.map_err(|reason| Refused(StatusCode::FORBIDDEN, reason))?;
         let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
-        let request = Request::new(head.method, target)
+        let request = HttpRequest::new(head.method, target)
             .ok_or_else(|| Refused(StatusCode::BAD_REQUEST, "the path is not UTF-8".to_owned()))?;
         let (body, _memory) = timeout(BODY_TIMEOUT, self.read(body)).await.map_err(|_| {
             Refused(StatusCode::REQUEST_TIMEOUT, "the body did not arrive in time".to_owned())
         })??;
         let (Ends { peer, peer_subject, is_admitted, .. }, headers) = (ends, head.headers);
-        let request = Request { headers, body, peer, peer_subject, is_tls, is_admitted, ..request };
+        let request =
+            HttpRequest { headers, body, peer, peer_subject, is_tls, is_admitted, ..request };
         Ok(Arc::clone(&self.handler).handle(request).await)
     }
 

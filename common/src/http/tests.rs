@@ -20,14 +20,14 @@ struct Echo {
 }
 
 impl Handler for Echo {
-    fn handle(self: Arc<Self>, request: Request) -> BoxFuture<'static, Response> {
+    fn handle(self: Arc<Self>, request: HttpRequest) -> BoxFuture<'static, HttpResponse> {
         Box::pin(async move {
             if request.path() != ["events"] {
                 let (path, value) = (request.path(), request.query.all("a"));
                 let text = format!("{path:?} {value:?} {};", request.body.len());
-                return Response::text(StatusCode::OK, text);
+                return HttpResponse::text(StatusCode::OK, text);
             }
-            let (response, sender) = Response::stream("text/event-stream");
+            let (response, sender) = HttpResponse::stream("text/event-stream");
             tokio::spawn(async move {
                 sender.event("record", "a\r\rb\r\nc").await.unwrap();
                 sender.closed().await;
@@ -129,7 +129,7 @@ async fn the_client_sends_several_requests_and_bounds_the_response() {
 
 #[test]
 fn a_cookie_is_found_among_others() {
-    let mut request = Request::new(Method::GET, "/").unwrap();
+    let mut request = HttpRequest::new(Method::GET, "/").unwrap();
     let cookies = HeaderValue::from_bytes(b"a=\xff; session=x=y; b=2").unwrap();
     request.headers.insert(header::COOKIE, cookies);
     assert_eq!((request.cookie("session"), request.cookie("c")), (Some("x=y"), None));

@@ -78,14 +78,14 @@ pub(crate) fn own(target: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use ottla_common::http::{Method, Request};
+    use ottla_common::http::{HttpRequest, Method};
 
     use super::*;
 
     #[test]
     fn every_name_survives_its_url() {
         for name in ["a", "", ".", "..", "~", "~.", "a/b?c#d", "50% \n", "ü+"] {
-            let request = Request::new(Method::GET, &group(name)).unwrap();
+            let request = HttpRequest::new(Method::GET, &group(name)).unwrap();
             let [_, found] = request.path()[..] else { panic!("{name:?}") };
             assert!(found != "." && found != "..");
             assert_eq!(name_in(found), name);

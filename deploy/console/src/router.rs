@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use maud::{Markup, html};
 use ottla_common::config::Secret;
 use ottla_common::coordination::protocol::DigestCredential;
-use ottla_common::http::{Handler, Method, Parameters, Request, Response, StatusCode};
+use ottla_common::http::{Handler, HttpRequest, HttpResponse, Method, Parameters, StatusCode};
 use ottla_common::kafka_client::SaslLogin;
 use ottla_common::mac::{hmac_sha256, secrets_equal};
 use ottla_protocol::error_code::ErrorCode;
@@ -46,20 +46,20 @@ pub(crate) struct Router {
 }
 
 impl Handler for Router {
-    fn handle(self: Arc<Self>, request: Request) -> BoxFuture<'static, Response> {
+    fn handle(self: Arc<Self>, request: HttpRequest) -> BoxFuture<'static, HttpResponse> {
         async move { secured(self.answer(request).await) }.boxed()
     }
 
-    fn refuse(&self, status: StatusCode, reason: &str) -> Response {
+    fn refuse(&self, status: StatusCode, reason: &str) -> HttpResponse {
         let advice = match status {
             StatusCode::FORBIDDEN => "\n\"ottla console --host NAME\" adds a name for the console.",
             _ => "",
         };
-        secured(Response::text(status, format!("{reason}{advice}\n")))
+        secured(HttpResponse::text(status, format!("{reason}{advice}\n")))
     }
 }
 
-fn secured(response: Response) -> Response {
+fn secured(response: HttpResponse) -> HttpResponse {
     let response = match response.headers.contains_key("cache-control") {
         true => response,
         false => response.with_header("cache-control", "no-store"),
@@ -71,16 +71,16 @@ fn secured(response: Response) -> Response {
         .with_header("cross-origin-resource-policy", "same-origin")
 }
 
-fn redirect(target: &str) -> Response {
-    Response::text(StatusCode::SEE_OTHER, "").with_header("location", links::own(target))
+fn redirect(target: &str) -> HttpResponse {
+    HttpResponse::text(StatusCode::SEE_OTHER, "").with_header("location", links::own(target))
 }
 
-fn markup(status: StatusCode, markup: Markup) -> Response {
-    Response::new(status, HTML, markup.0)
+fn markup(status: StatusCode, markup: Markup) -> HttpResponse {
+    HttpResponse::new(status, HTML, markup.0)
 }
 
 /// A page that says that something else is unavailable is itself a success, and keeps refreshing.
-fn page(visit: &Visit, page: Outcome<Page>) -> Response {
+fn page(visit: &Visit, page: Outcome<Page>) -> HttpResponse {
     let failure = match page {
         Ok(page) => return markup(StatusCode::OK, frame::render(visit, &page)),
         Err(failure) => failure,
@@ -132,23 +132,24 @@ impl Router {
         mac.iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    async fn answer(&self, request: Request) -> Response {
+    async fn answer(&self, request: HttpRequest) -> HttpResponse {
         let is_post = request.method == Method::POST;
         if !is_post && request.method != Method::GET && request.method != Method::HEAD {
-            let response = Response::text(StatusCode::METHOD_NOT_ALLOWED, "use GET or POST\n");
+            let response = HttpResponse::text(StatusCode::METHOD_NOT_ALLOWED, "use GET or POST\n");
             return response.with_header("allow", "GET, HEAD, POST");
         }
         // Another site may link to a page, but not make the browser load one in the background.
         let is_foreign =
             matches!(request.header("sec-fetch-site"), Some("cross-site" | "same-site"));
         if is_foreign && request.header("sec-fetch-dest") != Some("document") {
-            return Response::text(StatusCode::FORBIDDEN, "other sites may only link here\n");
+            return HttpResponse::text(StatusCode::FORBIDDEN, "other sites may only link here\n");
         }
         match request.path()[..] {
             ["assets", name] if !is_post => {
-                return assets::response(name).unwrap_or(Response::text(StatusCode::NOT_FOUND, ""));
+                return assets::response(name)
+                    .unwrap_or(HttpResponse::text(StatusCode::NOT_FOUND, ""));
             }
-            ["health"] if !is_post => return Response::text(StatusCode::OK, "ok\n"),
+            ["health"] if !is_post => return HttpResponse::text(StatusCode::OK, "ok\n"),
             _ => {}
         }
         let is_login = self.shared.is_none() && request.path() == ["login"];
@@ -164,7 +165,7 @@ impl Router {
             secrets_equal(form.get("token").unwrap_or_default().as_bytes(), token.as_bytes());
         if is_post && !(has_token && request.header("origin").is_some()) {
             let reason = "nothing was changed: the form is outdated or not ours; reload its page\n";
-            return Response::text(StatusCode::FORBIDDEN, reason);
+            return HttpResponse::text(StatusCode::FORBIDDEN, reason);
         }
         let Some(viewer) = viewer.filter(|_| !is_login) else {
             return self.log_in(&request, &form, &token).await;
@@ -181,7 +182,12 @@ impl Router {
     }
 
     /// The forms that change the session itself.
-    fn manage(&self, request: &Request, form: &Parameters, session: &Session) -> Option<Response> {
+    fn manage(
+        &self,
+        request: &HttpRequest,
+        form: &Parameters,
+        session: &Session,
+    ) -> Option<HttpResponse> {
         let value = |key| form.get(key).unwrap_or_default();
         match request.path()[..] {
             ["logout"] => {
@@ -201,7 +207,7 @@ impl Router {
         }
     }
 
-    fn set_cookie(&self, request: &Request, value: &str) -> String {
+    fn set_cookie(&self, request: &HttpRequest, value: &str) -> String {
         // A proxy in front may have ended the TLS connection.
         let is_secure =
             request.is_tls || request.header("origin").is_some_and(|it| it.starts_with("https:"));
@@ -228,7 +234,7 @@ impl Router {
         }
     }
 
-    async fn log_in(&self, request: &Request, form: &Parameters, token: &str) -> Response {
+    async fn log_in(&self, request: &HttpRequest, form: &Parameters, token: &str) -> HttpResponse {
         let (user, mut refusal) = (form.get("user").unwrap_or_default().trim(), None);
         if request.method == Method::POST {
             match self.open_session(user, form.get("password").unwrap_or_default()).await {
@@ -274,7 +280,7 @@ impl Router {
     }
 }
 
-async fn route(mut visit: Visit) -> Response {
+async fn route(mut visit: Visit) -> HttpResponse {
     let segments = visit.request.segments.clone();
     let path: Vec<&str> = segments.iter().map(String::as_str).collect();
     let is_new = match path[..] {
@@ -296,7 +302,7 @@ async fn route(mut visit: Visit) -> Response {
             Err(failure) => page(&visit, Err(failure)),
         },
         _ if visit.request.method == Method::POST => {
-            Response::text(StatusCode::METHOD_NOT_ALLOWED, "use GET\n")
+            HttpResponse::text(StatusCode::METHOD_NOT_ALLOWED, "use GET\n")
                 .with_header("allow", "GET, HEAD")
         }
         ["goto", "results"] => markup(StatusCode::OK, pages::goto_results(&visit)),
@@ -324,7 +330,7 @@ async fn route(mut visit: Visit) -> Response {
 }
 
 /// Never a success, so that no script saves the page as the data.
-fn no_download(visit: &Visit, failure: Failure) -> Response {
+fn no_download(visit: &Visit, failure: Failure) -> HttpResponse {
     let mut response = page(visit, Err(failure));
     if response.status == StatusCode::OK {
         response.status = StatusCode::SERVICE_UNAVAILABLE;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_client::admin::Admin;
-use ottla_common::http::Request;
+use ottla_common::http::HttpRequest;
 use tokio::sync::Semaphore;
 
 use crate::failure::{Failure, Outcome};
@@ -25,7 +25,7 @@ pub(crate) struct Permits {
 }
 
 pub(crate) struct Visit {
-    pub request: Request,
+    pub request: HttpRequest,
     pub options: Arc<ConsoleOptions>,
     pub permits: Arc<Permits>,
     pub viewer: Arc<Viewer>,

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use maud::{Markup, html};
 use ottla_client::operations::search;
 use ottla_client::registry::Part;
-use ottla_common::http::{Response, StatusCode};
+use ottla_common::http::{HttpResponse, StatusCode};
 use ottla_protocol::records::Record;
 
 use crate::failure::{Failure, Outcome};
@@ -46,13 +46,17 @@ pub(crate) async fn find(
 }
 
 /// The bytes of a record's key or value. `place` is the partition, the offset and the part.
-pub(crate) async fn download(visit: &Visit, topic: &str, place: [&str; 3]) -> Outcome<Response> {
+pub(crate) async fn download(
+    visit: &Visit,
+    topic: &str,
+    place: [&str; 3],
+) -> Outcome<HttpResponse> {
     let [partition, offset, part] = place;
     let (_, record) = find(visit, topic, partition, offset).await?;
     let bytes = if part == "key" { record.key } else { record.value };
     let bytes = bytes.ok_or_else(|| Failure::not_found(&format!("the {part} is null")))?;
     // A copy, so that a slow download does not hold on to the whole batch.
-    let response = Response::new(StatusCode::OK, "application/octet-stream", bytes.to_vec());
+    let response = HttpResponse::new(StatusCode::OK, "application/octet-stream", bytes.to_vec());
     Ok(attachment(response, &format!("{topic}-{partition}-{offset}.{part}")))
 }
 

@@ -5,7 +5,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ottla_client::operations::search::{Hit, Order, Search, SearchEvent};
 use ottla_client::registry::Part;
-use ottla_common::http::{BodySender, Response};
+use ottla_common::http::{BodySender, HttpResponse};
 use ottla_common::tasks;
 use ottla_registry::formats::Json;
 
@@ -17,7 +17,7 @@ use crate::visit::Visit;
 const CHUNK_BYTES: usize = 64 << 10;
 
 /// The header that makes a response a download. Topic names need no escaping, but are not trusted.
-pub(crate) fn attachment(response: Response, name: &str) -> Response {
+pub(crate) fn attachment(response: HttpResponse, name: &str) -> HttpResponse {
     let name = name.replace(|c: char| !c.is_ascii_alphanumeric() && !"-_.".contains(c), "_");
     response.with_header("content-disposition", &format!("attachment; filename=\"{name}\""))
 }
@@ -26,7 +26,7 @@ pub(crate) fn attachment(response: Response, name: &str) -> Response {
 pub(crate) async fn respond(
     visit: Visit,
     topic: String,
-) -> Result<Response, Box<(Visit, Failure)>> {
+) -> Result<HttpResponse, Box<(Visit, Failure)>> {
     let started = async {
         let permits = query::stream_permits(&visit)?;
         let mut options = query::options(&visit, &topic, None)?;
@@ -42,7 +42,7 @@ pub(crate) async fn respond(
     let is_csv = visit.parameter("format") == "csv";
     let (content_type, extension) =
         if is_csv { ("text/csv; charset=utf-8", "csv") } else { ("application/x-ndjson", "jsonl") };
-    let (response, sender) = Response::stream(content_type);
+    let (response, sender) = HttpResponse::stream(content_type);
     let response = attachment(response, &format!("{topic}.{extension}"));
     tasks::spawn(async move {
         let _permits = permits;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use maud::{Markup, html};
 use ottla_client::operations::search::{Order, Progress, Search, SearchEvent};
-use ottla_common::http::{BodySender, Response};
+use ottla_common::http::{BodySender, HttpResponse};
 use ottla_common::tasks;
 
 use super::query;
@@ -19,8 +19,8 @@ use crate::visit::Visit;
 const TAIL_WINDOW: Duration = Duration::from_millis(250);
 const PROGRESS_EVERY: Duration = Duration::from_millis(100);
 
-pub(crate) fn respond(visit: Visit, topic: String) -> Response {
-    let (response, sender) = Response::stream("text/event-stream");
+pub(crate) fn respond(visit: Visit, topic: String) -> HttpResponse {
+    let (response, sender) = HttpResponse::stream("text/event-stream");
     tasks::spawn(async move {
         let end = tokio::select! {
             () = sender.closed() => return,

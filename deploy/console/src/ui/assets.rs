@@ -3,7 +3,7 @@
 use std::hash::{DefaultHasher, Hasher};
 use std::sync::LazyLock;
 
-use ottla_common::http::{Response, StatusCode};
+use ottla_common::http::{HttpResponse, StatusCode};
 
 const FILES: [(&str, &str, &str); 3] = [
     (
@@ -37,8 +37,8 @@ pub(crate) fn url(name: &str) -> String {
     format!("/assets/{name}?v={:x}", *VERSION)
 }
 
-pub(crate) fn response(name: &str) -> Option<Response> {
+pub(crate) fn response(name: &str) -> Option<HttpResponse> {
     let (_, content_type, text) = FILES.into_iter().find(|file| file.0 == name)?;
-    let response = Response::new(StatusCode::OK, content_type, text);
+    let response = HttpResponse::new(StatusCode::OK, content_type, text);
     Some(response.with_header("cache-control", "max-age=31536000, immutable"))
 }
