@@ -23,7 +23,7 @@ const SKIP_RECORD: &str = "Look at the record and at the consumer's log. Fix the
 enum Pace {
     /// The owner makes progress.
     Working,
-    /// It neither fetches nor commits.
+    /// It neither fetches nor commits, or has stopped committing while its client fetches ahead.
     Hung,
     /// It fetches at the end, and does not commit.
     Uncommitted,
@@ -58,12 +58,32 @@ fn pace(evidence: &Evidence, partition: &PartitionEvidence) -> Pace {
     let stands_still = partition.still_ms().is_none_or(|still_ms| still_ms >= patience_ms);
     match reader(evidence, partition).filter(|flow| flow.last_ago_ms < patience_ms) {
         Some(flow) if partition.visible_ms(flow.offset) >= patience_ms => Pace::Working,
-        Some(flow) if stands_still && flow.first_ago_ms >= patience_ms => Pace::Uncommitted,
+        Some(flow) if stands_still && flow.first_ago_ms >= patience_ms => {
+            pace_at_the_end(evidence, partition, flow)
+        }
         Some(_) => Pace::Working,
         None if partition.owner.is_none() || is_new => Pace::Unknown,
         None if stands_still && evidence.sees_readers(partition) => Pace::Hung,
         None => Pace::Unknown,
     }
+}
+
+/// A fetch at the end does not prove that the application has the records: librdkafka fetches far
+/// ahead of it. The owner's commits, in any of its partitions, say more.
+fn pace_at_the_end(evidence: &Evidence, partition: &PartitionEvidence, flow: &FlowReport) -> Pace {
+    let owned = evidence.select(&|it| it.owner == partition.owner);
+    if owned.iter().any(|it| evidence.is_moving(it)) {
+        return Pace::Working;
+    }
+    let has_stopped = |it: &&PartitionEvidence| match it.commits.as_slice() {
+        // It has committed since it began to fetch, and much more often than now.
+        [.., before, last] => {
+            let interval_ms = before.ago_ms.saturating_sub(last.ago_ms);
+            last.ago_ms < flow.first_ago_ms && interval_ms < last.ago_ms / 2
+        }
+        _ => false,
+    };
+    if owned.iter().any(has_stopped) { Pace::Hung } else { Pace::Uncommitted }
 }
 
 fn overdue_at(evidence: &Evidence, wanted: Pace) -> Vec<&PartitionEvidence> {
@@ -186,8 +206,13 @@ fn hung(evidence: &Evidence) -> Option<Finding> {
     let mut hung = overdue_at(evidence, Pace::Hung);
     let first = *hung.first()?;
     hung.retain(|partition| partition.owner == first.owner);
+    let flow = reader(evidence, first);
+    let sign = match flow.is_some_and(|flow| flow.last_ago_ms < evidence.patience_ms) {
+        true => "has stopped committing",
+        false => "neither fetches nor commits",
+    };
     let sentence = capital(&format!(
-        "{} hangs: it stays a member of {}, but neither fetches nor commits {}.",
+        "{} hangs: it stays a member of {}, but {sign} {}.",
         words::client(first.owner.as_ref()?),
         evidence.subject,
         names(&hung)
@@ -195,7 +220,7 @@ fn hung(evidence: &Evidence) -> Option<Finding> {
     let mut finding = Finding::of(Cause::HungConsumer, sentence);
     finding.record = first.record(evidence.position(first)?);
     finding.evidence.push(last_commit(evidence, first));
-    match reader(evidence, first) {
+    match flow {
         Some(flow) => {
             let text = format!("It last fetched {}, at offset {}.", first.name(), flow.offset);
             finding.evidence.push(evidence.fact(flow.last_ago_ms, text));
@@ -307,7 +332,7 @@ fn too_slow(evidence: &Evidence, lagging: &[&PartitionEvidence]) -> Option<Findi
     }
     let long: Vec<Growth> = lagging.iter().map(|it| Growth::of(&it.ends, HISTORY_MS)).collect();
     let span_ms = long.iter().map(|growth| growth.span_ms).min().unwrap_or(0);
-    if span_ms >= 3 * evidence.rate_window_ms() {
+    if span_ms >= 3 * evidence.rate_window_ms() && long.iter().any(|it| it.amount > 0.0) {
         let average = rate(long.iter().map(|growth| growth.per_second()).sum());
         let text = format!("Since then, records have arrived at {average} on average.");
         finding.evidence.push(evidence.fact(span_ms, text));
@@ -357,6 +382,11 @@ pub(super) fn doubt(evidence: &Evidence) -> Option<(String, Finding)> {
     if !undated.is_empty() && undated.iter().all(|it| it.sample.is_none()) {
         let reason = format!("the age of its next records in {} is unknown", names(&undated));
         return Some((reason, finding.advise("Ask as a user who may read the topic.", None)));
+    }
+    if evidence.partitions.iter().all(|it| it.owner.is_none() && it.committed().is_none()) {
+        let reason = "it has no offsets, and no partitions are assigned to it".to_owned();
+        let next_step = "Check that its consumers run, and subscribe to topics that exist.";
+        return Some((reason, finding.advise(next_step, members_command(evidence))));
     }
     let blind = evidence.select(&|it| it.owner.is_some() && it.end() > it.start);
     if !blind.is_empty() && blind.iter().all(|it| evidence.position(it).is_none()) {

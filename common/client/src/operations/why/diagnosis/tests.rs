@@ -129,6 +129,26 @@ fn another_group_with_the_same_client_id_does_not_hide_a_hung_member() {
 }
 
 #[test]
+fn commits_tell_a_stuck_application_whose_client_fetches_ahead_from_one_that_commits_rarely() {
+    let mut evidence = healthy();
+    evidence.partitions[0].commits = points(&[(305_000, 29_500), (300_000, 30_000)]);
+    assert_eq!(causes(&evidence), [Cause::HungConsumer]);
+    evidence.partitions[0].commits = points(&[(590_000, 500), (300_000, 30_000)]);
+    assert_eq!(causes(&evidence), [Cause::PaperLag]);
+
+    // It works through another partition first.
+    let other = PartitionEvidence { partition: 1, ..healthy().partitions.remove(0) };
+    evidence.partitions.push(other);
+    assert_eq!(causes(&evidence), [Cause::TooSlow]);
+}
+
+#[test]
+fn a_group_without_offsets_or_partitions_is_not_called_healthy() {
+    let evidence = Evidence { partitions: Vec::new(), ..healthy() };
+    assert_eq!(diagnose(&evidence).verdict, Verdict::CannotTell);
+}
+
+#[test]
 fn without_fetch_positions_a_standstill_cannot_be_told_unless_the_record_is_odd() {
     for hide in [
         |evidence: &mut Evidence| evidence.brokers.get_mut(&1).unwrap().history = None,
