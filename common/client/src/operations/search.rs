@@ -116,7 +116,11 @@ pub struct Search {
 impl Search {
     /// Runs the first round, so that a missing topic or permission fails here.
     pub async fn start(cluster: &Cluster, options: SearchOptions) -> Result<Self, ClientError> {
-        cluster.refresh(&[&options.topic]).await?;
+        match cluster.refresh(&[&options.topic]).await {
+            // A broker has just stopped; the next attempt goes to another one.
+            Err(ClientError::Disconnected { .. }) => cluster.refresh(&[&options.topic]).await?,
+            refreshed => refreshed?,
+        };
         let count = cluster.topic(&options.topic).await?.partitions_count();
         let mut search = Self {
             cluster: cluster.clone(),
