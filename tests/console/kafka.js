@@ -33,7 +33,7 @@ test("Apache Kafka", async () => {
     ["/topics/orders/partitions", "In sync"],
     ["/topics/orders/clients", "Only Ottla"],
     ["/topics/orders/configs", "cleanup.policy"],
-    ["/brokers", "Online"],
+    ["/brokers", "Directory"],
     ["/transactions", "No transactions yet"],
     ["/schemas", "no schema registry"],
     ["/deleted-topics", "Not available"],

@@ -38,8 +38,9 @@ const PAGES = {
 async function main(dir, pattern = "") {
   fs.mkdirSync(dir, { recursive: true });
   const site = process.env.CONSOLE ?? (await startDev("--demo", "--brokers", "3")).console;
-  if (!process.env.CONSOLE) await new Promise((resume) => setTimeout(resume, 1000 * (process.env.WARM_UP_S ?? 120)));
   const page = await openPage(site);
+  await page.goto("/");
+  if (!process.env.CONSOLE) await page.waitForTimeout(1000 * (process.env.WARM_UP_S ?? 120));
   for (const [name, path] of Object.entries(PAGES)) {
     const shots = SIZES.flatMap((size) => ["light", "dark"].map((theme) => [`${name}-${size[0]}-${theme}`, size, theme]));
     const wanted = shots.filter(([file]) => new RegExp(pattern).test(file));

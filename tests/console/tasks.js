@@ -50,7 +50,7 @@ test("create a topic, change its config, add partitions", async () => {
   await page.shows("topics create orders --partitions 2 --config retention.ms=86400000");
   await page.push("Create topic");
   await done("Created topic orders");
-  assert.equal(page.url(), `${dev.console}/topics/orders`);
+  await page.waitForURL(`${dev.console}/topics/orders`);
   await page.follow("Configs");
   await page.locator("tr", { hasText: /^retention\.ms/ }).getByRole("link", { name: "Edit" }).click();
   await fill({ value: "3d" });
@@ -326,13 +326,12 @@ test("from a problem on the overview to its cause and the record", async () => {
   page = await openPage((await startDev("--demo")).console);
   await page.goto("/");
   const problem = page.locator(".problems li", { hasText: "Poison record" });
-  // `why` calls a group stuck only after a minute.
   await problem.waitFor({ timeout: 240_000 });
   await page.locator(".plot svg").first().hover();
   assert.equal(await page.locator(".plot .cursor[d^=M]").count(), 3);
   await checkQuality(page);
   await problem.getByRole("link", { name: "Why?" }).click();
-  await page.shows("Evidence");
+  await page.shows(/ottla -b 127\.0\.0\.1:\d+ groups reset fraud-check/);
   await checkQuality(page);
   await page.follow("Show the record");
   await page.locator("#record").waitFor();

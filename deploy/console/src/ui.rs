@@ -130,7 +130,19 @@ pub(crate) fn copy_button(label: &str, copied: &str) -> Markup {
 }
 
 pub(crate) fn command(line: &str) -> Markup {
-    html! { div.command { code { (printable(line)) } (copy_button("Copy the command", line)) } }
+    let shown = printable(line);
+    html! {
+        div.command {
+            code {
+                // A line must not break after the dashes of a flag.
+                @for word in shown.split_inclusive(' ') {
+                    @if word.starts_with("--") && word.len() <= 32 { span { (word) } }
+                    @else { (word) }
+                }
+            }
+            (copy_button("Copy the command", line))
+        }
+    }
 }
 
 /// A page without data, with the command that fills it.

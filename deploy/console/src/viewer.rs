@@ -32,6 +32,8 @@ use crate::snapshot::{Snapshot, SnapshotReader};
 
 /// How long a page waits for a snapshot that it has asked for. Then it shows the old one.
 const SNAPSHOT_WAIT: Duration = Duration::from_secs(3);
+/// Likewise for a page that the old one would show wrongly, such as that of a new topic.
+const REFRESH_WAIT: Duration = Duration::from_secs(15);
 /// For how long requests are retried: someone waits for a page, and the next poll comes soon.
 const PAGE_RETRIES_MS: u64 = 10_000;
 const POLL_RETRIES_MS: u64 = 500;
@@ -163,7 +165,7 @@ impl Viewer {
         if observed.attempts == 0
             || (was_unwatched && age_ms > 2 * POLL_UNWATCHED.as_millis() as i64)
         {
-            return self.after_attempt(observed.attempts + 1).await;
+            return self.after_attempt(observed.attempts + 1, SNAPSHOT_WAIT).await;
         }
         if was_unwatched {
             self.wake.notify_one();
@@ -173,13 +175,13 @@ impl Viewer {
 
     /// Waits for a snapshot that was begun after this call.
     pub(crate) async fn refresh(&self) -> Observed {
-        self.after_attempt(self.attempts_begun.load(Relaxed) + 1).await
+        self.after_attempt(self.attempts_begun.load(Relaxed) + 1, REFRESH_WAIT).await
     }
 
-    async fn after_attempt(&self, attempt: u64) -> Observed {
+    async fn after_attempt(&self, attempt: u64, wait: Duration) -> Observed {
         self.wake.notify_one();
         let mut observed = self.observed.subscribe();
-        let _ = timeout(SNAPSHOT_WAIT, observed.wait_for(|it| it.attempts >= attempt)).await;
+        let _ = timeout(wait, observed.wait_for(|it| it.attempts >= attempt)).await;
         self.observed.borrow().clone()
     }
 

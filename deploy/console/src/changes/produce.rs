@@ -6,6 +6,7 @@ use ottla_client::admin::Admin;
 use ottla_client::producer::{Producer, ProducerOptions, ProducerRecord};
 use ottla_client::registry::{Encoder, Part, RegistryClient, indent_json};
 use ottla_protocol::records::{Record, RecordHeader};
+use ottla_registry::formats::Json;
 
 use super::form::{Done, Form, Plan, effect, field, number, pairs};
 use crate::failure::{Failure, Outcome};
@@ -155,6 +156,9 @@ pub(super) async fn produce(visit: &Visit, form: &mut Form) -> Outcome<Plan> {
         let encoder = Encoder::new(&registry, subject, None, None).await?;
         record.value = Some(encoder.encode(value.as_bytes())?);
     }
+    // The blanks of JSON that is encoded do not reach the record.
+    let compact = subject.and_then(|_| Json::parse(&value).ok()).map(|json| json.to_string());
+    let value = compact.unwrap_or(value);
     let command = match format.as_str() {
         NULL => format!("printf '' | {}", command.switch("--tombstone", true).text()),
         _ => format!("printf %s {} | {}", shell_word(&value), command.text()),

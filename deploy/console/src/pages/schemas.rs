@@ -17,6 +17,7 @@ use crate::visit::Visit;
 const REQUESTS_IN_FLIGHT_MAX: usize = 4;
 /// Lines take an element for each token, and browsers get slow beyond this.
 const COLOURED_LINES_MAX: usize = 2_000;
+const CONTEXT_LINES: usize = 8;
 
 async fn client(visit: &Visit) -> Outcome<RegistryClient> {
     let missing = "the cluster has no schema registry. Ottla’s brokers serve one with \
@@ -168,18 +169,34 @@ async fn subject_page(
     Ok(Page { badges, actions, is_still: true, ..Page::new(subject, body) })
 }
 
+/// Unchanged lines that are far from any change are folded.
 fn listed(lines: &[DiffLine], is_json: bool) -> Markup {
     let shown = |line: &str| match is_json && lines.len() <= COLOURED_LINES_MAX {
         true => json::coloured(line, &[]),
         false => json::marked(line, &[], true),
     };
+    let is_change = |line: &DiffLine| !matches!(line, DiffLine::Same(_));
+    let (has_changes, mut number) = (lines.iter().any(is_change), 0_usize);
+    let mut rows: Vec<(bool, Markup)> = Vec::new();
+    for (index, line) in lines.iter().enumerate() {
+        number += usize::from(!matches!(line, DiffLine::Removed(_)));
+        let row = match line {
+            DiffLine::Same(line) => html! { div data-line=(number) { (shown(line)) } },
+            DiffLine::Added(line) => html! { ins data-line=(number) { (shown(line)) } },
+            DiffLine::Removed(line) => html! { del { (shown(line)) } },
+        };
+        let end = lines.len().min(index + CONTEXT_LINES + 1);
+        let near = &lines[index.saturating_sub(CONTEXT_LINES)..end];
+        rows.push((has_changes && !near.iter().any(is_change), row));
+    }
     html! {
         div.code.lines {
-            @for line in lines {
-                @match line {
-                    DiffLine::Same(line) => div { (shown(line)) },
-                    DiffLine::Added(line) => ins { (shown(line)) },
-                    DiffLine::Removed(line) => del { (shown(line)) },
+            @for run in rows.chunk_by(|a, b| a.0 == b.0) {
+                @let joined = html! { @for (_, row) in run { (row) } };
+                @if run[0].0 && run.len() > CONTEXT_LINES {
+                    details { summary { (run.len()) " unchanged lines" } (joined) }
+                } @else {
+                    (joined)
                 }
             }
         }

@@ -22,8 +22,8 @@ pub(super) async fn page(visit: &Visit, subject: Subject) -> Outcome<Page> {
         name.into_iter().fold(visit.command(&format!("why {kind}")), |it, name| it.argument(name));
     let body = html! {
         div.answers {
-            (finding(answer.verdict, &answer.finding))
-            @for also in &answer.also { (finding(Verdict::Problem, also)) }
+            (finding(visit, answer.verdict, &answer.finding))
+            @for also in &answer.also { (finding(visit, Verdict::Problem, also)) }
             @for spot in &answer.blind_spots { (ui::note(Tone::Neutral, spot)) }
             p.faint { "Checked at " (ui::time(answer.at_ms, "clock")) ". In a terminal:" }
             (ui::command(&command.text()))
@@ -35,12 +35,17 @@ pub(super) async fn page(visit: &Visit, subject: Subject) -> Outcome<Page> {
     Ok(Page { within, parent, actions, is_still: true, ..Page::new(&title, body) })
 }
 
-fn finding(verdict: Verdict, finding: &Finding) -> Markup {
+fn finding(visit: &Visit, verdict: Verdict, finding: &Finding) -> Markup {
     let (tone, icon, title) = match verdict {
         Verdict::Problem => (Tone::Warning, Icon::Alert, "Problem"),
         Verdict::NothingWrong => (Tone::Good, Icon::Check, "Nothing is wrong"),
         Verdict::CannotTell => (Tone::Neutral, Icon::Why, "Cannot tell"),
     };
+    // Without the address it would go to whichever cluster the terminal knows.
+    let command = finding.command.as_deref().map(|line| match line.strip_prefix("ottla ") {
+        Some(words) if !words.starts_with("coordinator ") => visit.command(words).text(),
+        _ => line.to_owned(),
+    });
     let has_step =
         finding.next_step.is_some() || finding.command.is_some() || finding.record.is_some();
     html! {
@@ -70,7 +75,7 @@ fn finding(verdict: Verdict, finding: &Finding) -> Markup {
                 section {
                     h3 { "Next step" }
                     @if let Some(step) = &finding.next_step { p { (ui::message(step)) } }
-                    @if let Some(command) = &finding.command { (ui::command(command)) }
+                    @if let Some(command) = &command { (ui::command(command)) }
                     @if let Some(at) = &finding.record {
                         a.button.primary href=(links::record(&at.topic, at.partition, at.offset)) {
                             "Show the record"

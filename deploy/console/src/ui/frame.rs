@@ -180,7 +180,7 @@ fn bar(visit: &Visit, page: &Page, current: Option<&Section>) -> Markup {
                 (Icon::Menu)
             }
             nav.crumbs aria-label="Breadcrumb" {
-                @if let Some(section) = current.filter(|it| it.href != visit.path()) {
+                @if let Some(section) = current.filter(|it| it.label != page.title) {
                     a href=(section.href) { (section.label) }
                 }
                 @if let Some((label, href)) = &page.parent {

@@ -76,7 +76,7 @@ pub(crate) fn coloured(text: &str, words: &[&str]) -> Markup {
     markup
 }
 
-/// Indented, with objects and arrays that fold.
+/// Indented, with objects and arrays that fold. An array of numbers stays on one line.
 pub(crate) fn tree(json: &Json, words: &[&str]) -> Markup {
     html! { div.json { (node(None, json, "", 0, words)) } }
 }
@@ -90,7 +90,8 @@ fn node(key: Option<&str>, json: &Json, comma: &str, depth: usize, words: &[&str
         _ => ("", "", "", Vec::new()),
     };
     let key = key.map(|key| format!("{}: ", Json::String(key.to_owned()))).unwrap_or_default();
-    if members.is_empty() || depth == FOLDED_DEPTH_MAX {
+    let is_number = |member: &(Option<&str>, &Json)| matches!(member, (None, Json::Number(_)));
+    if members.iter().all(is_number) || depth == FOLDED_DEPTH_MAX {
         return html! { div { (coloured(&format!("{key}{json}{comma}"), words)) } };
     }
     html! {
