@@ -53,6 +53,10 @@ test("a login leads to the page that was asked for", async () => {
   await alice.shows("value-of-open");
   const [cookie] = await alice.context().cookies();
   assert.deepEqual([cookie.httpOnly, cookie.sameSite], [true, "Strict"]);
+  await alice.goto("about:blank");
+  await alice.setContent(`<a href="${dev.console}/topics/open/0/0">From a chat</a>`);
+  await alice.follow("From a chat");
+  await alice.shows("value-of-open");
 });
 
 test("a user sees and changes only what the cluster allows, whoever else is logged in", async () => {

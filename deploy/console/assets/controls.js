@@ -167,7 +167,15 @@ addEventListener("pageshow", () => {
   all("select:disabled").forEach((select) => (select.disabled = false));
 });
 
+// A link from another site comes without the session's cookie. Our own requests have it.
+async function skipLogin() {
+  const next = new URL(new URLSearchParams(location.search).get("next") ?? "/login", location.origin);
+  if (next.origin !== location.origin || next.pathname === "/login") return;
+  if ((await fetch("/goto/results", { redirect: "manual" })).ok) location.replace(next);
+}
+
 onReady(() => {
+  if (one(".login") && !one("[role=alert]")) skipLogin().catch(() => {});
   one("#change :is(input:not([type=hidden]), textarea, select)")?.focus();
   if (!one("#toast p")) return;
   history.replaceState(null, "", location.href.replace(/[?&]done=\d+$/, ""));
