@@ -3,9 +3,14 @@
 //!
 //! A violation is reported as `file:line: what is wrong`.
 
+#[path = "tidy/orders.rs"]
+mod orders;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+
+use orders::{MODULES, Order};
 
 /// The maximum length of a file, in lines without its tests.
 const FILE_LINES_MAX: usize = 800;
@@ -37,174 +42,6 @@ const FORBIDDEN_CRATES: [(&str, &[&str]); 6] = [
     ("broker/storage", &["ottla-coordinator", "ottla-metadata"]),
     ("coordinator", &["ottla-broker", "ottla-groups", "ottla-metadata", "ottla-storage"]),
     ("deploy/cli/base", &["ottla-broker", "ottla-coordinator", "ottla-metadata"]),
-];
-
-/// The modules of a crate, each with the ones directly below it. A module may use all that are
-/// reachable from it.
-type Order = &'static [(&'static str, &'static [&'static str])];
-
-const COMMON: Order = &[
-    ("clock", &[]),
-    ("log_throttle", &[]),
-    ("logging", &["text"]),
-    ("mac", &[]),
-    ("metrics", &[]),
-    ("name_pattern", &[]),
-    ("principal", &[]),
-    ("problems", &["text"]),
-    ("process", &[]),
-    ("scram", &["mac"]),
-    ("security_protocol", &[]),
-    ("shutdown", &[]),
-    ("tasks", &[]),
-    ("text", &[]),
-    ("topic_name", &[]),
-    ("types", &[]),
-    ("verification", &[]),
-    ("trash_requests", &["types"]),
-    ("acl", &["principal"]),
-    ("audit", &["clock", "log_throttle", "text"]),
-    ("config", &["text"]),
-    ("jaas", &["config"]),
-    ("net", &["log_throttle"]),
-    ("placement", &["types"]),
-    ("protected_mode", &["log_throttle"]),
-    ("tls", &["config", "log_throttle", "problems", "shutdown"]),
-    ("http", &["metrics", "net", "protected_mode", "mac", "http_client"]),
-    ("http_client", &["tls"]),
-    ("kafka_client", &["http_client", "jaas", "net", "scram", "security_protocol", "tasks"]),
-    ("coordination", &["clock", "net", "tasks", "tls", "types"]),
-    ("cluster_tree", &["acl", "coordination", "mac"]),
-];
-
-const CLIENT: Order = &[
-    ("partitioner", &[]),
-    ("units", &[]),
-    ("fake_cluster", &["partitioner", "units"]),
-    ("cluster", &["fake_cluster"]),
-    ("membership", &["cluster"]),
-    ("consumer", &["membership"]),
-    ("producer", &["consumer"]),
-    ("admin", &["producer"]),
-    ("registry", &["cluster"]),
-    ("operations", &["admin", "registry"]),
-];
-
-const COORDINATOR: Order = &[
-    ("limits", &[]),
-    ("error", &["limits"]),
-    ("config", &["error"]),
-    ("metrics", &["config"]),
-    ("login_log", &["metrics"]),
-    ("tree", &["login_log"]),
-    ("sessions", &["tree"]),
-    ("storage", &["sessions"]),
-    ("zoo_cfg", &["storage"]),
-    ("watches", &["zoo_cfg"]),
-    ("consensus", &["watches"]),
-    ("requests", &["consensus", "zoo_cfg"]),
-    ("frontends", &["requests"]),
-    ("server", &["frontends"]),
-    ("zookeeper_data", &["server"]),
-    ("serve", &["zookeeper_data"]),
-];
-
-const STORAGE: Order = &[
-    ("error", &[]),
-    ("limits", &[]),
-    ("log_config", &[]),
-    ("offsets", &[]),
-    ("trusted_clock", &["limits"]),
-    ("disk", &["error", "limits"]),
-    ("formats", &["disk"]),
-    ("segment", &["disk", "log_config"]),
-    ("journal", &["formats", "offsets", "segment"]),
-    ("dir", &["journal"]),
-    ("log", &["dir"]),
-    ("recovery", &["log"]),
-    ("cleaner", &["log", "trusted_clock"]),
-    ("log_manager_config", &["cleaner"]),
-    ("flush", &["log_manager_config"]),
-    ("log_manager", &["flush", "recovery"]),
-];
-
-const BROKER: Order = &[
-    ("error", &[]),
-    ("history", &[]),
-    ("metrics", &["history"]),
-    ("quotas", &[]),
-    ("search", &[]),
-    ("telemetry", &[]),
-    ("network", &["metrics"]),
-    ("security", &["error", "network"]),
-    ("replication", &["quotas", "security"]),
-    ("sampling", &["replication"]),
-    ("internal_topics", &["sampling"]),
-    ("controller", &["error", "metrics"]),
-    ("groups", &["internal_topics"]),
-    ("transactions", &["groups", "controller"]),
-    ("schemas", &["transactions"]),
-    ("handlers", &["network", "groups", "schemas", "controller", "search", "telemetry"]),
-    ("monitoring", &["handlers"]),
-    ("schemas_http", &["handlers"]),
-    ("broker", &["monitoring", "schemas_http"]),
-    ("serve", &["broker"]),
-];
-
-const CLI_BASE: Order = &[
-    ("output", &[]),
-    ("flag_values", &[]),
-    ("key_values", &["flag_values", "output"]),
-    ("properties", &["output"]),
-    ("profiles", &["output"]),
-    ("waiting", &["output"]),
-    ("context", &["profiles", "properties", "waiting"]),
-    ("registry", &["context"]),
-    ("commands", &["context", "key_values", "registry"]),
-    ("kafka_tools", &["commands"]),
-];
-
-const CLI: Order = &[
-    ("acl_flags", &[]),
-    ("files", &[]),
-    ("keyboard", &[]),
-    ("offsets_file", &["files"]),
-    ("partitions", &[]),
-    ("secrets", &[]),
-    ("spec", &["acl_flags"]),
-    ("commands", &["acl_flags", "keyboard", "offsets_file", "partitions", "secrets", "spec"]),
-    ("container", &["commands"]),
-    ("kafka_tools", &["commands"]),
-];
-
-const CONSOLE: Order = &[
-    ("limits", &[]),
-    ("links", &[]),
-    ("options", &[]),
-    ("text", &[]),
-    ("failure", &["text"]),
-    ("snapshot", &["limits"]),
-    ("history", &["snapshot"]),
-    ("problems", &["snapshot", "text"]),
-    ("viewer", &["failure", "history", "options", "problems"]),
-    ("sessions", &["viewer"]),
-    ("visit", &["links", "sessions"]),
-    ("ui", &["visit"]),
-    ("records", &["ui"]),
-    ("pages", &["records"]),
-    ("changes", &["pages"]),
-    ("router", &["changes"]),
-];
-
-const MODULES: &[(&str, Order)] = &[
-    ("common/client/src/", CLIENT),
-    ("common/src/", COMMON),
-    ("coordinator/src/", COORDINATOR),
-    ("broker/storage/src/", STORAGE),
-    ("broker/src/", BROKER),
-    ("deploy/cli/base/src/", CLI_BASE),
-    ("deploy/cli/src/", CLI),
-    ("deploy/console/src/", CONSOLE),
 ];
 
 /// The folders in which the name of a public type stands once: those of the crates, and the two of

@@ -4,8 +4,8 @@
 //!
 //! The journal has two files. A **lap** fills one of them with commits. Then the other takes over,
 //! and the full lap is **retired**: its segments are synced, and the file is cleared for a later
-//! lap. [`policy`] says when. The files are created on first use, grow with a burst, shrink when the
-//! broker is quiet or the disk fills up, and are removed by a clean stop.
+//! lap. [`policy`] says when. The files are created on first use, grow with a burst, shrink when
+//! the broker is quiet or the disk fills up, and are removed by a clean stop.
 //!
 //! The journal only saves time. Whenever it cannot take a commit, logs sync their own files.
 //!

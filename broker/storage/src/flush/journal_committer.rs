@@ -6,8 +6,8 @@
 //! runtime, which gets its turn when the connection that asked has appended all that it has read.
 //! While the disk is fast, the driver makes small commits by itself. That saves two wake-ups of
 //! threads, which together take about as long as such a commit. The committer's thread then only
-//! looks now and then whether the disk has stalled. Large commits bypass the driver, so that the disk
-//! writes while connections append.
+//! looks now and then whether the disk has stalled. Large commits bypass the driver, so that the
+//! disk writes while connections append.
 //!
 //! The journal has two files, which it fills in turn. A **lap** is one filling of a file.
 
