@@ -41,6 +41,9 @@ use policy::{Backlog, DiskSpeed, LAP_BYTES_MIN};
 /// Each file takes at most one in this many of the bytes that the volume has free for the journal.
 const FREE_SPACE_DIVISOR: u64 = 16;
 
+/// Replay makes system calls for each entry, however small. This many take a few seconds.
+const LAP_ENTRIES_MAX: u64 = if cfg!(test) { 64 } else { 512 * 1024 };
+
 /// A segment with batches in a lap.
 #[derive(Clone, Debug)]
 pub(super) struct JournaledSegment {
@@ -56,8 +59,16 @@ struct Lap {
     file: JournalFile,
     /// Where the next commit is written.
     position: u64,
+    entries: u64,
     /// By the address of the segment.
     segments: HashMap<usize, JournaledSegment>,
+}
+
+impl Lap {
+    /// How much of `bytes_max` counts as used: the share of its bytes or of its entries.
+    fn filled(&self, bytes_max: u64) -> u64 {
+        self.position.max((bytes_max / LAP_ENTRIES_MAX).saturating_mul(self.entries))
+    }
 }
 
 #[derive(Debug, Default)]
@@ -88,7 +99,8 @@ impl Laps {
 
     /// The lap that takes a commit of this size, if a file is ready.
     fn with_room(&mut self, size: u64, lap_bytes_max: u64) -> Option<&mut Lap> {
-        if self.current.as_ref().is_some_and(|lap| lap.position + size > lap_bytes_max) {
+        let is_full = |lap: &Lap| lap.filled(lap_bytes_max) + size > lap_bytes_max;
+        if self.current.as_ref().is_some_and(is_full) {
             self.end_current();
         }
         if self.current.is_none() {
@@ -97,7 +109,7 @@ impl Laps {
             let file = self.spare.pop()?;
             self.last_number += 1;
             let (id, segments) = (LapId { number: self.last_number, salt }, HashMap::new());
-            self.current = Some(Lap { id, file, position: 0, segments });
+            self.current = Some(Lap { id, file, position: 0, entries: 0, segments });
         }
         self.current.as_mut()
     }
@@ -166,6 +178,7 @@ impl Journal {
         }
         if let Some(lap) = laps.with_room(size, self.lap_bytes_max(size_max)) {
             for journaled in segments {
+                lap.entries += 1;
                 let known = lap.segments.entry(Arc::as_ptr(&journaled.segment).addr());
                 // Retirement marks the log as synced up to the offsets of its latest commit.
                 known.or_insert_with(|| journaled.clone()).before = journaled.before;
@@ -211,10 +224,11 @@ impl Journal {
     pub(crate) fn is_maintenance_due(&self, elapsed: Duration, size_max: u64) -> bool {
         let mut laps = self.laps.lock();
         let seconds = elapsed.as_secs_f64().max(f64::EPSILON);
+        let bytes_max = self.lap_bytes_max(size_max);
         let backlog = Backlog {
             bytes_per_second: std::mem::take(&mut laps.recent_bytes) as f64 / seconds,
-            bytes: laps.current.as_ref().map_or(0, |lap| lap.position),
-            bytes_max: self.lap_bytes_max(size_max),
+            bytes: laps.current.as_ref().map_or(0, |lap| lap.filled(bytes_max)),
+            bytes_max,
             segments: laps.current.as_ref().map_or(0, |lap| lap.segments.len()),
             has_ended_lap: !laps.ended.is_empty(),
         };
@@ -357,11 +371,17 @@ impl Journal {
         Ok(true)
     }
 
+    /// Takes a file without commits. The caller holds `maintaining`.
     fn add_spare(&self, file: JournalFile) {
         let mut laps = self.laps.lock();
-        // Otherwise the other file was abandoned, and both are about to be created again.
         if laps.has_files {
-            laps.spare.push(file);
+            return laps.spare.push(file);
+        }
+        drop(laps);
+        // The other file was abandoned, and both will be created again. A full disk may need the
+        // space before that.
+        if let Err(error) = self.file_system.remove(file.path()) {
+            debug!(file = %file.path().display(), %error, "the journal keeps its size");
         }
     }
 
@@ -385,7 +405,10 @@ impl Journal {
         self.pause(&mut laps, cause);
         // Both files are created again once the other one has no commits either.
         laps.end_current();
-        (laps.spare, laps.has_files) = (Vec::new(), false);
+        laps.has_files = false;
+        let spare = std::mem::take(&mut laps.spare);
+        drop(laps);
+        spare.into_iter().for_each(|file| self.add_spare(file));
         synced.map_err(StorageError::io("remove", file.path()))
     }
 }

@@ -40,8 +40,11 @@ impl DiskSpeed {
     /// Takes in the duration of a synced write.
     pub(super) fn note(&mut self, bytes: u64, took: Duration) {
         let took = took.as_secs_f64();
-        if bytes >= LARGE_WRITE_BYTES {
-            follow_fastest(&mut self.seconds_per_byte, took / bytes as f64);
+        // Any write can show that the disk is faster than it seemed. After a stall during the first
+        // measurement, logs with large flushes avoid the journal, so no large write may follow.
+        let seconds_per_byte = took / bytes as f64;
+        if bytes >= LARGE_WRITE_BYTES || seconds_per_byte < self.seconds_per_byte {
+            follow_fastest(&mut self.seconds_per_byte, seconds_per_byte);
         }
         if bytes <= SMALL_WRITE_BYTES || took < self.seconds_per_sync {
             follow_fastest(&mut self.seconds_per_sync, took);

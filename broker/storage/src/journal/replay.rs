@@ -148,24 +148,31 @@ impl Journal {
         file.set_length(0).map_err(unwritable())?;
         let salt = getrandom::u64().map_err(io::Error::other).map_err(unwritable())?;
         let (mut commit, mut position) = (CommitBuffer::default(), 0);
+        let mut write = |commit: &mut CommitBuffer| -> io::Result<()> {
+            let blocks = commit.seal(LapId { number: 1, salt });
+            file.write_all_at(blocks, position)?;
+            position += blocks.len() as u64;
+            commit.clear();
+            Ok(())
+        };
         for lap in laps {
             lap.for_each_entry(|place, batches| {
                 if !folders.contains(place.folder_name) {
                     return Ok(());
                 }
-                commit.clear();
-                // It fits, since it came from a commit.
-                commit.add(place, batches.len(), |room| {
+                let fill = |room: &mut [u8]| -> io::Result<()> {
                     room.copy_from_slice(batches);
                     Ok(())
-                })?;
-                let blocks = commit.seal(LapId { number: 1, salt });
-                file.write_all_at(blocks, position)?;
-                position += blocks.len() as u64;
+                };
+                // It fits into an empty commit, since it came from one.
+                if !commit.add(place, batches.len(), fill)? {
+                    write(&mut commit)?;
+                    commit.add(place, batches.len(), fill)?;
+                }
                 Ok(())
             })?;
         }
-        file.sync_data().map_err(unwritable())
+        write(&mut commit).and_then(|()| file.sync_data()).map_err(unwritable())
     }
 
     /// Renames the copy of a damaged file, so that later starts do not report it again.

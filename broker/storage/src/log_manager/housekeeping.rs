@@ -37,7 +37,9 @@ impl LogManager {
         let is_crowded = self.config.file_system.is_crowded();
         for dir in self.dirs.iter().filter(|dir| dir.check_online().is_ok()) {
             let is_too_large = dir.journal().is_too_large();
-            if is_crowded || is_too_large {
+            // The free space does not show a quota. And the journal keeps deleted segments open,
+            // with their space, until it is emptied.
+            if is_crowded || is_too_large || dir.space().is_short() {
                 // A directory that fails reports that by itself.
                 let _ = dir.empty_journal();
                 dir.journal().shrink();

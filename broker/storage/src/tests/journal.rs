@@ -222,6 +222,24 @@ fn entries_that_cannot_be_replayed_wait_for_a_later_start_and_other_logs_go_on()
 }
 
 #[test]
+fn entries_that_wait_for_a_later_start_share_commits() {
+    let (dir, faults, broker) = start();
+    // More than one commit holds, in two segments.
+    for _ in 0..12 {
+        append(&broker.log(0), records(BatchOptions::default(), 1, NOW_MS, 1_500)).unwrap();
+        broker.commit(&[0]);
+    }
+    drop(broker);
+    std::fs::write(dir.path().join(SEGMENT), b"").unwrap();
+    faults.fail(FileOperation::Open, SEGMENT, io::ErrorKind::PermissionDenied);
+    drop(Journaled::open(dir.path(), FileSystem::with_hook(faults)));
+    let pending = dir.path().join("journal.pending").metadata().unwrap().len();
+    assert!((16 * 1024 + 1..=24 * 1024).contains(&pending), "{pending}");
+    let broker = Journaled::open(dir.path(), FileSystem::real());
+    assert_eq!(offsets_of(&broker.log(0)), (0..12).collect::<Vec<i64>>());
+}
+
+#[test]
 fn a_damaged_commit_costs_its_own_batches_and_every_log_knows() {
     // In the magic, the salt, the length and the batches of the first commit, and in the second.
     for position in [0, 20, 26, 200, 4096 + 200] {
@@ -289,7 +307,7 @@ fn logs_sync_their_own_files_while_the_journal_cannot_be_written() {
     broker.write(0, NOW_MS);
     broker.maintain();
     broker.write(0, NOW_MS);
-    assert!(broker.manager.has_online_dir() && !dir.path().join("journal.b").exists());
+    assert!(broker.manager.has_online_dir() && !has_journal(dir.path()));
     assert_eq!((broker.log(0).offsets().synced, journal_syncs(&faults)), (4, 0));
 
     broker.manager.checkpoint();
@@ -368,6 +386,32 @@ fn a_disk_that_fills_up_gets_the_space_of_the_journal_back() {
     broker.manager.housekeeping(NOW_MS);
     assert_eq!(journal_bytes(dir.path()), smallest);
     assert_eq!(broker.log(0).offsets().synced, broker.log(0).log_end_offset());
+}
+
+#[test]
+fn the_journal_shrinks_when_records_are_refused_although_the_volume_has_room() {
+    let (dir, _, broker) = start();
+    let (smallest, log_dir) = (journal_bytes(dir.path()), broker.manager.dirs()[0].clone());
+    fill(&broker);
+    for _ in 0..4 {
+        log_dir.space().refused(dir.path(), 0, &log_dir.reserve().full());
+        broker.manager.housekeeping(NOW_MS);
+    }
+    assert_eq!(journal_bytes(dir.path()), smallest);
+}
+
+#[test]
+fn many_small_entries_end_a_lap_before_its_file_is_full() {
+    let (_dir, faults, broker) = start();
+    for _ in 0..22 {
+        for partition in 0..3 {
+            append(&broker.log(partition), plain(1, NOW_MS)).unwrap();
+        }
+        broker.commit(&[0, 1, 2]);
+    }
+    assert_eq!(faults.count(FileOperation::SyncData, ".log"), 0);
+    broker.maintain();
+    assert_eq!(faults.count(FileOperation::SyncData, ".log"), 3);
 }
 
 #[test]
