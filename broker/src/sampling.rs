@@ -35,7 +35,8 @@ pub(crate) async fn run(
             _ = rounds.tick() => {
                 let (metrics, replicas) = (metrics.clone(), replicas.clone());
                 // Many partitions take milliseconds. A round that fails leaves a gap, no more.
-                let _ = tasks::spawn_blocking(move || sample_all(&metrics.history, &replicas)).await;
+                let round = move || sample_all(&metrics.history, &replicas);
+                let _ = tasks::spawn_blocking(round).await;
             }
             more = changed.changed() => {
                 if more.is_err() {

@@ -17,10 +17,12 @@ pub(crate) struct WhyArguments {
     #[command(subcommand)]
     subject: WhySubject,
     /// For how long a record may wait for its group before that counts as lag.
-    #[arg(long, global = true, default_value = "1min", value_name = "TIME", value_parser = duration_ms)]
+    #[arg(long, global = true, default_value = "1min", value_parser = duration_ms)]
+    #[arg(value_name = "TIME")]
     patience: u64,
     /// For how long to watch the offsets if the brokers keep no history, as Kafka's do not.
-    #[arg(long, global = true, default_value = "6s", value_name = "TIME", value_parser = duration_ms)]
+    #[arg(long, global = true, default_value = "6s", value_parser = duration_ms)]
+    #[arg(value_name = "TIME")]
     watch: u64,
 }
 

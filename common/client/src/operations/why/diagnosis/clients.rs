@@ -64,8 +64,8 @@ pub(super) fn throttled(evidence: &Evidence) -> Option<Finding> {
         ));
         finding.evidence.push(evidence.fact(incident.last_ago_ms, text));
     }
-    let next_step = "Raise the quota with \"ottla quotas set\", or spread the load over more brokers: \
-                     each applies the quota by itself.";
+    let next_step = "Raise the quota with \"ottla quotas set\", or spread the load over more \
+                     brokers: each applies the quota by itself.";
     Some(finding.advise(next_step, command("quotas list", &[])))
 }
 
@@ -204,7 +204,8 @@ pub(super) fn stranded(evidence: &Evidence) -> Option<Finding> {
         it.last_ago_ms <= RECURRING_MS && (it.count >= OFTEN || is_misled)
     })?;
     let sentence = capital(&format!(
-        "{} asks for the brokers' addresses and sends nothing else, so it probably cannot reach {}.",
+        "{} asks for the brokers' addresses and sends nothing else, so it probably cannot reach \
+         {}.",
         words::client(&first.client),
         first.what
     ));

@@ -68,7 +68,8 @@ pub(super) fn poll_interval(evidence: &Evidence) -> Option<Finding> {
         return None;
     }
     let sentence = capital(&format!(
-        "{} takes longer than its max.poll.interval.ms of {} between two polls, so it drops out of {}.",
+        "{} takes longer than its max.poll.interval.ms of {} between two polls, so it drops out \
+         of {}.",
         words::client(&last.client),
         duration(last.poll_interval_ms),
         evidence.subject

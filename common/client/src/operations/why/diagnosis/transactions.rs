@@ -41,8 +41,8 @@ pub(super) fn open(evidence: &Evidence) -> Option<Finding> {
             finding.advise(next_step, command("transactions describe {}", &[id]))
         }
         None => {
-            let next_step = "If no coordinator knows it, it hangs: end it with \"ottla transactions \
-                             abort --partition\".";
+            let next_step = "If no coordinator knows it, it hangs: end it with \"ottla \
+                             transactions abort --partition\".";
             finding.advise(next_step, command("transactions find-hanging {}", &[&first.topic]))
         }
     })

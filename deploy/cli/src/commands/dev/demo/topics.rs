@@ -35,7 +35,8 @@ const ORDER: &str = r#"{"type":"record","name":"Order","namespace":"shop","field
 {"name":"customer","type":"string"},
 {"name":"country","type":"string"},
 {"name":"items","type":{"type":"array","items":{"type":"record","name":"Item","fields":[
-{"name":"sku","type":"string"},{"name":"quantity","type":"int"},{"name":"price","type":"double"}]}}},
+{"name":"sku","type":"string"},{"name":"quantity","type":"int"},
+{"name":"price","type":"double"}]}}},
 {"name":"total","type":"double"}MORE]}"#;
 
 const ORDER_ADDITIONS: &str = r#",
