@@ -150,7 +150,7 @@ mod tests {
     fn a_log_keeps_its_way_through_single_flushes_and_small_differences() {
         let (disk, mut history) = (disk(600., 100.), FlushHistory::default());
         assert!(!settles_on_own_sync(&mut history, 70 * KB, &disk));
-        assert!(!history.prefers_own_sync(400 * KB, &disk));
+        assert!(!history.prefers_own_sync(300 * KB, &disk));
         assert!(settles_on_own_sync(&mut history, 200 * KB, &disk));
         assert!(settles_on_own_sync(&mut history, 70 * KB, &disk));
         assert!(!settles_on_own_sync(&mut history, 30 * KB, &disk));
