@@ -16,6 +16,8 @@ pub(crate) mod view;
 mod other_writers;
 
 use std::net::SocketAddr;
+use std::num::NonZero;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -54,6 +56,9 @@ pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a registration waits for the coordinators to note its id.
 const TREE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// For how long the attempt to note it goes on.
+const NOTING_TIMEOUT: Duration = Duration::from_secs(60);
+
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// The attempts after which a request claims the next append.
@@ -64,6 +69,9 @@ const DECISIONS_MAX: usize = 4;
 
 /// Requests that are being answered, those of clients that have left included.
 const REQUESTS_MAX: usize = 1024;
+
+/// A request counts once more for each this many bytes of its body.
+const BODY_BYTES_PER_PLACE: usize = 128 << 10;
 
 const MISFIT_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -76,6 +84,8 @@ pub struct Schemas {
     pub(crate) views: Arc<Views>,
     pub(crate) leader: Arc<Leader>,
     pub(crate) parsed: ParsedSchemas,
+    /// A place for each thread that checks records, which can take far more memory than they do.
+    pub(crate) checks: Arc<Semaphore>,
     /// For the log lines about records that fail validation, by topic.
     pub(crate) misfits: KeyedLogThrottle<Arc<str>>,
     /// Set once this broker serves the registry.
@@ -91,6 +101,8 @@ pub struct Schemas {
     writer: Mutex<Writer>,
     /// The last ids that this broker has given to the coordinators.
     noted_ids: Mutex<LastIds>,
+    /// Set if they have not arrived there.
+    is_noting_due: Arc<AtomicBool>,
 }
 
 #[derive(Default)]
@@ -130,10 +142,12 @@ impl Schemas {
     pub(crate) fn new(parts: SchemasParts) -> Arc<Self> {
         let SchemasParts { topic, image, replicas, admin, groups, peers, peer_images } = parts;
         let leader = Arc::new(Leader::new(image.clone(), replicas, peers));
+        let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
         Arc::new(Self {
             views: Views::new(topic.clone(), image.clone(), leader.clone()),
             leader,
             parsed: ParsedSchemas::default(),
+            checks: Arc::new(Semaphore::new(processors + 1)),
             misfits: KeyedLogThrottle::new(MISFIT_LOG_INTERVAL),
             address: OnceLock::new(),
             requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
@@ -145,6 +159,7 @@ impl Schemas {
             decisions: Semaphore::new(DECISIONS_MAX),
             writer: Mutex::default(),
             noted_ids: Mutex::default(),
+            is_noting_due: Arc::default(),
         })
     }
 
@@ -163,9 +178,10 @@ impl Schemas {
     }
 
     /// A place for one call of [`Schemas::answer`].
-    pub(crate) fn admit(&self) -> Result<OwnedSemaphorePermit, ApiError> {
+    pub(crate) fn admit(&self, body_bytes: usize) -> Result<OwnedSemaphorePermit, ApiError> {
         let full = |_| ApiError::new(503, "Too many requests are waiting. Try again.");
-        self.requests.clone().try_acquire_owned().map_err(full)
+        let places = u32::try_from(1 + body_bytes / BODY_BYTES_PER_PLACE).unwrap_or(u32::MAX);
+        self.requests.clone().try_acquire_many_owned(places).map_err(full)
     }
 
     /// Answers a look-up by id from memory, if the view is recent and has it.
@@ -335,14 +351,21 @@ impl Schemas {
     async fn note_ids(&self, issued: Option<LastIds>) {
         let Some(issued) = issued else { return };
         let mut noted = self.noted_ids.lock().await;
-        if issued.iter().all(|(context, id)| noted.get(context).is_some_and(|last| last >= id)) {
+        let is_due = self.is_noting_due.swap(false, Ordering::Relaxed);
+        if !is_due && issued.iter().all(|(name, id)| noted.get(name).is_some_and(|it| it >= id)) {
             return;
         }
-        let raised = timeout(TREE_TIMEOUT, self.admin.raise_last_schema_ids(&issued)).await;
-        if let Err(error) = raised.unwrap_or_else(|elapsed| Err(elapsed.into())) {
-            warn!(%error, "cannot give the last schema ids to the coordinators");
-        }
-        *noted = issued;
+        noted.clone_from(&issued);
+        let (admin, is_due) = (self.admin.clone(), self.is_noting_due.clone());
+        // In a task, so that slow coordinators get the ids although the client does not wait.
+        let noting = tasks::spawn(async move {
+            let raised = timeout(NOTING_TIMEOUT, admin.raise_last_schema_ids(&issued)).await;
+            if let Err(error) = raised.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+                warn!(%error, "cannot give the last schema ids to the coordinators");
+                is_due.store(true, Ordering::Relaxed);
+            }
+        });
+        let _ = timeout(TREE_TIMEOUT, noting).await;
     }
 }
 

@@ -131,6 +131,7 @@ impl Handler for RegistryApi {
 impl RegistryApi {
     async fn answer(&self, request: HttpRequest) -> Result<String, ApiError> {
         let principal = self.logins.principal(&self.parts, &request).await?;
+        let body_bytes = request.body.len();
         let request = Authorized::new(self.parts.clone(), principal, request);
         let mut known = None;
         request.with_call(&mut |call| known = self.parts.schemas.answer_at_once(call, &request));
@@ -139,7 +140,7 @@ impl RegistryApi {
         }
         // In a task, so that a change is carried through and audited even if the client leaves.
         let (schemas, request) = (self.parts.schemas.clone(), Arc::new(request));
-        let place = schemas.admit()?;
+        let place = schemas.admit(body_bytes)?;
         let answering = tasks::spawn(async move {
             let decision = schemas.answer(request.clone()).await?;
             request.audit(&decision);

@@ -5,6 +5,7 @@ use md5::{Digest, Md5};
 use serde_json::{Map, Value};
 
 use crate::error::ApiError;
+use crate::formats::tree_bytes;
 
 /// The metadata property that repeats a version which a client has chosen.
 pub(crate) const VERSION_PROPERTY: &str = "confluent:version";
@@ -64,6 +65,10 @@ impl Contract {
     pub(crate) fn size_bytes(&self) -> usize {
         let size = |part: &Value| if part.is_null() { 0 } else { part.to_string().len() };
         size(&self.metadata) + size(&self.rules)
+    }
+
+    pub(crate) fn memory_bytes(&self) -> usize {
+        tree_bytes(format!("{}{}", self.metadata, self.rules).as_bytes())
     }
 
     /// Refuses what clients could not read back.

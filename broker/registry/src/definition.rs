@@ -131,9 +131,9 @@ impl Definition {
         hash.finalize().into()
     }
 
-    pub(crate) fn size_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         let references = self.references.iter().map(|it| it.name.len() + it.subject.len() + 64);
-        self.text.len() + references.sum::<usize>() + self.contract.size_bytes()
+        self.text.len() + references.sum::<usize>() + self.contract.memory_bytes()
     }
 }
 

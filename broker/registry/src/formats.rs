@@ -17,15 +17,20 @@ use std::collections::HashSet;
 use std::fmt;
 use std::sync::Arc;
 
+use prost_reflect::prost_types::FileDescriptorProto;
+
 use self::avro::Avro;
 pub use self::comparison::{Incompatibility, Policy};
 pub use self::errors::{PayloadError, SchemaError};
 pub use self::framing::{
     Frame, Framed, KEY_SCHEMA_HEADER, SchemaId, VALUE_SCHEMA_HEADER, write_frame,
 };
+pub(crate) use self::json::tree_bytes;
 pub use self::json::{Json, JsonError};
 use self::json_schema::JsonSchema;
-use self::limits::{IMPORT_BYTES_MAX, IMPORT_DEPTH_MAX, IMPORTS_MAX, SCHEMA_BYTES_MAX};
+use self::limits::{
+    IMPORT_BYTES_MAX, IMPORT_DEPTH_MAX, IMPORTS_MAX, PAYLOAD_TREE_BYTES_MAX, SCHEMA_BYTES_MAX,
+};
 use self::protobuf::Protobuf;
 
 /// Whether this build can check payloads against a JSON Schema.
@@ -76,7 +81,19 @@ pub enum Strictness {
 pub struct Import {
     /// The Avro full name, the Protobuf import path, or the JSON `$ref`.
     pub name: String,
-    pub schema: Schema,
+    pub source: Arc<SchemaSource>,
+}
+
+/// What others need of a schema that they refer to. It lacks the parsed form, which repeats that of
+/// all imports: a thousand references to one large schema would hold it a thousand times.
+pub struct SchemaSource {
+    format: Format,
+    text: String,
+    imports: Vec<Import>,
+    /// The length of the longest chain of imports.
+    import_depth: usize,
+    /// The declarations of a Protobuf file, with full names.
+    linked: Option<Arc<FileDescriptorProto>>,
 }
 
 /// A parsed schema with all that it refers to. Clones share it.
@@ -88,10 +105,7 @@ pub struct Schema(Arc<Parsed>);
 
 struct Parsed {
     model: Model,
-    text: String,
-    imports: Vec<Import>,
-    /// The length of the longest chain of imports.
-    import_depth: usize,
+    source: Arc<SchemaSource>,
 }
 
 enum Model {
@@ -114,7 +128,7 @@ impl Schema {
         if text.trim().is_empty() {
             return Err(SchemaError::Invalid("the schema is empty".to_owned()));
         }
-        let import_depth = imports.iter().map(|i| i.schema.0.import_depth + 1).max().unwrap_or(0);
+        let import_depth = imports.iter().map(|i| i.source.import_depth + 1).max().unwrap_or(0);
         let all = transitive(imports);
         check_imports(format, &all, import_depth)?;
         let (model, text) = match format {
@@ -135,20 +149,23 @@ impl Schema {
             }
         };
         check_size(&text, strictness)?;
-        Ok(Schema(Arc::new(Parsed { model, text, imports: imports.to_vec(), import_depth })))
+        let linked = if let Model::Protobuf(file) = &model { Some(file.linked()) } else { None };
+        let source = SchemaSource { format, text, imports: imports.to_vec(), import_depth, linked };
+        Ok(Schema(Arc::new(Parsed { model, source: Arc::new(source) })))
+    }
+
+    /// For an [`Import`] of this schema.
+    pub fn source(&self) -> Arc<SchemaSource> {
+        self.0.source.clone()
     }
 
     pub fn format(&self) -> Format {
-        match self.0.model {
-            Model::Avro(_) => Format::Avro,
-            Model::Protobuf(_) => Format::Protobuf,
-            Model::Json(_) => Format::Json,
-        }
+        self.0.source.format
     }
 
     /// The form in which Confluent's registry stores the schema.
     pub fn text(&self) -> &str {
-        &self.0.text
+        &self.0.source.text
     }
 
     /// The stored form with a fixed order for everything whose order means nothing.
@@ -169,7 +186,7 @@ impl Schema {
 
     /// A Protobuf schema as a `FileDescriptorProto` in base64.
     pub fn serialized(&self) -> Option<String> {
-        Some(self.protobuf()?.serialized(&files(&transitive(&self.0.imports))))
+        Some(self.protobuf()?.serialized(&files(&transitive(&self.0.source.imports))))
     }
 
     /// The name that subject name strategies use: the full name of the Avro type or the Protobuf
@@ -211,7 +228,9 @@ impl Schema {
             Model::Protobuf(protobuf) => protobuf.validate(path, payload),
             #[cfg(feature = "json-payloads")]
             Model::Json(schema) => {
-                schema.validate(payload, self.text(), &|| texts(&transitive(&self.0.imports)))
+                check_json_size(payload)?;
+                let imports = &self.0.source.imports;
+                schema.validate(payload, self.text(), &|| texts(&transitive(imports)))
             }
             #[cfg(not(feature = "json-payloads"))]
             Model::Json(_) => Err(PayloadError::new(
@@ -226,7 +245,10 @@ impl Schema {
         match &self.0.model {
             Model::Avro(avro) => avro::decode(avro, payload),
             Model::Protobuf(protobuf) => protobuf.decode(path, payload),
-            Model::Json(_) => Ok(Json::parse(binary::utf8(payload)?)?.to_string()),
+            Model::Json(_) => {
+                check_json_size(payload)?;
+                Ok(Json::parse(binary::utf8(payload)?)?.to_string())
+            }
         }
     }
 
@@ -256,7 +278,13 @@ impl Schema {
 
 impl fmt::Debug for Schema {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.format(), self.text())
+        fmt::Debug::fmt(&self.0.source, f)
+    }
+}
+
+impl fmt::Debug for SchemaSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.format, self.text)
     }
 }
 
@@ -268,11 +296,11 @@ struct ImportText<'a> {
 }
 
 fn texts<'a>(imports: &[&'a Import]) -> Vec<ImportText<'a>> {
-    imports.iter().map(|i| ImportText { name: &i.name, text: i.schema.text() }).collect()
+    imports.iter().map(|i| ImportText { name: &i.name, text: &i.source.text }).collect()
 }
 
 fn files<'a>(imports: &[&'a Import]) -> protobuf::Files<'a> {
-    imports.iter().filter_map(|i| Some((i.name.as_str(), i.schema.protobuf()?))).collect()
+    imports.iter().filter_map(|i| Some((i.name.as_str(), i.source.linked.as_deref()?))).collect()
 }
 
 /// All imports, each after those that it needs. Of several with one name, the first one counts.
@@ -280,7 +308,7 @@ fn transitive(imports: &[Import]) -> Vec<&Import> {
     fn visit<'a>(imports: &'a [Import], seen: &mut HashSet<&'a str>, all: &mut Vec<&'a Import>) {
         for import in imports {
             if seen.insert(&import.name) {
-                visit(&import.schema.0.imports, seen, all);
+                visit(&import.source.imports, seen, all);
                 all.push(import);
             }
         }
@@ -301,12 +329,22 @@ fn check_size(text: &str, strictness: Strictness) -> Result<(), SchemaError> {
     Ok(())
 }
 
+fn check_json_size(payload: &[u8]) -> Result<(), PayloadError> {
+    // No byte takes a kilobyte, so most payloads need no count.
+    if payload.len() <= PAYLOAD_TREE_BYTES_MAX >> 10
+        || tree_bytes(payload) <= PAYLOAD_TREE_BYTES_MAX
+    {
+        return Ok(());
+    }
+    Err(PayloadError::new("the payload has too many JSON values to be read"))
+}
+
 fn check_imports(format: Format, all: &[&Import], depth: usize) -> Result<(), SchemaError> {
-    if let Some(other) = all.iter().find(|import| import.schema.format() != format) {
-        let (name, found) = (errors::quoted(&other.name), other.schema.format());
+    if let Some(other) = all.iter().find(|import| import.source.format != format) {
+        let (name, found) = (errors::quoted(&other.name), other.source.format);
         return Err(SchemaError::Invalid(format!("the reference {name} is {found}, not {format}")));
     }
-    let bytes: usize = all.iter().map(|import| import.schema.text().len()).sum();
+    let bytes: usize = all.iter().map(|import| import.source.text.len()).sum();
     let excess = if depth > IMPORT_DEPTH_MAX {
         format!("references are nested more than {IMPORT_DEPTH_MAX} deep")
     } else if all.len() > IMPORTS_MAX {

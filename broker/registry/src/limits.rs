@@ -4,6 +4,12 @@
 /// A request's body. JSON's escapes can double the size of a schema.
 pub const BODY_BYTES_MAX: usize = 4 << 20;
 
+/// About the memory of a body once it is parsed.
+pub(crate) const BODY_TREE_BYTES_MAX: usize = 16 << 20;
+
+/// The name of a context. One node of the coordinators holds all of them.
+pub(crate) const CONTEXT_BYTES_MAX: usize = 255;
+
 /// The name of a subject, with its context. Protobuf imports make subjects of whole paths.
 pub(crate) const SUBJECT_BYTES_MAX: usize = 1024;
 
@@ -22,8 +28,15 @@ pub(crate) const REGISTRY_BYTES_MAX: usize = 512 << 20;
 /// The schemas in one response of `GET /schemas`.
 pub(crate) const LISTED_SCHEMAS_MAX: usize = 1000;
 
+/// Their size together. Many subjects can share one large schema.
+pub(crate) const LISTED_BYTES_MAX: usize = 32 << 20;
+
 /// The reasons that a refusal names.
 pub(crate) const REASONS_MAX: usize = 20;
 
 /// The texts of the schemas that validation keeps parsed, which takes 5 to 50 times as much.
 pub(crate) const PARSED_BYTES_MAX: usize = 4 << 20;
+
+/// The texts that are parsed for the keys or the values of one batch. Its records can take turns
+/// with more schemas than are kept.
+pub(crate) const BATCH_PARSED_BYTES_MAX: usize = 4 * PARSED_BYTES_MAX;

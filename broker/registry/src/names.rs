@@ -2,7 +2,7 @@
 //! With an empty name it stands for the context itself, whose config and mode its subjects inherit.
 
 use crate::error::ApiError;
-use crate::limits::SUBJECT_BYTES_MAX;
+use crate::limits::{CONTEXT_BYTES_MAX, SUBJECT_BYTES_MAX};
 
 pub(crate) const DEFAULT_CONTEXT: &str = ".";
 
@@ -46,6 +46,9 @@ pub(crate) fn check_scope(scope: &str) -> Result<(), ApiError> {
     let reason = match split(scope).1 {
         _ if scope.len() > SUBJECT_BYTES_MAX => {
             format!("it has more than {SUBJECT_BYTES_MAX} bytes")
+        }
+        _ if context_of(scope).len() > CONTEXT_BYTES_MAX => {
+            format!("its context has more than {CONTEXT_BYTES_MAX} bytes")
         }
         _ if scope.contains(char::is_control) => "it contains a control character".to_owned(),
         name if ["__GLOBAL", "__EMPTY"].contains(&name)

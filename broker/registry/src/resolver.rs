@@ -2,11 +2,12 @@
 //! and time.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use crate::definition::{Definition, Forms, Stored, digest};
 use crate::error::ApiError;
 use crate::formats::limits::{IMPORT_BYTES_MAX, IMPORT_DEPTH_MAX, IMPORTS_MAX};
-use crate::formats::{Import, Schema, Strictness};
+use crate::formats::{Import, Schema, SchemaSource, Strictness};
 use crate::names;
 use crate::state::Registry;
 
@@ -14,7 +15,7 @@ pub(crate) struct Resolver<'a> {
     registry: &'a Registry,
     is_out_of_time: &'a dyn Fn() -> bool,
     /// The references of the schema that is being parsed, by subject and version.
-    parsed: HashMap<(String, i32), Schema>,
+    parsed: HashMap<(String, i32), Arc<SchemaSource>>,
     parsed_bytes: usize,
 }
 
@@ -73,8 +74,8 @@ impl<'a> Resolver<'a> {
         let mut imports = Vec::new();
         for reference in &definition.references {
             let target = names::qualified(names::context_of(subject), &reference.subject);
-            let schema = self.referenced(depth + 1, target, reference.version)?;
-            imports.push(Import { name: reference.name.clone(), schema });
+            let source = self.referenced(depth + 1, target, reference.version)?;
+            imports.push(Import { name: reference.name.clone(), source });
         }
         self.check_time()?;
         Ok(Schema::parse(definition.format, &definition.text, &imports, strictness)?)
@@ -85,10 +86,10 @@ impl<'a> Resolver<'a> {
         depth: usize,
         subject: String,
         number: i32,
-    ) -> Result<Schema, ApiError> {
+    ) -> Result<Arc<SchemaSource>, ApiError> {
         let key = (subject, number);
-        if let Some(schema) = self.parsed.get(&key) {
-            return Ok(schema.clone());
+        if let Some(source) = self.parsed.get(&key) {
+            return Ok(source.clone());
         }
         let subject = &key.0;
         let version = self.registry.version(subject, number);
@@ -104,9 +105,9 @@ impl<'a> Resolver<'a> {
                  together, and {IMPORT_DEPTH_MAX} deep."
             )));
         }
-        let schema = self.parse_at(depth, subject, definition, Strictness::Stored)?;
-        self.parsed.insert(key, schema.clone());
-        Ok(schema)
+        let source = self.parse_at(depth, subject, definition, Strictness::Stored)?.source();
+        self.parsed.insert(key, source.clone());
+        Ok(source)
     }
 }
 

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::contract::Contract;
 use crate::definition::text;
 use crate::error::ApiError;
-use crate::formats::Policy;
+use crate::formats::{Policy, tree_bytes};
 
 const LEVEL: &str = "compatibilityLevel";
 const POLICY: &str = "compatibilityPolicy";
@@ -119,6 +119,10 @@ impl Config {
 
     pub(crate) fn size_bytes(&self) -> usize {
         self.0.to_string().len()
+    }
+
+    pub(crate) fn memory_bytes(&self) -> usize {
+        tree_bytes(self.0.to_string().as_bytes())
     }
 
     /// This config with the fields that `over` sets.

@@ -98,7 +98,7 @@ impl Registry {
             }
             (Key::Schema { subject, version }, None) => self.remove(&subject, version),
             (Key::Config(scope), value) => {
-                let size = |config: &Config| scope.len() + config.size_bytes() + ENTRY_BYTES;
+                let size = |config: &Config| scope.len() + config.memory_bytes() + ENTRY_BYTES;
                 let configs = Arc::make_mut(&mut self.configs);
                 self.size_bytes -= configs.remove(&scope).map_or(0, |old| size(&old));
                 if let Some(config) = value.map(Config::from_record) {
@@ -158,7 +158,7 @@ impl Registry {
         };
         let context = self.contexts.entry(name.to_owned()).or_default();
         let usage = context.ids.entry(id).or_insert_with(|| {
-            self.size_bytes += version.schema.definition.size_bytes() + ENTRY_BYTES;
+            self.size_bytes += version.schema.definition.memory_bytes() + ENTRY_BYTES;
             context.guids.entry(version.schema.guid).or_default().push(id);
             Arc::new(Usage { schema: version.schema.clone(), versions: Vec::with_capacity(1) })
         });
@@ -184,7 +184,7 @@ impl Registry {
         usage.versions.retain(|(own, version)| (&**own, *version) != (subject, number));
         if usage.versions.is_empty() {
             let guid = usage.schema.guid;
-            self.size_bytes -= usage.schema.definition.size_bytes() + ENTRY_BYTES;
+            self.size_bytes -= usage.schema.definition.memory_bytes() + ENTRY_BYTES;
             context.ids.remove(&id);
             let mut ids = context.guids.remove(&guid).unwrap_or_default();
             ids.retain(|other| *other != id);

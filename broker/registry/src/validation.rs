@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::definition::Stored;
 use crate::formats::{Frame, Framed, Schema, SchemaId, Strictness};
-use crate::limits::PARSED_BYTES_MAX;
+use crate::limits::{BATCH_PARSED_BYTES_MAX, PARSED_BYTES_MAX};
 use crate::names::DEFAULT_CONTEXT;
 use crate::resolver::Resolver;
 use crate::state::{Registry, Usage};
@@ -47,6 +47,8 @@ pub struct Validator<'a> {
     checks_payload: bool,
     /// The last schema that was accepted. The records of a batch mostly share it.
     last: Option<Accepted>,
+    /// How much more text of schemas may be parsed.
+    bytes_left: usize,
 }
 
 struct Accepted {
@@ -68,7 +70,14 @@ impl<'a> Validator<'a> {
         subject: Subject<'a>,
         checks_payload: bool,
     ) -> Self {
-        Self { registry, parsed, subject, checks_payload, last: None }
+        Self {
+            registry,
+            parsed,
+            subject,
+            checks_payload,
+            last: None,
+            bytes_left: BATCH_PARSED_BYTES_MAX,
+        }
     }
 
     /// `header` is the value of the record's last header with a schema id for this side.
@@ -122,7 +131,7 @@ impl<'a> Validator<'a> {
                 return Ok(());
             }
         }
-        let schema = self.parsed.get(self.registry, &usage.schema);
+        let schema = self.parsed.get(self.registry, &usage.schema, &mut self.bytes_left);
         let schema = schema.map_err(|why| misfit(format!("cannot use the schema {id}: {why}")))?;
         let frame = framed.split(schema.format()).map_err(misfit)?;
         if let Subject::ByRecord(prefix) = self.subject {
@@ -153,21 +162,31 @@ impl ParsedSchemas {
         };
         let mut usages = ids.iter().filter_map(|id| registry.usage(DEFAULT_CONTEXT, *id));
         let usage = usages.find(|usage| usage.versions.iter().any(|(own, _)| **own == *subject))?;
-        self.get(registry, &usage.schema).ok()
+        let mut bytes_left = usize::MAX;
+        self.get(registry, &usage.schema, &mut bytes_left).ok()
     }
 
-    fn get(&self, registry: &Registry, stored: &Arc<Stored>) -> Result<Schema, String> {
+    fn get(
+        &self,
+        registry: &Registry,
+        stored: &Arc<Stored>,
+        bytes_left: &mut usize,
+    ) -> Result<Schema, String> {
         let lock = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let address = Arc::as_ptr(stored).addr();
         if let Some((_, schema)) = lock().schemas.get(&address) {
             return schema.clone();
         }
+        if *bytes_left == 0 {
+            return Err("the batch has too many large schemas".to_owned());
+        }
         let mut resolver = Resolver::new(registry, &|| false);
         let definition = &stored.definition;
         let schema = resolver.parse("", definition, Strictness::Stored).map_err(|it| it.message);
+        let size_bytes = definition.text.len() + resolver.referenced_bytes();
+        *bytes_left = bytes_left.saturating_sub(size_bytes);
         // A missing reference may yet be imported.
         if schema.is_ok() || definition.references.is_empty() {
-            let size_bytes = definition.text.len() + resolver.referenced_bytes();
             let mut parsed = lock();
             if parsed.size_bytes + size_bytes > PARSED_BYTES_MAX {
                 *parsed = Parsed::default();

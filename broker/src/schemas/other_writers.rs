@@ -23,12 +23,27 @@ const LIVE_STATES: [&str; 3] = ["PreparingRebalance", "CompletingRebalance", "St
 /// Fails if another registry is running that may write to our topic.
 pub(super) async fn check(schemas: &Schemas, is_empty: bool) -> Result<(), Setback> {
     let (image, topic) = (schemas.image.load(), &schemas.topic);
-    if image.topic(CONSUMER_OFFSETS).is_none() || (is_empty && topic != USUAL_TOPIC) {
+    let Some(offsets) = image.topic(CONSUMER_OFFSETS) else { return Ok(()) };
+    if is_empty && topic != USUAL_TOPIC {
         return Ok(());
     }
+    // No broker lists a group that has no coordinator, while its members go on writing.
+    let is_live = |leader: BrokerId| image.brokers.contains_key(&leader);
+    if !is_empty && !offsets.partitions.iter().all(|it| it.leader.is_some_and(is_live)) {
+        let text = format!(
+            "Cannot tell whether another registry runs: a partition of {CONSUMER_OFFSETS} has no \
+             leader."
+        );
+        return Err(Setback::Passing(ApiError::new(50003, text)));
+    }
+    // A new coordinator must know that it is one.
+    schemas.peer_images.catch_up_with(&image).await;
+    let own_id = schemas.leader.own_id();
+    let led = (0..).zip(&offsets.partitions).filter(|(_, it)| it.leader == Some(own_id));
+    let led: Vec<i32> = led.map(|(number, _)| number).collect();
     for broker in image.brokers.keys().copied() {
-        let found = match broker == schemas.leader.own_id() {
-            true => own_group(schemas),
+        let found = match broker == own_id {
+            true => own_group(schemas, &led),
             false => group_at(schemas, broker).await,
         };
         let found = found.map_err(|error| {
@@ -46,9 +61,9 @@ pub(super) async fn check(schemas: &Schemas, is_empty: bool) -> Result<(), Setba
     Ok(())
 }
 
-/// A live group of registries among those that this broker coordinates.
-fn own_group(schemas: &Schemas) -> Result<Option<String>, ErrorCode> {
-    for partition in schemas.groups.partitions() {
+/// A live group of registries in the partitions that this broker leads.
+fn own_group(schemas: &Schemas, partitions: &[i32]) -> Result<Option<String>, ErrorCode> {
+    for partition in partitions.iter().copied() {
         let listed = schemas.groups.read(partition, |shard| shard.list())?.skip_commit();
         let mut live = listed.into_iter().filter(|group| LIVE_STATES.contains(&group.state));
         if let Some(group) = live.find(|group| group.protocol_type == PROTOCOL_TYPE) {

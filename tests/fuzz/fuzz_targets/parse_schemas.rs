@@ -55,7 +55,8 @@ fuzz_target!(|data: &[u8]| {
     let mut parts = text.split("\n---\n");
     let [reader, writer, import] = [(); 3].map(|()| parts.next().unwrap_or_default());
     let import = Schema::parse(format, import, &[], Strictness::Stored);
-    let imports = Vec::from_iter(import.map(|schema| Import { name: "lib".to_owned(), schema }));
+    let import = import.map(|schema| Import { name: "lib".to_owned(), source: schema.source() });
+    let imports = Vec::from_iter(import);
     let Some(reader) = parse(format, reader, &imports) else { return };
     let edited = (*mode == b'd').then(|| edited_descriptor(&reader, writer.as_bytes())).flatten();
     let Some(writer) = parse(format, edited.as_deref().unwrap_or(writer), &imports) else { return };

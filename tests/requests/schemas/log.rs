@@ -1,5 +1,7 @@
 //! The topic `_schemas`: copied from another registry, written by one, and lost.
 
+use ottla_broker::controller::admin::TopicSpec;
+use ottla_common::types::BrokerId;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::delete_topics::DeleteTopicsRequest;
 use ottla_protocol::messages::find_coordinator::FindCoordinatorRequest;
@@ -75,6 +77,35 @@ async fn the_topic_of_another_registry_is_served_and_only_written_once_that_has_
     write_theirs(&mut client, "C", 19).await;
     assert_eq!(registry.register("D", &schema("D")).await, -42205);
     assert_eq!(registry.ask("GET /subjects").await, json!(["A", "B", "C"]));
+    brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn another_registrys_topic_is_not_written_while_its_group_has_no_coordinator() {
+    let mut brokers = Brokers::start(2, &[LISTEN]).await.unwrap();
+    let parts = brokers.broker(1).parts().clone();
+    for (name, broker) in [("_schemas", 1), ("__consumer_offsets", 2)] {
+        let spec = TopicSpec {
+            name: name.to_owned(),
+            partitions: -1,
+            replication_factor: -1,
+            assignments: [(0, vec![BrokerId(broker)])].into(),
+            ..TopicSpec::default()
+        };
+        parts.admin.create_topic(spec, false).await.unwrap();
+    }
+    let leads = async || parts.replicas.partition("_schemas", 0).is_ok_and(|it| it.is_leader());
+    until("broker 1 leads the topic", leads).await;
+    write_theirs(&mut brokers.client(1).await.unwrap(), "A", 17).await;
+    brokers.stop_broker(2).await.unwrap();
+    until("broker 2 is gone", async || parts.image.load().brokers.len() == 1).await;
+
+    let registry = Registry::of(&brokers, 1);
+    let (url, body) = (format!("{}/subjects/B/versions", registry.url), schema("B").to_string());
+    let answer = registry.client.send(Method::POST, &url, &[], body.into()).await.unwrap();
+    assert!(answer.status.is_server_error(), "{:?}", answer.body);
+    assert_eq!(parts.replicas.partition("_schemas", 0).unwrap().log_end_offset(), 1);
+    drop(parts);
     brokers.stop().await;
 }
 

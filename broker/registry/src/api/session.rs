@@ -5,8 +5,8 @@ use serde_json::Value;
 use super::{Call, Caller, Decision, Right};
 use crate::definition::Stored;
 use crate::error::ApiError;
-use crate::formats::{Format, Schema, SchemaId, Strictness};
-use crate::limits::{CONTEXTS_MAX, REGISTRY_BYTES_MAX};
+use crate::formats::{Format, Schema, SchemaId, Strictness, tree_bytes};
+use crate::limits::{BODY_TREE_BYTES_MAX, CONTEXTS_MAX, REGISTRY_BYTES_MAX};
 use crate::names::{self, DEFAULT_CONTEXT};
 use crate::records::{self, Key, SchemaRecord};
 use crate::resolver::Resolver;
@@ -59,6 +59,9 @@ impl<'a> Session<'a> {
 
     pub(super) fn body(&self) -> Result<Value, ApiError> {
         let body = self.call.body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(self.call.body);
+        if tree_bytes(body) > BODY_TREE_BYTES_MAX {
+            return Err(ApiError::too_large("The body has too many JSON values."));
+        }
         match serde_json::from_slice(body) {
             Ok(object @ Value::Object(_)) => Ok(object),
             Ok(_) => Err(ApiError::new(422, "The body must be a JSON object.")),

@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::Right;
 use super::session::Session;
 use crate::error::ApiError;
-use crate::limits::LISTED_SCHEMAS_MAX;
+use crate::limits::{LISTED_BYTES_MAX, LISTED_SCHEMAS_MAX};
 use crate::names::{self, ANY_CONTEXT};
 use crate::state::Version;
 
@@ -89,8 +89,16 @@ pub(super) fn schemas(session: &mut Session<'_>) -> Result<String, ApiError> {
             }
         }
     }
+    let mut found = session.page(found);
+    found.truncate(LISTED_SCHEMAS_MAX);
+    let sizes = found.iter().map(|(_, version)| version.schema.definition.memory_bytes());
+    if sizes.sum::<usize>() > LISTED_BYTES_MAX {
+        return Err(ApiError::too_large(format!(
+            "These schemas have more than {LISTED_BYTES_MAX} bytes. Page with offset and limit."
+        )));
+    }
     let mut shown = Vec::new();
-    for (subject, version) in session.page(found).into_iter().take(LISTED_SCHEMAS_MAX) {
+    for (subject, version) in found {
         shown.push(session.shown(subject, version)?);
     }
     Ok(Value::Array(shown).to_string())

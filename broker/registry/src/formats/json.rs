@@ -142,6 +142,24 @@ impl fmt::Display for Json {
     }
 }
 
+/// About the memory of JSON text once it is parsed, which can be a hundred times its size.
+pub(crate) fn tree_bytes(text: &[u8]) -> usize {
+    let (mut total, mut is_in_string, mut is_escaped) = (text.len(), false, false);
+    for byte in text {
+        match byte {
+            _ if is_escaped => is_escaped = false,
+            b'"' => is_in_string = !is_in_string,
+            _ if is_in_string => is_escaped = *byte == b'\\',
+            // The first node of a map has room for eleven entries.
+            b'{' => total += 640,
+            b'[' | b':' => total += 128,
+            b',' => total += 64,
+            _ => {}
+        }
+    }
+    total
+}
+
 fn break_line(out: &mut String, indent: Option<usize>) {
     if let Some(level) = indent {
         out.push('\n');

@@ -43,6 +43,9 @@ pub const PAYLOAD_NESTING_MAX: usize = 100;
 /// The JSON text of one decoded payload. It repeats field names, so it can be far larger.
 pub const DECODED_BYTES_MAX: usize = 64 << 20;
 
+/// About the memory of a parsed JSON payload: 300,000 small objects, or 4 million numbers.
+pub const PAYLOAD_TREE_BYTES_MAX: usize = 256 << 20;
+
 /// The number of values in an Avro payload of this size. Nulls and empty records take no bytes, so
 /// a few bytes can stand for any number of them.
 pub const fn payload_values_max(payload_bytes: usize) -> usize {

@@ -17,6 +17,7 @@ mod tokens;
 mod wire;
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use prost_reflect::prost_types::FileDescriptorProto;
 
@@ -25,14 +26,14 @@ use self::model::Model;
 use super::errors::{PayloadError, SchemaError};
 use super::json::Json;
 
-/// Imports by their paths.
-pub(super) type Files<'a> = HashMap<&'a str, &'a Protobuf>;
+/// The linked declarations of imports, by their paths.
+pub(super) type Files<'a> = HashMap<&'a str, &'a FileDescriptorProto>;
 
 pub(super) struct Protobuf {
     /// The file as it was written: names are not resolved, and options are not interpreted.
     source: FileDescriptorProto,
     /// The same declarations in the same order, with full names and without most options.
-    linked: FileDescriptorProto,
+    linked: Arc<FileDescriptorProto>,
     model: Model,
 }
 
@@ -43,7 +44,12 @@ impl Protobuf {
             None => linker::parse_source(text)?,
         };
         let file = linker::link(&source, imports)?;
-        Ok(Protobuf { linked: linker::linked(&file, &source), model: Model::new(&file), source })
+        let linked = Arc::new(linker::linked(&file, &source));
+        Ok(Protobuf { linked, model: Model::new(&file), source })
+    }
+
+    pub(super) fn linked(&self) -> Arc<FileDescriptorProto> {
+        self.linked.clone()
     }
 
     pub(super) fn text(&self) -> Result<String, SchemaError> {

@@ -13,7 +13,7 @@ pub(super) fn refusal(format: Format, text: &str) -> String {
 }
 
 pub(super) fn import(name: &str, schema: Schema) -> Import {
-    Import { name: name.to_owned(), schema }
+    Import { name: name.to_owned(), source: schema.source() }
 }
 
 /// Each incompatibility as `path RULE`.
@@ -154,4 +154,31 @@ fn a_comparison_stops_at_its_depth() {
         let long = chain(COMPARISON_DEPTH_MAX);
         assert_eq!(findings(&long, &long), ["# TOO_COMPLEX"]);
     });
+}
+
+#[test]
+fn a_referrer_does_not_keep_the_parsed_form_of_its_imports() {
+    let base = schema(Format::Avro, r#"{"type":"fixed","name":"F","size":1}"#);
+    let parsed = Arc::downgrade(&base.0);
+    let referrer = Schema::parse(Format::Avro, r#"["F"]"#, &[import("F", base)], Strictness::New);
+    assert!(parsed.upgrade().is_none());
+    assert_eq!(referrer.unwrap().decode(&[], b"\0a").unwrap(), r#""a""#);
+}
+
+#[test]
+fn many_imports_with_long_paths_are_refused() {
+    let empty = schema(Format::Protobuf, "syntax = \"proto3\";");
+    let imports: Vec<_> = (0..400).map(|n| import(&format!("{n:0500}"), empty.clone())).collect();
+    let lines: Vec<_> = imports.iter().map(|it| format!("import \"{}\";", it.name)).collect();
+    let parsed = Schema::parse(Format::Protobuf, &lines.concat(), &imports, Strictness::New);
+    assert!(parsed.unwrap_err().to_string().contains("long paths"));
+}
+
+#[test]
+fn a_json_payload_that_would_fill_the_memory_is_not_parsed() {
+    let objects = format!("[{}0]", "{},".repeat(400_000));
+    let error = schema(Format::Json, "{}").decode(&[], objects.as_bytes()).unwrap_err();
+    assert!(error.message.contains("too many JSON values"), "{error}");
+    let text = br#""{[\":,\\""#;
+    assert_eq!(tree_bytes(text), text.len());
 }

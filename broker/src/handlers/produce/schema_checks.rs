@@ -132,7 +132,12 @@ async fn check_off_thread(
     registry: Registry,
 ) -> Vec<Option<Failure>> {
     let (schemas, own) = (context.parts.schemas.clone(), batches.clone());
-    let checking = move || own.iter().map(|it| it.check(&registry, &schemas.parsed)).collect();
+    // The thread holds the place: it goes on when the client leaves.
+    let place = schemas.checks.clone().acquire_owned().await;
+    let checking = move || {
+        let _place = place;
+        own.iter().map(|it| it.check(&registry, &schemas.parsed)).collect()
+    };
     let checked = tasks::spawn_blocking(checking).await;
     checked
         .unwrap_or_else(|_| batches.iter().map(|_| Some(Failure::of("the check failed"))).collect())

@@ -1,10 +1,11 @@
 //! Fetches what a schema refers to, and parses all of it.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use ottla_common::tasks;
 use ottla_registry::formats::limits::{IMPORT_DEPTH_MAX, IMPORTS_MAX};
-use ottla_registry::formats::{self, Format, Import, Strictness};
+use ottla_registry::formats::{self, Format, Import, SchemaSource, Strictness};
 
 use super::{RegistryClient, RegistryError, Schema};
 
@@ -56,7 +57,7 @@ fn names(subject: &str, schema: &Schema) -> Vec<Name> {
 
 struct Parser<'a> {
     fetched: &'a HashMap<Name, Schema>,
-    parsed: HashMap<Name, formats::Schema>,
+    parsed: HashMap<Name, Arc<SchemaSource>>,
 }
 
 impl Parser<'_> {
@@ -73,14 +74,15 @@ impl Parser<'_> {
         let format = format.ok_or_else(|| format!("unknown type {:?}", schema.schema_type))?;
         let (fetched, mut imports) = (self.fetched, Vec::new());
         for (reference, name) in schema.references.iter().zip(names(subject, schema)) {
-            let schema = match self.parsed.get(&name) {
+            let source = match self.parsed.get(&name) {
                 Some(parsed) => parsed.clone(),
                 None => {
-                    self.parse(&name.0, fetched.get(&name).ok_or("no reference")?, depth + 1)?
+                    let schema = fetched.get(&name).ok_or("no reference")?;
+                    self.parse(&name.0, schema, depth + 1)?.source()
                 }
             };
-            self.parsed.insert(name, schema.clone());
-            imports.push(Import { name: reference.name.clone(), schema });
+            self.parsed.insert(name, source.clone());
+            imports.push(Import { name: reference.name.clone(), source });
         }
         let parsed = formats::Schema::parse(format, &schema.text, &imports, Strictness::Stored);
         parsed.map_err(|error| error.to_string())

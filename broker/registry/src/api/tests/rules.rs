@@ -260,3 +260,28 @@ fn lists_are_paged() {
     assert_eq!(server.ask("GET /schemas?offset=3&latestOnly=true")[0]["subject"], "b");
     assert_eq!(server.ask("GET /subjects?offset=9"), json!([]));
 }
+
+#[test]
+fn bodies_listings_and_names_of_contexts_are_bounded() {
+    let mut server = Server::default();
+    let crowded = with(record(&[]), json!({"unknown": vec![json!({}); 30_000]}));
+    assert_eq!(server.code(REGISTER, &crowded), 42209);
+    let line = format!("POST /subjects/:.{}:s/versions", "c".repeat(255));
+    assert_eq!(server.code(&line, &record(&[])), 42208);
+
+    let large = avro(&"x".repeat(1 << 20));
+    let mut server = Server::of((1..=33).map(|it| log::theirs("s", it, 1, &large)).collect());
+    assert_eq!(server.fails("GET /schemas"), 42209);
+    assert_eq!(server.ask("GET /schemas?limit=1")[0]["version"], 1);
+}
+
+#[test]
+fn records_cannot_have_schemas_parsed_again_and_again() {
+    use crate::validation::{ParsedSchemas, Subject, Validator};
+    let large = avro(&format!("{}\"null\"", " ".repeat(3 << 20)));
+    let server = Server::of([1, 2].map(|id| log::theirs("s", id, id, &large)).into());
+    let parsed = ParsedSchemas::default();
+    let mut validator = Validator::new(&server.registry, &parsed, Subject::Named("s"), true);
+    let refusal = (0..10).find_map(|turn| validator.check(None, &[0, 0, 0, 0, 1 + turn % 2]).err());
+    assert!(refusal.unwrap().reason.contains("too many large schemas"));
+}

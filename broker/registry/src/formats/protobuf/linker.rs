@@ -18,6 +18,9 @@ const DESCRIPTOR_PROTO: &str = "google/protobuf/descriptor.proto";
 /// The number of the field `syntax` in a `FileDescriptorProto`.
 const SYNTAX_TAG: i32 = 12;
 
+/// The paths that the linker holds: each file has those of all others.
+const PATH_BYTES_MAX: usize = 64 << 20;
+
 /// Chooses the options that the linker interprets.
 pub(super) type OptionFilter = fn(&UninterpretedOption) -> bool;
 
@@ -126,6 +129,10 @@ fn link_file(
     }
     // As in Confluent's registry, a file sees what its imports import, whether publicly or not.
     let paths: Vec<String> = files[1..].iter().map(|file| file.name().to_owned()).collect();
+    if paths.iter().map(String::len).sum::<usize>() * files.len() > PATH_BYTES_MAX {
+        let reason = "the schema imports too many files with long paths";
+        return Err(SchemaError::TooLarge(reason.to_owned()));
+    }
     for file in &mut files {
         file.dependency.clone_from(&paths);
         file.public_dependency.clear();
@@ -145,7 +152,7 @@ fn import(path: &str, imports: &Files<'_>) -> Result<FileDescriptorProto, Schema
         return Ok(FileDescriptorProto { source_code_info: None, ..file });
     }
     match (imports.get(path), builtin::text(path)) {
-        (Some(imported), _) => Ok(imported.linked.clone()),
+        (Some(&imported), _) => Ok(imported.clone()),
         (None, Some(text)) => parse_source(&text),
         (None, None) => invalid(format!("the import {} has no reference", quoted(path))),
     }

@@ -16,6 +16,9 @@ use crate::schemas::Schemas;
 /// The look-ups that are remembered. Binary data can look framed, each record with another ID.
 const REMEMBERED_MAX: usize = 256;
 
+/// The parsed schemas among them, each of which can be large. The client decodes with the others.
+const SCHEMAS_MAX: usize = 32;
+
 pub(super) struct TopicDecoder<'a> {
     /// `None` if the client has another registry, or this broker serves none.
     schemas: Option<&'a Schemas>,
@@ -47,7 +50,11 @@ impl<'a> TopicDecoder<'a> {
         let suffix = if part == Part::Key { "key" } else { "value" };
         let mut known = self.known.borrow_mut();
         if known.len() >= REMEMBERED_MAX {
-            known.clear();
+            known.retain(|_, schema| schema.is_some());
+        }
+        let is_new = !known.contains_key(&(suffix, framed.id));
+        if is_new && known.values().flatten().count() >= SCHEMAS_MAX {
+            return None;
         }
         let schema = known.entry((suffix, framed.id)).or_insert_with(|| {
             let (subject, view) = (format!("{}-{suffix}", self.topic), schemas.views.latest());
