@@ -17,6 +17,17 @@ pub fn duration_ms(text: &str) -> Result<u64, String> {
     parsed.ok_or_else(|| "expected a duration such as 500ms, 30s, 5min, 12h or 7d".to_owned())
 }
 
+/// Refuses `6M` where it decides what is deleted: many tools read it as months, or as millions.
+fn check_not_months(text: &str) -> Result<(), String> {
+    let text = text.trim().trim_start_matches('-').trim_end_matches("ago");
+    match split_number(text) {
+        (number, unit) if !number.is_empty() && unit.trim() == "M" => {
+            Err("M could be months or minutes; write days (30d) or minutes (30min)".to_owned())
+        }
+        _ => Ok(()),
+    }
+}
+
 fn iso_duration_ms(text: &str) -> Option<u64> {
     let span: Span = text.parse().ok()?;
     span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?.as_millis().try_into().ok()
@@ -89,6 +100,7 @@ fn time_in(text: &str, now_ms: i64, zone: fn() -> Result<TimeZone, String>) -> R
          @MILLISECONDS"
             .to_owned()
     };
+    check_not_months(text)?;
     let text = text.trim().to_ascii_lowercase();
     let ago = text.strip_prefix('-').or(text.strip_suffix("ago")).unwrap_or(&text).trim();
     let time = if text == "now" {
@@ -147,6 +159,7 @@ pub fn config_value(key: &str, value: &str) -> Result<String, String> {
         _ if is_size => return size_bytes(value).map(|bytes| bytes.to_string()),
         _ => return Ok(value.to_owned()),
     };
+    check_not_months(value)?;
     match duration_ms(value)? {
         ms if ms.is_multiple_of(unit_ms) => Ok((ms / unit_ms).to_string()),
         _ => Err(format!("expected whole {last}")),
@@ -188,7 +201,7 @@ mod tests {
         assert_eq!(time("today"), time("2023-11-13T23:00:00Z"));
         assert_eq!(time("yesterday"), time("2023-11-13"));
         assert_eq!(time("9999w"), Ok(0));
-        for wrong in ["", "17", "-17", "20231114", "01/02/2024", "soon"] {
+        for wrong in ["", "17", "-17", "20231114", "01/02/2024", "soon", "6M", "-6M", "6 M ago"] {
             assert!(time(wrong).is_err(), "{wrong}");
         }
     }
@@ -198,6 +211,8 @@ mod tests {
         for (key, value, expected) in [
             ("retention.ms", "7d", "604800000"),
             ("retention.ms", "-1", "-1"),
+            ("retention.ms", "6m", "360000"),
+            ("retention.bytes", "2M", "2097152"),
             ("log.retention.hours", "2d", "48"),
             ("segment.bytes", "2MB", "2097152"),
             ("producer_byte_rate", "1MB/s", "1048576"),
@@ -206,6 +221,7 @@ mod tests {
             assert_eq!(config_value(key, value).as_deref(), Ok(expected), "{key}");
         }
         assert!(config_value("retention.ms", "2MB").is_err());
+        assert!(config_value("retention.ms", "6M").is_err());
         assert!(config_value("log.retention.hours", "90min").is_err());
     }
 }
