@@ -52,6 +52,11 @@ fn own_settings(environment: &Environment, prefix: &str) -> Result<Settings, Con
     Ok(settings)
 }
 
+/// Whether a switch of Bitnami's images is on.
+fn is_yes(value: &str) -> bool {
+    ["yes", "true", "1"].contains(&value.trim().to_ascii_lowercase().as_str())
+}
+
 #[cfg(test)]
 fn environment_of(lines: &str) -> Environment {
     let pairs = lines.lines().filter_map(|line| line.split_once('='));

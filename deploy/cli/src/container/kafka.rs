@@ -13,7 +13,7 @@ use ottla_coordinator::server::Config as CoordinatorConfig;
 use ottla_metadata::config::broker::{BrokerConfig, Environment, Variables};
 use ottla_metadata::config::listeners::protocol_of;
 
-use super::own_settings;
+use super::{is_yes, own_settings};
 
 /// Where Apache's and Bitnami's images look for a file of the user's. Variables override it.
 const MOUNTED_FILES: [&str; 2] =
@@ -159,9 +159,7 @@ fn declared_as_plaintext(
             listeners.place.starts_with("$KAFKA_") && listeners.place.ends_with("_LISTENERS")
         }
         // Bitnami's name for the default listener.
-        None => environment.get("ALLOW_PLAINTEXT_LISTENER").is_some_and(|value| {
-            ["yes", "true", "1"].contains(&value.to_ascii_lowercase().as_str())
-        }),
+        None => environment.get("ALLOW_PLAINTEXT_LISTENER").is_some_and(|value| is_yes(value)),
     };
     let listeners = config.listeners.iter().filter(|_| is_declared);
     let plain = listeners.filter(|end| protocol_of(end) == SecurityProtocol::Plaintext);

@@ -11,7 +11,7 @@ use ottla_common::config::{Settings, is_service_link};
 use ottla_coordinator::serve::{self, Serve};
 use ottla_metadata::config::broker::Environment;
 
-use super::own_settings;
+use super::{is_yes, own_settings};
 
 /// Variables that are one key of a `zoo.cfg`, without their prefix.
 const KEYS: [(&str, &str); 20] = [
@@ -177,6 +177,7 @@ fn defaults(given: &ZooSettings, id: &str, environment: &Environment) -> ZooSett
     let own_client = own_line.and_then(|line| line.split_once(';')).map(|(_, client)| client);
     let is_dynamic = given.contains_key("dynamicConfigFile");
     let has_port = own_client.is_some() || is_dynamic || given.contains_key("secureClientPort");
+    let is_open = environment.get("ALLOW_ANONYMOUS_LOGIN").is_none_or(|value| is_yes(value));
     let defaults = [
         ("clientPort", "2181", !has_port),
         ("clientPortAddress", "0.0.0.0", !own_client.is_some_and(|client| client.contains(':'))),
@@ -184,7 +185,7 @@ fn defaults(given: &ZooSettings, id: &str, environment: &Environment) -> ZooSett
         ("dataDir", data_dir, true),
         ("dataLogDir", log_dir, !given.contains_key("dataDir") || is_set("ZOO_DATA_DIR")),
         ("tickTime", "2000", true),
-        ("ottla.insecure.listeners", "CLIENT,PEER", true),
+        ("ottla.insecure.listeners", if is_open { "CLIENT,PEER" } else { "" }, true),
     ];
     let defaults = defaults.into_iter().filter(|(key, _, fits)| *fits && !given.contains_key(*key));
     defaults.map(|(key, value, _)| (key.to_owned(), value.to_owned())).collect()
@@ -222,6 +223,12 @@ mod tests {
             let properties = read(servers).unwrap().properties;
             assert!(properties.contains(&"-Dzookeeper.server.2=b:1:2".to_owned()), "{servers}");
         }
+    }
+
+    #[test]
+    fn a_refusal_of_anonymous_clients_opens_no_listener() {
+        let opens = |variables| read(variables).unwrap().properties.concat().contains("CLIENT");
+        assert!(opens("ALLOW_ANONYMOUS_LOGIN=yes") && !opens("ALLOW_ANONYMOUS_LOGIN=no"));
     }
 
     #[test]

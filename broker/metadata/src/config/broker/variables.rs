@@ -38,6 +38,10 @@ const OF_LISTENERS: [&str; 4] = [
     "listener.security.protocol.map",
 ];
 
+/// The ends of keys that keep clients out. A broker never starts without them because of a mistake
+/// in another variable.
+const GUARDS: [&str; 2] = ["authorizer.class.name", "ssl.client.auth"];
+
 /// The variables of this process. Bytes that are not UTF-8 become U+FFFD.
 pub fn environment() -> Environment {
     let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
@@ -119,6 +123,13 @@ impl Variables {
             }
             places.extend(subjects.into_iter().map(|subject| (subject, &setting.place)));
         }
+        // Listeners that were derived from the advertised ones go with them.
+        let place = |key: &str| self.settings.get(key).map(|setting| setting.place.as_str());
+        if place("listeners").is_some_and(|own| Some(own) == place("advertised.listeners"))
+            && let Some(winner) = places.get("advertised.listeners").copied()
+        {
+            places.entry("listeners".to_owned()).or_insert(winner);
+        }
         let no_effect = &mut self.no_effect;
         self.settings.retain(|key, setting| {
             let winner = subjects(key).iter().find_map(|subject| places.get(subject));
@@ -166,9 +177,13 @@ impl Variables {
         self.override_by(own);
         self.config().or_else(|error| {
             let Ok(mut config) = BrokerConfig::from_settings(own) else { return Err(error) };
+            let theirs: Vec<_> =
+                self.settings.iter().filter(|(key, _)| own.get(key).is_none()).collect();
+            if theirs.iter().any(|(key, _)| GUARDS.iter().any(|guard| key.ends_with(*guard))) {
+                return Err(error);
+            }
             let error = error.to_string().replace("\n ", "");
-            let theirs = self.settings.iter().filter(|(key, _)| own.get(key).is_none());
-            let names: Vec<&str> = theirs.map(|(_, setting)| setting.place.as_str()).collect();
+            let names: Vec<&str> = theirs.iter().map(|(_, it)| it.place.as_str()).collect();
             config.warnings.push(format!("ignoring {}, because of {error}", names.join(", ")));
             Ok(config)
         })

@@ -71,6 +71,20 @@ fn a_wrong_variable_stops_only_a_broker_that_depends_on_variables() {
 }
 
 #[test]
+fn a_wrong_variable_does_not_switch_the_authorizer_off() {
+    let variables = "KAFKA_NUM_PARTITIONS=many\n\
+        KAFKA_AUTHORIZER_CLASS_NAME=kafka.security.authorizer.AclAuthorizer";
+    assert!(config(variables, OWN).unwrap_err().contains("$KAFKA_NUM_PARTITIONS"));
+}
+
+#[test]
+fn an_overridden_advertised_address_does_not_move_the_listener() {
+    let own = format!("{OWN}advertised.listeners=PLAINTEXT://own:9092");
+    let read = config("KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://kafka:29092", &own).unwrap();
+    assert_eq!(read.listeners[0].port, 9092);
+}
+
+#[test]
 fn a_comment_after_a_value_draws_a_warning() {
     let warnings = config("", "node.id=1\nlog.dirs=data # fast disk").unwrap().warnings;
     assert!(warnings[0].starts_with("file line 2: the text from # on"), "{warnings:?}");
