@@ -40,6 +40,7 @@ start_ottla() {
     OTTLA_BOOTSTRAP_SERVER=$(sed 's/.*"brokers":{"1":"\([^"]*\)".*/\1/' <<<"$ready")
     SCHEMA_REGISTRY_URL=$(sed -n 's/.*"registry":"\([^"]*\)".*/\1/p' <<<"$ready")
     # In place of the user's own client properties, which are for another cluster.
+    unset OTTLA_PROFILE
     OTTLA_COMMAND_CONFIG=$scratch/client.properties
     echo "bootstrap.servers=$OTTLA_BOOTSTRAP_SERVER" >"$OTTLA_COMMAND_CONFIG"
     export OTTLA_BOOTSTRAP_SERVER SCHEMA_REGISTRY_URL OTTLA_COMMAND_CONFIG

@@ -128,7 +128,8 @@ fn block_on_pinned(
 impl Context {
     /// Reads the client properties. Addresses come from the first of: their flag, a file or profile
     /// that is named, their environment variable, the usual file. Without any for brokers, clients
-    /// ask the coordinators of the flag or the file.
+    /// ask the coordinators of the flag or the file, unless they use TLS or a login: those are the
+    /// brokers'.
     pub fn new(arguments: &GlobalArguments) -> anyhow::Result<Self> {
         let GlobalArguments { bootstrap_server, coordinators, command_config, .. } = arguments;
         let name = arguments.profile.clone().or_else(profiles::in_environment);
@@ -164,12 +165,16 @@ impl Context {
             Some((list, place)) => checked_addresses(list, port, place),
             None => Ok(addresses("127.0.0.1", port)),
         };
-        let asks_members = coordinators.is_some() || in_file("coordinator.connect").is_some();
+        let asks_members = asks_members(coordinators.is_some(), &properties);
         let bootstrap_servers = match brokers {
             None if asks_members => checked(&members, 2181)?,
             _ => checked(&brokers, 9092)?,
         };
         let names_only_members = coordinators.is_some() && bootstrap_server.is_none();
+        let brokers_place = match &brokers {
+            Some((_, place)) => Some(place.clone()),
+            None => (!asks_members).then(|| "the default address".to_owned()),
+        };
         Ok(Self {
             lacks_coordinators: brokers.is_some() && members.is_none(),
             bootstrap_servers,
@@ -177,7 +182,7 @@ impl Context {
             output: arguments.output(),
             properties: Arc::new(properties),
             profile,
-            brokers_place: brokers.map(|(_, place)| place).filter(|_| names_only_members),
+            brokers_place: brokers_place.filter(|_| names_only_members),
             names_only_brokers: bootstrap_server.is_some() && coordinators.is_none(),
         })
     }
@@ -229,6 +234,13 @@ impl Context {
             None => error,
         })
     }
+}
+
+/// Whether a client that knows no broker can get the brokers from coordinators.
+fn asks_members(has_flag: bool, properties: &Properties) -> bool {
+    let protocol = properties.text("security.protocol", "PLAINTEXT");
+    let is_named = has_flag || properties.get("coordinator.connect").is_some();
+    is_named && protocol.trim().eq_ignore_ascii_case("PLAINTEXT")
 }
 
 /// How commands connect to a cluster.
@@ -292,6 +304,14 @@ pub fn addresses(list: &str, port: u16) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_client_with_a_login_does_not_ask_the_coordinators() {
+        let mut texts = vec!["coordinator.connect=one".to_owned()];
+        assert!(asks_members(false, &Properties::new(None, &texts).unwrap()));
+        texts.push("security.protocol=SASL_SSL".to_owned());
+        assert!(!asks_members(true, &Properties::new(None, &texts).unwrap()));
+    }
 
     #[test]
     fn addresses_get_the_default_port() {

@@ -175,6 +175,10 @@ async fn print_proposal(arguments: &ReassignPartitions, admin: &Admin) -> anyhow
 
 fn topics_of(file: &Path) -> anyhow::Result<Vec<String>> {
     let named: TopicsToMove = files::json(file)?;
+    // An empty list would stand for all topics.
+    if named.topics.is_empty() {
+        return Err(misuse(format!("{} names no topic", file.display())));
+    }
     Ok(named.topics.into_iter().map(|topic| topic.topic).collect())
 }
 

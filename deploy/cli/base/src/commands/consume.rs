@@ -167,7 +167,16 @@ impl ConsumeArguments {
             true => Topics::matching(&self.topics.join("|"))?,
             false => Topics::Named(self.topics.clone()),
         };
+        // A committed offset beyond the end is that of records which are gone. Those that have
+        // taken their place are unread.
+        let reset = match (start, &self.group) {
+            (Start::At(position @ (Position::Earliest | Position::Timestamp(_))), Some(_)) => {
+                Reset::To(position)
+            }
+            _ => Reset::Nearest,
+        };
         Ok(Reading {
+            reset,
             partitions: self.partition.clone(),
             records_max: self.max_records,
             end: self.until.or(self.exit_at_end.then_some(LATEST_TIMESTAMP)),
