@@ -28,7 +28,8 @@ PORT, SECOND_PORT, HTTP_PORT, UNUSED_PORT = free_ports(4)
 ADDRESS, NOBODY = f"127.0.0.1:{PORT}", f"127.0.0.1:{UNUSED_PORT}"
 SETTINGS = ["offsets.topic.num.partitions=1", "offsets.topic.replication.factor=1", "auto.create.topics.enable=false",
             "transaction.state.log.num.partitions=1", "transaction.state.log.replication.factor=1",
-            "transaction.state.log.min.isr=1", "group.initial.rebalance.delay.ms=0"]
+            "transaction.state.log.min.isr=1", "group.initial.rebalance.delay.ms=0",
+            "log.retention.ms=-1"]  # Some records have old timestamps.
 HOUR_MS = 3_600_000
 CHECKS = []
 
@@ -198,6 +199,8 @@ def flags_have_an_effect_or_are_named():
         ([*consumer, "--group", "a", "--command-property", "group.id=b"], 1, "different groups"),
         ([*link("console-producer"), "--topic", "flags", "--reader-property", "key.separator=:"], 0, "key.separator"),
         ([*link("acls"), "--remove", "--force", "--topic", "flags", "--operation", "Read"], 1, "all ACLs"),
+        ([*link("reassign-partitions"), "--generate", "--broker-list", "1", "--topics-to-move-json-file",
+          file("none.json", '{"version":1,"topics":[]}')], 1, "names no topic"),
         ([*link("features"), "upgrade", "--feature", "a=1", "--unsafe"], 1, "--unsafe has no effect"),
     ]:
         says(run(*command), code, text)
@@ -218,6 +221,8 @@ def offsets_that_do_not_exist():
     says(run(*consumer, *reset("soon")), 1, "expected earliest, latest, none or by_duration")
     assert lines(run(*beyond, *reset("earliest"), "--max-messages", "1")) == ["old"]
     assert lines(run(*consumer, *reset("by_duration:PT1H"), "--max-messages", "2")) == ["b", "c"]
+    commit("too-far", "short,0,50\n")
+    assert lines(ottla("consume", "short", "-g", "too-far", "-f", "-n", "3")) == ["old", "b", "c"]
     with Background(*beyond) as theirs, Background(OTTLA, "consume", "short", "-o", "1000") as ours:
         for reader in theirs, ours:
             reader.shows("continuing at 3")

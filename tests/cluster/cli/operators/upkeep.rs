@@ -45,6 +45,14 @@ async fn a_balanced_cluster_stays_and_a_fourth_broker_gets_a_quarter() {
     let execute = ["cluster", "balance", "--execute", "--throttle", "10MB"];
     let moved = operator.run(&brokers, &execute).await;
     assert!(moved.code == 0 && moved.stdout.contains("Moved 0 B of 0 B"), "{moved:?}");
+    // The next plan may come from the metadata of any broker.
+    for placed in plan["plan"]["partitions"].as_array().unwrap() {
+        let replicas: Vec<i32> = serde_json::from_value(placed["replicas"].clone()).unwrap();
+        let (topic, replicas) = (placed["topic"].as_str().unwrap(), ids(&replicas));
+        let is_there =
+            partition_of(topic, |it| it.replicas == replicas && it.leader == Some(replicas[0]));
+        until(&brokers, is_there).await;
+    }
     let after = operator.json(&brokers, &["cluster", "balance"]).await;
     assert_eq!((&after["plan"]["partitions"], &after["leader_changes"]), (&json!([]), &json!(0)));
     assert_eq!(shares(&after, "before", "replicas"), [3; 4]);
