@@ -107,6 +107,9 @@ async function openPage(baseURL, options = {}) {
   page.on("console", (message) => message.type() === "error" && page.errors.push(`${page.url()}: ${message.text()}`));
   page.on("dialog", (dialog) => page.errors.push(`a script ran: ${dialog.message()}`) && dialog.dismiss());
   page.shows = (text, within = "#main") => page.locator(within).getByText(text).locator("visible=true").first().waitFor();
+  // A toast goes after some seconds, which a busy machine may spend on other things.
+  await page.addInitScript(() => addEventListener("DOMContentLoaded", () => (window.lastToast = document.querySelector("#toast")?.textContent)));
+  page.announces = (text) => until(async () => assert.ok((await page.evaluate(() => window.lastToast)).includes(text), `no toast says ${text}`) ?? true);
   page.push = (name) => page.getByRole("button", { name, exact: true }).click();
   page.follow = (name) => page.getByRole("link", { name, exact: true }).first().click();
   // The browser logs every answer with such a status.

@@ -51,6 +51,6 @@ test("Apache Kafka", async () => {
   await until(async () => (await lag()) === "20");
   await page.follow("Reset offsets");
   await page.push("Reset offsets");
-  await page.shows("Reset", "#toast");
+  await page.announces("Reset");
   await until(async () => (await lag()) === "30");
 });

@@ -94,8 +94,9 @@ test("a user sees and changes only what the cluster allows, whoever else is logg
   await logIn(admin, "admin", "wrong");
   await admin.locator(".note.bad").waitFor();
   await logIn(admin, "admin", secrets["coordinator.admin.password"]);
-  await admin.shows("hidden");
   const old = await cookieOf(admin);
+  // The page asks for the login again if the coordinators are slow.
+  await until(async () => (await request(`${dev.console}/coordinators/tree?path=/brokers/topics`, { headers: old })).text.includes("topics%2Fhidden"));
   await admin.push("Log out");
   await admin.waitForURL("**/login");
   assert.equal((await request(`${dev.console}/topics`, { headers: old })).status, 303);

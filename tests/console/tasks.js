@@ -25,7 +25,7 @@ const fill = async (fields) => {
     await ((await field.evaluate((it) => it.tagName)) === "SELECT" ? field.selectOption(value) : field.fill(value));
   }
 };
-const done = (text) => page.shows(text, "#toast");
+const done = (text) => page.announces(text);
 const rows = () => page.locator("#records tbody tr");
 const untilRows = (count) => until(async () => (await rows().count()) === count);
 const values = (topic) => dev.ottla(["consume", topic, "--from-beginning", "--exit-at-end", "--format", "%k %h %s\\n"]);
@@ -115,7 +115,7 @@ test("browse, search, open a record, export", async () => {
   assert.equal(page.url(), `${dev.console}/topics/events/0/6`);
   await checkQuality(page);
   await page.push("Copy the value");
-  assert.equal(await page.evaluate(() => navigator.clipboard.readText()), lines[6].slice(5, -1));
+  await until(async () => (await page.evaluate(() => navigator.clipboard.readText())) === lines[6].slice(5, -1));
   await page.keyboard.press("Escape");
   await page.locator("#panel").waitFor({ state: "detached" });
   assert.match(page.url(), /q=offset/);
@@ -125,6 +125,7 @@ test("browse, search, open a record, export", async () => {
   assert.deepEqual(exported.map((it) => `${it.key}:${it.value}\n`), lines.slice(0, 8).reverse());
   await page.getByLabel("Search records").press("ArrowUp");
   assert.equal(await page.getByLabel("Search records").inputValue(), '"Köln 42"');
+  await untilShown(`${dev.console}/topics/events`, 'id="histogram"');
   await page.goto("/topics/events");
   const counts = await until(async () => {
     const titles = await page.locator("#histogram title").allTextContents();
@@ -228,6 +229,7 @@ test("deleting a topic asks for its name, and can be undone", async () => {
 test("abort a transaction", async () => {
   const producer = background(...dev.flags, "produce", "events", "--transactional-id", "open-1", "--transaction-timeout-ms", "600000");
   producer.stdin.write("undecided\n");
+  await untilShown(`${dev.console}/topics/events`, "undecided");
   await untilShown(`${dev.console}/transactions/open-1`, ">events<");
   await page.goto("/transactions");
   await page.follow("open-1");
@@ -236,7 +238,6 @@ test("abort a transaction", async () => {
   await page.push("Abort");
   await done("Aborted the transaction");
   await stop(producer);
-  await untilShown(`${dev.console}/topics/events`, "undecided");
   assert.doesNotMatch((await request(`${dev.console}/topics/events?committed=true`)).text, /undecided/);
 });
 
@@ -327,8 +328,11 @@ test("from a problem on the overview to its cause and the record", async () => {
   await page.goto("/");
   const problem = page.locator(".problems li", { hasText: "Poison record" });
   await problem.waitFor({ timeout: 240_000 });
-  await page.locator(".plot svg").first().hover();
-  assert.equal(await page.locator(".plot .cursor[d^=M]").count(), 3);
+  // A further problem moves the plots away from the pointer.
+  await until(async () => {
+    await page.locator(".plot svg").first().hover();
+    return (await page.locator(".plot .cursor[d^=M]").count()) === 3;
+  });
   await checkQuality(page);
   await problem.getByRole("link", { name: "Why?" }).click();
   await page.shows(/ottla -b 127\.0\.0\.1:\d+ groups reset fraud-check/);

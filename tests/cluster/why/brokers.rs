@@ -18,8 +18,10 @@ async fn a_broker_that_is_down_leaves_too_few_replicas_or_no_leader() {
     let offsets = [(TopicPartition::new("single", 0), 0)].into();
     rig.admin.set_group_offsets(GROUP, &offsets).await.unwrap().remove(0).1.unwrap();
     let set_minimum = async |rig: &Rig, minimum: &str| {
-        let change = vec![ConfigChange::set("min.insync.replicas", minimum)];
-        configs::alter(&rig.admin, ConfigResource::topic(TOPIC), change).await.unwrap();
+        let change = || vec![ConfigChange::set("min.insync.replicas", minimum)];
+        // The request may go to a broker that has just stopped, or does not know the topic yet.
+        retry(async || configs::alter(&rig.admin, ConfigResource::topic(TOPIC), change()).await)
+            .await;
     };
     set_minimum(&rig, "1").await;
     rig.brokers.stop_broker(2).await.unwrap();
