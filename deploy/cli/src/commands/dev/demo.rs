@@ -64,6 +64,7 @@ pub(super) fn start(bootstrap: Vec<String>, properties: Option<&Path>) -> anyhow
 
 async fn open(access: &Access) -> anyhow::Result<Shop> {
     let admin = Admin::new(access.connect("shop-setup").await?);
+    topics::check_names(&admin).await?;
     let mut shop = Shop::new(topics::register(admin.cluster()).await?);
     let is_new = topics::create(&admin).await?;
     shop.open(access, is_new).await?;

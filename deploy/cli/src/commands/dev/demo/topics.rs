@@ -1,8 +1,9 @@
 //! The shop's topics and schemas.
 
 use anyhow::Context as _;
-use ottla_client::admin::{Admin, NewTopic};
+use ottla_client::admin::{Admin, ConfigResource, NewTopic};
 use ottla_client::cluster::Cluster;
+use ottla_client::operations::configs;
 use ottla_client::operations::topics::ensure;
 use ottla_client::registry::{Encoder, RegistryClient, Schema};
 
@@ -71,6 +72,20 @@ pub(super) struct Encoders {
     pub order: Encoder,
     pub payment: Encoder,
     pub shipment: Encoder,
+}
+
+/// Fails if one of the names belongs to another topic. The shop's have an unusual segment size.
+pub(super) async fn check_names(admin: &Admin) -> anyhow::Result<()> {
+    let metadata = admin.cluster().refresh_all().await?;
+    for (name, ..) in TOPICS.into_iter().filter(|(name, ..)| metadata.topic(name).is_some()) {
+        let entries = configs::describe(admin, ConfigResource::topic(name)).await?;
+        let size = entries.iter().find(|entry| entry.name == "segment.bytes");
+        anyhow::ensure!(
+            size.and_then(|entry| entry.value.as_deref()) == Some(SEGMENT_BYTES),
+            "it would write to your topic {name}; give it a data folder of its own with --dir"
+        );
+    }
+    Ok(())
 }
 
 /// Creates the topics that are missing. Returns whether the shop is new.
