@@ -12,6 +12,8 @@ pub(crate) const POLL_PAUSE_FACTOR: u32 = 5;
 pub(crate) const WATCHED_FOR_MS: u64 = 30_000;
 /// Listing the sizes of all logs is the most expensive part of a snapshot.
 pub(crate) const DISKS_EVERY_MS: u64 = 10_000;
+/// The pause before a user without Describe on the cluster asks again. Brokers audit each denial.
+pub(crate) const DENIED_PAUSE_MS: u64 = 300_000;
 /// The groups in one request for offsets or members.
 pub(crate) const GROUPS_PER_REQUEST: usize = 1_000;
 /// The partitions per snapshot whose lag is counted in records, which takes a fetch.

@@ -5,7 +5,7 @@ use std::time::Instant;
 use ottla_client::admin::{Admin, ConfigChange, ConfigResource, NewTopic};
 use ottla_client::operations::configs;
 use ottla_client::operations::topic_clients::topic_clients;
-use ottla_client::operations::why::{Cause, Subject, Verdict, explain};
+use ottla_client::operations::why::{CONSOLE_CLIENT_ID, Cause, Subject, Verdict, explain};
 use ottla_common::acl::{
     AclBinding, AclEntry, AclOperation, HostPattern, Permission, ResourcePattern, ResourceType,
 };
@@ -133,6 +133,13 @@ async fn refusals_are_named_to_those_who_may_see_them() {
     assert_eq!(ask(client("shop")).await.verdict, Verdict::CannotTell);
     let open = ask(Subject::Topic("open".into())).await;
     assert!(open.blind_spots.iter().any(|it| it.contains("Describe on the cluster")), "{open:#?}");
+
+    // What the console may not show to a visitor is no application's problem.
+    let visitor = ClientOptions { client_id: CONSOLE_CLIENT_ID.into(), ..login("bob", "bob") };
+    connect(&rig.brokers, visitor).await.topic(TOPIC).await.unwrap_err();
+    rig.named(client(CONSOLE_CLIENT_ID), Cause::Refused, "denied Describe on topic orders").await;
+    let about_bob = explain(&rig.admin, &client("bob"), &options(Instant::now())).await;
+    assert!(!about_bob.finding.sentence.contains(CONSOLE_CLIENT_ID), "{about_bob:#?}");
 
     let unasked = rig.admin.describe_cluster(false).await.unwrap();
     assert!(wire::report(&unasked).is_none());

@@ -19,6 +19,9 @@ use futures_util::future::BoxFuture;
 
 use crate::admin::Admin;
 
+/// The console asks for all that a page could show, so a denial there holds up no application.
+pub const CONSOLE_CLIENT_ID: &str = "ottla-console";
+
 #[derive(Clone, Debug)]
 pub struct WhyOptions {
     /// For how long a record may wait for its group before that counts as lag. A transaction may

@@ -8,6 +8,7 @@ use clap::Args;
 use ottla_cli_base::properties::Properties;
 use ottla_cli_base::registry::{self, RegistryArguments};
 use ottla_client::cluster::ClusterOptions;
+use ottla_client::operations::why::CONSOLE_CLIENT_ID;
 use ottla_client::registry::{Login, RegistryClient};
 use ottla_common::coordination::login::CoordinatorLogin;
 use ottla_common::kafka_client::ClientOptions;
@@ -155,7 +156,7 @@ fn options(
         texts.extend(["sasl.username=-".to_owned(), "sasl.password=-".to_owned()]);
     }
     let properties = Properties::new(None, &texts)?;
-    let client = ClientOptions::named("ottla-console");
+    let client = ClientOptions::named(CONSOLE_CLIENT_ID);
     Ok(ConsoleOptions {
         bootstrap_servers,
         cluster: properties.cluster_options(ClusterOptions { client, ..Default::default() })?,
@@ -171,7 +172,8 @@ fn options(
     })
 }
 
-/// With logins the registry gets each visitor's name and password, never those of the properties.
+/// With logins the registry gets each visitor's name and password, and no identity of the
+/// properties.
 fn registry_for(
     url: &str,
     properties: &Properties,
@@ -180,7 +182,9 @@ fn registry_for(
     if has_logins && url.contains('@') {
         return Err(misuse("visitors log in to the registry too: take the user out of its URL"));
     }
-    let (shared, tls) = (registry::named(url, properties)?, registry::tls(properties)?);
+    let (shared, mut tls) = (registry::named(url, properties)?, registry::tls(properties)?);
+    // A registry may know its clients by their certificates.
+    tls.key_store = None;
     let url = url.to_owned();
     Ok(Box::new(move |login| match login {
         Some(login) => RegistryClient::new(&url, Login::Sasl(login.clone()), tls.clone())

@@ -13,12 +13,13 @@ use ottla_client::operations::rates::{Rate, TrafficReading};
 use ottla_common::clock::{monotonic_ms, wall_time_ms};
 use ottla_common::kafka_client::ClientError;
 use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::describe_log_dirs::response::DescribeLogDirsResult;
 use ottla_protocol::metadata_age;
 
 use super::groups::{self, CountedLags};
 use super::{BrokerRow, Disk, Flow, LogRange, Snapshot, TopicRow, Totals};
-use crate::limits::DISKS_EVERY_MS;
+use crate::limits::{DENIED_PAUSE_MS, DISKS_EVERY_MS};
 
 /// The time over which [`TopicRow::steady_rate`] averages.
 const STEADY_S: f64 = 30.0;
@@ -29,6 +30,8 @@ pub(crate) struct SnapshotReader {
     traffic: Option<TrafficReading>,
     log_dirs: Vec<(i32, Vec<DescribeLogDirsResult>)>,
     log_dirs_due_ms: u64,
+    /// Until when nothing is asked that takes Describe on the cluster.
+    denied_until_ms: u64,
     /// When the end offsets were last read, on the monotonic clock.
     ends_at_ms: u64,
     counted: CountedLags,
@@ -37,7 +40,16 @@ pub(crate) struct SnapshotReader {
 impl SnapshotReader {
     pub(crate) fn new(admin: Admin) -> Self {
         let (log_dirs, counted) = (Vec::new(), HashMap::new());
-        Self { admin, traffic: None, log_dirs, log_dirs_due_ms: 0, ends_at_ms: 0, counted }
+        let (log_dirs_due_ms, denied_until_ms, ends_at_ms) = (0, 0, 0);
+        Self {
+            admin,
+            traffic: None,
+            log_dirs,
+            log_dirs_due_ms,
+            denied_until_ms,
+            ends_at_ms,
+            counted,
+        }
     }
 
     pub(crate) async fn read(&mut self, previous: &Snapshot) -> Result<Snapshot, ClientError> {
@@ -53,10 +65,12 @@ impl SnapshotReader {
         // Commits before ends, so that no commit seems to lie beyond the end of its log.
         groups::read(&self.admin, &metadata, &mut snapshot).await;
         let elapsed_s = self.read_offsets(&mut snapshot).await;
-        self.read_traffic(&mut snapshot).await;
-        if monotonic_ms() >= self.log_dirs_due_ms || snapshot.topics.len() != previous.topics.len()
-        {
-            self.read_log_dirs(&metadata).await;
+        if monotonic_ms() >= self.denied_until_ms {
+            self.read_traffic(&mut snapshot).await;
+            let has_changed = snapshot.topics.len() != previous.topics.len();
+            if monotonic_ms() >= self.log_dirs_due_ms || has_changed {
+                self.read_log_dirs(&metadata).await;
+            }
         }
         for (broker, dirs) in &self.log_dirs {
             add_log_dirs(&mut snapshot, *broker, dirs);
@@ -131,7 +145,12 @@ impl SnapshotReader {
         for id in metadata.brokers.keys() {
             asked.push(self.admin.describe_log_dirs(*id, None));
         }
-        let answers = metadata.brokers.keys().zip(join_all(asked).await);
+        let answers = join_all(asked).await;
+        let mut errors = answers.iter().filter_map(|answer| answer.as_ref().err());
+        if errors.any(|error| error.code() == Some(ErrorCode::ClusterAuthorizationFailed)) {
+            self.denied_until_ms = monotonic_ms() + DENIED_PAUSE_MS;
+        }
+        let answers = metadata.brokers.keys().zip(answers);
         self.log_dirs = answers.map(|(id, dirs)| (id.0, dirs.unwrap_or_default())).collect();
         self.log_dirs_due_ms = monotonic_ms() + DISKS_EVERY_MS;
     }

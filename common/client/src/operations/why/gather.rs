@@ -16,7 +16,7 @@ use ottla_history::{age_ms, clipped};
 use ottla_protocol::ErrorCode;
 
 use super::evidence::{BrokerEvidence, Evidence, PartitionEvidence, TransactionEvidence};
-use super::{Subject, WhyOptions, samples, words};
+use super::{CONSOLE_CLIENT_ID, Subject, WhyOptions, samples, words};
 use crate::admin::{Admin, ConfigResource, GroupMember, TransactionFilter};
 use crate::cluster::{EARLIEST_TIMESTAMP, Isolation, LATEST_TIMESTAMP, TopicMetadata};
 use crate::operations::history::{self, within};
@@ -274,7 +274,10 @@ impl Gathering<'_> {
             incident.kind == IncidentKind::Denied && is_look && incident.client == report.asker
         };
         let is_asked_for = matches!(self.evidence.subject, Subject::Client(_));
-        let incidents = std::mem::take(&mut report.incidents).into_iter();
+        let is_about_console = self.evidence.subject == Subject::Client(CONSOLE_CLIENT_ID.into());
+        let incidents = std::mem::take(&mut report.incidents).into_iter().filter(|it| {
+            is_about_console || it.kind != IncidentKind::Denied || it.client.id != CONSOLE_CLIENT_ID
+        });
         self.evidence.incidents.extend(incidents.filter(|it| is_asked_for || !is_own_look(it)));
     }
 
