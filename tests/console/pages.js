@@ -40,6 +40,7 @@ const DETAILS = [
   ["/change/delete-topic?topic=orders", "to confirm"],
 ];
 const WITH_DATA = [...SECTIONS.map(([path, , text]) => [path, text]), ...DETAILS];
+const [DESK, PHONE] = [{ width: 1280, height: 800 }, { width: 360, height: 740 }];
 
 let dev, site, page;
 
@@ -85,15 +86,18 @@ test("pages with data", async () => {
   for (const [path, text] of WITH_DATA) {
     await visit(page, path, text);
     await checkQuality(page);
+    await page.setViewportSize(PHONE);
+    await until(() => checkFit(page).then(() => true));
+    await page.setViewportSize(DESK);
   }
 });
 
 test("pages on a phone, in the dark", async () => {
-  const phone = await openPage(site, { viewport: { width: 360, height: 740 }, colorScheme: "dark" });
+  const phone = await openPage(site, { viewport: PHONE, colorScheme: "dark" });
   const checked = ["/", "/groups", "/topics/orders", "/topics/orders/0/0", "/schemas/orders-value", "/why/cluster"];
-  for (const [path, text] of WITH_DATA) {
+  for (const [path, text] of WITH_DATA.filter(([path]) => checked.includes(path))) {
     await visit(phone, path, text);
-    await (checked.includes(path) ? checkQuality(phone) : checkFit(phone));
+    await checkQuality(phone);
   }
   await phone.push("Menu");
   await phone.follow("Quotas");
@@ -123,7 +127,7 @@ test("without the cluster, old data stays with its age", async () => {
 
 test("a console starts without its cluster", async () => {
   const alone = await openPage((await startConsole("-b", dev.address)).console);
-  for (const [path] of SECTIONS) {
+  for (const path of ["/", "/topics", "/topics/orders", "/schemas", "/coordinators", "/users"]) {
     await alone.goto(path);
     await alone.shows("Not available");
     await checkFit(alone);
