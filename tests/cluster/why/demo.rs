@@ -43,7 +43,9 @@ fn the_demo_leaves_other_topics_with_its_names_alone() {
     let mut dev = DevProcess::start(dir.path(), &[]).unwrap();
     until(&dev, "topics create orders", "Created topic orders");
     dev.stop().unwrap();
-    let mut demo = Command::new(ottla_binary().unwrap());
+    // A demo that starts would run for ever.
+    let mut demo = Command::new("timeout");
+    demo.arg(TIMEOUT.as_secs().to_string()).arg(ottla_binary().unwrap());
     demo.args(["dev", "--demo", "--port", "0", "--coordinator-port", "0", "--dir"]).arg(dir.path());
     let refusal = String::from_utf8(run(demo, "").unwrap().stderr).unwrap();
     assert!(refusal.contains("it would write to your topic orders"), "{refusal}");
