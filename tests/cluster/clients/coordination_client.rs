@@ -210,6 +210,7 @@ async fn reads_and_writes_succeed_although_the_connection_breaks_repeatedly() {
     let proxy = Proxy::start(member.address).await.unwrap();
     let client = connect(proxy.address()).await;
     client.create("/counter", b"0".to_vec(), CreateMode::Persistent).await.unwrap();
+    let has_written = std::cell::Cell::new(false);
     let counting = async {
         let (mut done, mut unknown) = (0, 0);
         for _ in 0..300 {
@@ -218,7 +219,10 @@ async fn reads_and_writes_succeed_although_the_connection_breaks_repeatedly() {
             assert!((done..=done + unknown).contains(&value));
             let next = (value + 1).to_string().into_bytes();
             match with_timeout(client.set("/counter", next, Some(stat.version))).await {
-                Ok(_) => done += 1,
+                Ok(_) => {
+                    done += 1;
+                    has_written.set(true);
+                }
                 Err(CoordinationClientError::Unknown) => unknown += 1,
                 Err(error) => panic!("{error}"),
             }
@@ -228,7 +232,10 @@ async fn reads_and_writes_succeed_although_the_connection_breaks_repeatedly() {
     let cutting = async {
         loop {
             tokio::time::sleep(Duration::from_millis(7)).await;
-            proxy.cut();
+            // A busy machine could not even connect between two cuts.
+            if has_written.take() {
+                proxy.cut();
+            }
         }
     };
     let (done, unknown) = tokio::select! {

@@ -124,7 +124,12 @@ impl Transport {
             return Ok(None);
         }
         let security = &cluster.options().client.security;
-        let tls = security.tls.as_ref().map(|tls| tls.options().clone()).unwrap_or_default();
+        let mut tls = security.tls.as_ref().map(|tls| tls.options().clone()).unwrap_or_default();
+        if security.sasl.is_some() {
+            // The client is the user of its login. A registry that knows clients by certificate
+            // would take each visitor of a console for the console itself.
+            tls.key_store = None;
+        }
         let mut transport = Self::new(&urls.join(","), login, tls)?;
         for server in &mut transport.servers {
             if let (Login::None, Some(sasl)) = (&server.login, &security.sasl)

@@ -106,7 +106,7 @@ fn print(output: Output, changes: &[Change]) -> anyhow::Result<()> {
             Some('-') => Color::Red,
             _ => Color::Yellow,
         };
-        output.line(format_args!("{indent}{}", paint(color, &printable(text))))
+        output.line(format_args!("{indent}{}", paint(color, printable(text))))
     };
     let mut previous = String::new();
     for change in changes {
