@@ -226,12 +226,13 @@ def bitnami_kraft(engine):
 @check
 def zookeeper(engine):
     members = up(engine, "zookeeper")
-    writer, reader = (KazooClient(f"127.0.0.1:{port}", timeout=30) for port in (2181, 2183))
-    for session in (writer, reader):
+    # Each file says 0.0.0.0 of its own member, which the others must not take over from the first leader.
+    sessions = [KazooClient(f"127.0.0.1:{port}", timeout=30) for port in (2181, 2182, 2183)]
+    for session in sessions:
         session.start(TIMEOUT_S)
-    writer.create("/node", b"hello")
-    until(lambda: reader.exists("/node"), "another member has the node", TIMEOUT_S)
-    for session in (writer, reader):
+    sessions[0].create("/node", b"hello")
+    until(lambda: all(session.exists("/node") for session in sessions), "all members have the node", TIMEOUT_S)
+    for session in sessions:
         session.stop()
     assert OPEN in members["zoo1"].log()
     output(members["zoo2"].exec("zkServer.sh", "status"))

@@ -21,6 +21,7 @@ use super::messages::PeerMessage;
 use super::node::Input;
 use super::peers::{self, PeerOptions, PeerSecurity, Peers};
 use super::raft::{Membership, MessageKind};
+use crate::config::members::is_unspecified;
 use crate::limits::PEER_BYTES_RECEIVED_MAX;
 
 /// How long a message from [`Network::send_soon`] waits for another one to share its flush. A
@@ -148,6 +149,10 @@ impl Network for PeerNetwork {
         let at_start = self.at_start.get_or_insert_with(|| membership.clone());
         let mut addresses = BTreeMap::new();
         for (id, member) in &membership.members {
+            // The first leader writes its own file to the log, which may say `0.0.0.0` of itself.
+            if !member.peer_address.is_empty() && is_unspecified(&member.peer_address) {
+                continue;
+            }
             if at_start.members.get(id).is_none_or(|old| old.peer_address != member.peer_address) {
                 addresses.insert(*id, member.peer_address.clone());
             }
