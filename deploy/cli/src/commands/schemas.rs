@@ -77,7 +77,8 @@ struct DeleteArguments {
     /// Only this version.
     #[arg(short, long, value_parser = version_number())]
     version: Option<i32>,
-    /// Delete it for good: records that have the schema can no longer be read.
+    /// Delete it permanently. Records with this schema can no longer be decoded, unless another
+    /// subject has the same schema ID.
     #[arg(long)]
     permanent: bool,
     /// Do not ask for confirmation.
@@ -230,12 +231,12 @@ async fn delete(
     let shown = printable(subject);
     let what = version.map_or(format!("subject {shown}"), |it| format!("version {it} of {shown}"));
     if *permanent && !yes {
-        confirm(&format!("Delete {what} for good? Records that have it can no longer be read."))?;
+        confirm(&format!("Delete {what} permanently? Its records may no longer be decodable."))?;
     }
     let versions = registry.delete(subject, *version, *permanent).await?;
     match (output.json, permanent) {
         (true, _) => output.value(&json!({ "subject": subject, "versions": versions })),
-        (false, true) => output.line(format_args!("Deleted {what} for good")),
+        (false, true) => output.line(format_args!("Deleted {what} permanently")),
         (false, false) => output.line(format_args!("Deleted {what}; its records stay readable")),
     }
 }

@@ -16,11 +16,11 @@ use crate::output::{Color, Output, paint, printable};
 pub(crate) struct WhyArguments {
     #[command(subcommand)]
     subject: WhySubject,
-    /// For how long a record may wait for its group before that counts as lag.
+    /// How long a record may wait for its group before that counts as lag.
     #[arg(long, global = true, default_value = "1min", value_parser = duration_ms)]
     #[arg(value_name = "TIME")]
     patience: u64,
-    /// For how long to watch the offsets if the brokers keep no history, as Kafka's do not.
+    /// How long to watch the offsets if the brokers keep no history (Apache Kafka keeps none).
     #[arg(long, global = true, default_value = "6s", value_parser = duration_ms)]
     #[arg(value_name = "TIME")]
     watch: u64,
