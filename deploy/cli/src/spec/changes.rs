@@ -9,7 +9,7 @@ use ottla_client::admin::{
 use ottla_common::acl::AclBinding;
 
 use super::write::with_unit;
-use super::{Line, Located, Mistake, ResourceSpec, Spec, is_transient};
+use super::{Line, Located, Mistake, ResourceSpec, Spec, flaw, is_transient};
 
 /// A value that is set, changed or removed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -159,7 +159,8 @@ impl Changes {
         for (acl, &line) in wanted.iter().filter(|(acl, _)| !has.contains_key(acl)) {
             self.list.push(Change { action: Action::AddAcl(acl.clone()), settings: vec![], line });
         }
-        for acl in has.keys().filter(|acl| !wanted.contains_key(acl)) {
+        // A file cannot contain an ACL with a flaw, so its absence does not ask for a removal.
+        for acl in has.keys().filter(|acl| !wanted.contains_key(acl) && flaw(acl).is_none()) {
             if self.may_remove() {
                 let action = Action::RemoveAcl(acl.clone());
                 self.list.push(Change { action, settings: Vec::new(), line: 0 });

@@ -144,6 +144,19 @@ fn only_pruning_removes_and_only_within_what_the_file_names() {
 }
 
 #[test]
+fn pruning_keeps_the_acls_that_an_export_leaves_out() {
+    let mut cluster = parse::spec("acls: [{user: u, operations: Read, topic: t}]").unwrap();
+    let acls = cluster.acls.as_mut().unwrap();
+    let mut flawed = acls.keys().next().unwrap().clone();
+    flawed.pattern.name = "orders*".to_owned();
+    acls.insert(flawed, 0);
+    let exported = write::text(&cluster);
+    assert!(exported.contains("# Left out: "), "{exported}");
+    let changes = Changes::between(&parse::spec(&exported).unwrap(), &cluster, true);
+    assert!(changes.list.is_empty(), "{changes:?}");
+}
+
+#[test]
 fn what_a_cluster_cannot_do_is_placed_on_its_line() {
     let file = "topics:\n  t:\n    partitions: 1\n    configs:\n      \
         delete.retention.ms: 1\n      retention.ms: 2\nbrokers:\n  9: {}\n\
