@@ -192,10 +192,8 @@ impl Ready {
             return print(security.first_steps());
         }
         let bootstrap = self.brokers.values().next().cloned().unwrap_or_default();
-        let flag = match bootstrap.as_str() {
-            "127.0.0.1:9092" => String::new(),
-            address => format!(" -b {address}"),
-        };
+        // Also for the default address: a profile or a variable may name another cluster.
+        let flag = format!(" -b {bootstrap}");
         print("Try in another terminal:".to_owned())?;
         if has_demo {
             print(format!("  ottla{flag} lag"))?;
