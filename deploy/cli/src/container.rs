@@ -33,9 +33,7 @@ pub(crate) fn run(line: &[OsString]) -> anyhow::Result<()> {
 /// Replaces this process by a command of `ottla`, or else by the program `first`.
 fn exec(first: &OsString, rest: &[OsString]) -> anyhow::Result<()> {
     let word = first.to_string_lossy();
-    let is_ours = word.starts_with('-')
-        || word == "help"
-        || Arguments::command().find_subcommand(first).is_some();
+    let is_ours = word.starts_with('-') || Arguments::command().find_subcommand(first).is_some();
     let error = match is_ours {
         true => Command::new(std::env::current_exe()?).arg0("ottla").arg(first).args(rest).exec(),
         false => Command::new(first).args(rest).exec(),

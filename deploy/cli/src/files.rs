@@ -1,10 +1,11 @@
 //! Reads files that users pass to a command. Every error names the file.
 
+use std::io::Read;
 use std::path::Path;
 
 use anyhow::Context;
 use ottla_client::operations::reassignment::{Plan, PlanError};
-use ottla_common::text::read_text;
+use ottla_common::text::{decode, read_text};
 use serde::de::DeserializeOwned;
 
 use crate::output::misuse;
@@ -12,6 +13,16 @@ use crate::output::misuse;
 /// Reads a text file of any encoding that [`read_text`] detects.
 pub(crate) fn text(path: &Path) -> anyhow::Result<String> {
     read_text(path).with_context(|| format!("cannot read {}", path.display()))
+}
+
+/// Like [`text`], but `-` is standard input.
+pub(crate) fn text_or_stdin(path: &Path) -> anyhow::Result<String> {
+    if path != Path::new("-") {
+        return text(path);
+    }
+    let mut bytes = Vec::new();
+    std::io::stdin().read_to_end(&mut bytes).context("cannot read standard input")?;
+    Ok(decode(bytes))
 }
 
 /// Parses a JSON file. Errors name the line and column, too.

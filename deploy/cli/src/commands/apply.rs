@@ -1,6 +1,5 @@
-//! `ottla apply`: compares a file with a cluster, prints the differences and removes them.
+//! `ottla apply`: compares a file with a cluster, prints the differences and makes the changes.
 
-use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
@@ -8,7 +7,6 @@ use clap::Args;
 use ottla_client::admin::Admin;
 use ottla_client::operations::OperationError;
 use ottla_common::kafka_client::ClientError;
-use ottla_common::text::decode;
 use ottla_protocol::ErrorCode::TopicAlreadyExists;
 use serde_json::json;
 
@@ -35,7 +33,11 @@ pub(crate) struct ApplyArguments {
 }
 
 pub(crate) async fn run(context: &Context, arguments: &ApplyArguments) -> anyhow::Result<()> {
-    let (name, text) = read(&arguments.file)?;
+    let text = files::text_or_stdin(&arguments.file)?;
+    let name = match arguments.file == Path::new("-") {
+        true => "standard input".to_owned(),
+        false => arguments.file.display().to_string(),
+    };
     let placed = |Mistake { line, cause }: &Mistake| match line {
         0 => format!("{name}: {}", printable(cause)),
         _ => format!("{name}:{line}: {}", printable(cause)),
@@ -69,16 +71,6 @@ pub(crate) async fn run(context: &Context, arguments: &ApplyArguments) -> anyhow
         (false, true) => output.done(format_args!("Would make {count}; nothing was changed")),
         (false, false) => output.done(format_args!("Made {count}")),
     }
-}
-
-/// The name for messages, and the text.
-fn read(path: &Path) -> anyhow::Result<(String, String)> {
-    if path != Path::new("-") {
-        return Ok((path.display().to_string(), files::text(path)?));
-    }
-    let mut bytes = Vec::new();
-    io::Read::read_to_end(&mut io::stdin(), &mut bytes).context("cannot read standard input")?;
-    Ok(("standard input".to_owned(), decode(bytes)))
 }
 
 /// Adds what the cluster would refuse to the mistakes, so that a bad file changes nothing.

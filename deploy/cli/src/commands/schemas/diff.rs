@@ -7,8 +7,8 @@ use clap::Args;
 use ottla_client::registry::{DiffLine, RegistryClient, Schema, SchemaVersion, diff};
 use serde_json::json;
 
-use super::file::read_text;
 use super::version_number;
+use crate::files;
 use crate::output::{Color, Output, paint, printable};
 
 /// Unchanged lines around a change.
@@ -38,7 +38,7 @@ pub(super) async fn run(
     let name = |it: &SchemaVersion| format!("{subject} version {} (ID {})", it.version, it.id);
     let (old, new_name, new) = if let Some(file) = file {
         let old = registry.version(subject, *old).await?;
-        let new = Schema { text: read_text(file)?, ..old.schema.clone() };
+        let new = Schema { text: files::text_or_stdin(file)?, ..old.schema.clone() };
         (old, file.display().to_string(), new)
     } else {
         let new = registry.version(subject, *new).await?;

@@ -1,13 +1,12 @@
 //! Reads a schema from a file, and finds out its type.
 
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use anyhow::Context as _;
 use clap::Args;
 use ottla_client::registry::{Reference, RegistryClient, Schema};
 use serde_json::Value;
 
+use crate::files;
 use crate::output::misuse;
 
 #[derive(Args, Debug)]
@@ -28,7 +27,7 @@ pub(super) struct SchemaFile {
 
 impl SchemaFile {
     pub(super) async fn read(&self, registry: &RegistryClient) -> anyhow::Result<Schema> {
-        let text = read_text(&self.file)?;
+        let text = files::text_or_stdin(&self.file)?;
         let given = self.schema_type.as_deref().map(str::to_ascii_uppercase);
         let schema_type = match given.or_else(|| type_of(&self.file, &text).map(str::to_owned)) {
             Some(schema_type) => schema_type,
@@ -55,15 +54,6 @@ impl SchemaFile {
         }
         Ok(Schema { schema_type, text, references, ..Schema::default() })
     }
-}
-
-pub(super) fn read_text(file: &Path) -> anyhow::Result<String> {
-    if file != Path::new("-") {
-        return ottla_common::text::read_text(file).with_context(|| file.display().to_string());
-    }
-    let mut bytes = Vec::new();
-    std::io::stdin().read_to_end(&mut bytes).context("standard input")?;
-    Ok(ottla_common::text::decode(bytes))
 }
 
 /// `None` for what both Avro and JSON Schema allow, such as `{"type":"string"}`.
