@@ -167,8 +167,8 @@ impl ConsumeArguments {
             true => Topics::matching(&self.topics.join("|"))?,
             false => Topics::Named(self.topics.clone()),
         };
-        // A committed offset beyond the end is that of records which are gone. Those that have
-        // taken their place are unread.
+        // A committed offset beyond the end refers to records that are gone, and the records
+        // now in the partition are unread.
         let reset = match (start, &self.group) {
             (Start::At(position @ (Position::Earliest | Position::Timestamp(_))), Some(_)) => {
                 Reset::To(position)

@@ -28,7 +28,7 @@ impl Decoding {
     }
 
     /// Prints a record with `write`. As text, the decoded key and value replace the bytes. As JSON
-    /// they are further fields, so that `ottla produce --json` still writes the same bytes.
+    /// they are extra fields, so that `ottla produce` still writes the same bytes from the line.
     pub(crate) fn write(
         &self,
         to: &mut dyn Write,

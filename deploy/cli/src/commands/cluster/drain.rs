@@ -77,12 +77,12 @@ pub(crate) async fn remove(context: &Context, broker: BrokerId) -> anyhow::Resul
     print_state("forgotten", format!("Removed broker {broker}"))
 }
 
-/// Waits until a broker has no replicas, whichever command started to move them.
 async fn connect(context: &Context) -> anyhow::Result<Client> {
     let subject = || format!("the coordinators at {}", context.coordinators.join(","));
     announced(subject, coordinator::connect(context)).await
 }
 
+/// Waits until a broker has no replicas, whichever command started to move them.
 async fn wait(output: Output, admin: &Admin, broker: BrokerId) -> anyhow::Result<()> {
     let mut printed = None;
     loop {

@@ -38,7 +38,7 @@ struct Reader<'a> {
     /// The topics with which the member has joined.
     subscribed: Vec<String>,
     partitions: Partitions<'a>,
-    /// Whether the user knows that committed offsets take the place of the start.
+    /// Whether `warn_of_start` has run.
     has_warned: bool,
     /// The offset to commit for each partition: all records before it are printed. A partition has
     /// none until its first fetch.

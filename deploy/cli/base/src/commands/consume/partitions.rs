@@ -267,7 +267,7 @@ struct Known {
     first: i64,
     /// The end.
     last: i64,
-    /// That of the time to start at or to reset to.
+    /// The offset for the time to start at or to reset to.
     timed: i64,
 }
 

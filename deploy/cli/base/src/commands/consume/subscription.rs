@@ -19,7 +19,7 @@ const REFRESH_INTERVAL_MIN: Duration = Duration::from_millis(100);
 pub(super) struct Subscription<'a> {
     cluster: &'a Cluster,
     reading: &'a Reading,
-    /// That of the metadata which was looked at last.
+    /// The generation of the metadata that `look` saw last.
     generation: u64,
     /// Only grows: a broker that does not know a topic may just be late.
     partitions: BTreeMap<TopicPartition, TopicId>,

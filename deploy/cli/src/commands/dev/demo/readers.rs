@@ -100,7 +100,7 @@ async fn read(access: &Access, group: &ReaderGroup, client_id: &str) -> anyhow::
         }
         let offsets = reader.round().await?;
         if !offsets.is_empty() {
-            // It is refused during a rebalance, of which the heartbeat tells.
+            // A commit fails during a rebalance, which the next heartbeat reports.
             let _ = member.commit(&offsets).await;
         }
         change = member.heartbeat().await?;
