@@ -28,7 +28,7 @@ pub use encoder::Encoder;
 pub use error::RegistryError;
 pub use schema::{Reference, Schema, SchemaVersion, indent_json};
 pub use transport::Login;
-use transport::Transport;
+use transport::{Transport, broker_tls, single_identity_tls};
 
 /// Requests at once, when many subjects are read.
 const CONCURRENT_REQUESTS: usize = 4;
@@ -56,16 +56,22 @@ impl RegistryClient {
     }
 
     /// The registry that the cluster's brokers serve, with the cluster's login and TLS settings.
+    /// A client with a SASL login presents no certificate, so that a console can act for a visitor.
     pub async fn discover(cluster: &Cluster) -> Result<Option<Self>, RegistryError> {
-        Self::discover_as(cluster, Login::None).await
+        let tls = single_identity_tls(&cluster.options().client.security);
+        let transport = Transport::discover(cluster, Login::None, tls).await?;
+        Ok(transport.map(|transport| Self { transport: Arc::new(transport) }))
     }
 
-    /// Like [`Self::discover`], with another login unless that is [`Login::None`].
+    /// Like [`Self::discover`], for a command whose user owns all its credentials: it presents the
+    /// certificate, which a listener may require besides SASL. Any `login` but [`Login::None`]
+    /// replaces the cluster's.
     pub async fn discover_as(
         cluster: &Cluster,
         login: Login,
     ) -> Result<Option<Self>, RegistryError> {
-        let transport = Transport::discover(cluster, login).await?;
+        let tls = broker_tls(&cluster.options().client.security);
+        let transport = Transport::discover(cluster, login, tls).await?;
         Ok(transport.map(|transport| Self { transport: Arc::new(transport) }))
     }
 

@@ -108,6 +108,7 @@ impl Transport {
     pub(super) async fn discover(
         cluster: &Cluster,
         login: Login,
+        tls: ConnectorOptions,
     ) -> Result<Option<Self>, RegistryError> {
         let first = cluster.any_connection().await.map_err(RegistryError::Cluster)?;
         let brokers: Vec<_> =
@@ -124,12 +125,6 @@ impl Transport {
             return Ok(None);
         }
         let security = &cluster.options().client.security;
-        let mut tls = security.tls.as_ref().map(|tls| tls.options().clone()).unwrap_or_default();
-        if security.sasl.is_some() {
-            // The client is the user of its login. A registry that knows clients by certificate
-            // would take each visitor of a console for the console itself.
-            tls.key_store = None;
-        }
         let mut transport = Self::new(&urls.join(","), login, tls)?;
         for server in &mut transport.servers {
             if let (Login::None, Some(sasl)) = (&server.login, &security.sasl)
@@ -210,6 +205,21 @@ fn server(url: &str, login: &Login) -> Result<Server, RegistryError> {
     Ok(Server { url: format!("{scheme}://{}", rest.trim_end_matches('/')), login })
 }
 
+/// The TLS settings for the brokers.
+pub(super) fn broker_tls(security: &ClientSecurity) -> ConnectorOptions {
+    security.tls.as_ref().map(|tls| tls.options().clone()).unwrap_or_default()
+}
+
+/// The same, but without the certificate if there is a SASL login. In a console the login is the
+/// visitor's and the certificate the console's, whose rights a registry must not give to visitors.
+pub(super) fn single_identity_tls(security: &ClientSecurity) -> ConnectorOptions {
+    let mut tls = broker_tls(security);
+    if security.sasl.is_some() {
+        tls.key_store = None;
+    }
+    tls
+}
+
 fn is_local(cluster: &Cluster) -> bool {
     cluster.metadata().brokers.values().all(|broker| is_loopback_host(&broker.host))
 }
@@ -247,6 +257,7 @@ fn body_of(answer: HttpAnswer, url: &str) -> Result<Bytes, RegistryError> {
 mod tests {
     use ottla_common::config::Secret;
     use ottla_common::scram::ScramMechanism;
+    use ottla_common::tls::{Connector, Store};
 
     use super::*;
 
@@ -260,6 +271,22 @@ mod tests {
         for url in ["", "ftp://me:hush@host", "http://", "http://host?key=hush"] {
             assert!(!server(url, &Login::None).unwrap_err().to_string().contains("hush"));
         }
+    }
+
+    #[test]
+    fn a_sasl_login_does_not_borrow_the_certificate() {
+        let fixtures = concat!(env!("CARGO_MANIFEST_DIR"), "/../src/tls/fixtures");
+        let store = |name: &str| Some(Store::file(format!("{fixtures}/{name}")));
+        let (trust_store, key_store) = (store("ca.pem"), store("client.pem"));
+        let options = ConnectorOptions { trust_store, key_store, ..ConnectorOptions::default() };
+        let tls = Some(Connector::new(&options).unwrap());
+        let mut security = ClientSecurity { tls, sasl: None };
+        assert_eq!(single_identity_tls(&security), options);
+
+        let (user, password) = ("u".to_owned(), Secret::new("p".to_owned()));
+        security.sasl = Some(SaslLogin { mechanism: SaslMechanism::Plain, user, password });
+        assert_eq!(broker_tls(&security), options);
+        assert_eq!(single_identity_tls(&security), ConnectorOptions { key_store: None, ..options });
     }
 
     #[test]
