@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use ottla_common::clock::wall_time_ms;
 use ottla_common::kafka_client::ClientError;
-use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_common::types::{BrokerId, CONSUMER_OFFSETS, TopicPartition};
 use ottla_history::report::{
     ClientName, DirReport, HistoryQuery, HistoryReport, IncidentKind, IncidentReport, Point,
 };
@@ -22,8 +22,6 @@ use crate::cluster::{EARLIEST_TIMESTAMP, Isolation, LATEST_TIMESTAMP, TopicMetad
 use crate::operations::history::{self, within};
 use crate::operations::lag::{Lags, Offsets, committed_offsets};
 use crate::operations::record_offsets;
-
-const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// How many open transactions are looked up.
 const TRANSACTIONS_MAX: usize = 5;
@@ -200,9 +198,9 @@ impl Gathering<'_> {
 
     /// The group also depends on the partition that takes its commits.
     async fn add_offsets_partition(&mut self, group: &str) {
-        let refreshing = self.admin.cluster().refresh(&[OFFSETS_TOPIC]);
+        let refreshing = self.admin.cluster().refresh(&[CONSUMER_OFFSETS]);
         let Ok(metadata) = within(self.time_limit, "Metadata", refreshing).await else { return };
-        let Some(topic) = metadata.topic(OFFSETS_TOPIC) else { return };
+        let Some(topic) = metadata.topic(CONSUMER_OFFSETS) else { return };
         // Java's `String.hashCode`, and Kafka's absolute value.
         let hash = group
             .encode_utf16()
