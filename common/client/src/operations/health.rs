@@ -1,4 +1,4 @@
-//! Whether a cluster is whole, so that one broker may be stopped.
+//! Whether a cluster is healthy, so that one broker may be stopped.
 //!
 //! It asks every broker. One broker's metadata is not enough: for a moment it still shows a broker
 //! that has just died, or replicas as in sync that no longer are.

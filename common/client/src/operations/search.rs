@@ -73,7 +73,7 @@ pub struct Hit {
 pub enum SearchEvent {
     Hit(Hit),
     Progress(Progress),
-    /// Something could not be searched. The rest goes on.
+    /// Something could not be searched. The search continues.
     Warning(String),
 }
 

@@ -75,7 +75,8 @@ impl Cache {
             return Some(Err(failure.error.to_string()));
         }
         let same_subject = self.failures.iter().filter(|it| it.wanted.subject == wanted.subject);
-        let reason = || Err("not looked up, after many that the registry does not have".to_owned());
+        let reason =
+            || Err("not looked up, because too many other look-ups have failed".to_owned());
         (same_subject.count() >= FAILURES_MAX).then(reason)
     }
 

@@ -34,7 +34,7 @@ struct Asked {
 }
 
 impl Search {
-    /// Fails if an error cannot pass, or no partition can be searched.
+    /// Fails on a permanent error, or if no partition can be searched.
     pub(super) async fn round(&mut self) -> Result<(), ClientError> {
         self.rounds += 1;
         self.refresh().await;

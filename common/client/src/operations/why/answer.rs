@@ -64,7 +64,7 @@ pub struct Finding {
     pub sentence: String,
     pub evidence: Vec<Fact>,
     pub next_step: Option<String>,
-    /// A command line for the next step, quoted for a shell. It changes nothing as it stands.
+    /// A command line for the next step, quoted for a shell. Run as given, it changes nothing.
     pub command: Option<String>,
     /// The record at which things stand still.
     pub record: Option<RecordAddress>,
@@ -72,7 +72,7 @@ pub struct Finding {
 
 #[derive(Clone, Debug, Serialize)]
 pub struct Fact {
-    /// Milliseconds since 1970; `None` for what is so now.
+    /// Milliseconds since 1970; `None` for the current state.
     pub at_ms: Option<i64>,
     pub text: String,
 }

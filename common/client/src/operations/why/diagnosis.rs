@@ -27,7 +27,7 @@ const RECENT_MS: u64 = 60_000;
 /// after five minutes at most.
 const RECURRING_MS: u64 = 6 * 60_000;
 
-/// So many times is a pattern.
+/// How many repetitions count as a pattern.
 const OFTEN: u64 = 3;
 
 /// How many facts of one kind a finding lists.

@@ -31,7 +31,7 @@ pub(super) struct Evidence {
     pub group: GroupEvidence,
     /// Of all brokers, the latest first.
     pub incidents: Vec<IncidentReport>,
-    /// As the broker saw them that has run longest, the oldest first.
+    /// From the broker with the longest uptime, the oldest first.
     pub events: Vec<ClusterEvent>,
     pub blind_spots: Vec<String>,
 }
@@ -41,7 +41,7 @@ pub(super) struct BrokerEvidence {
     pub address: String,
     /// Why it did not answer.
     pub failure: Option<String>,
-    /// Whether no connection to its address came about.
+    /// Whether connecting to its address failed.
     pub is_unreachable: bool,
     /// For how long it has been without the coordinators.
     pub isolated_ms: Option<u64>,
@@ -73,13 +73,13 @@ pub(super) struct PartitionEvidence {
     pub has_size_limit: bool,
     pub start: Option<i64>,
     pub last_stable: Option<i64>,
-    /// The course of the high watermark; empty if it is unknown.
+    /// The high watermark over time; empty if it is unknown.
     pub ends: Vec<Point>,
     /// By broker.
     pub reports: BTreeMap<i32, ReplicaReport>,
     pub transaction: Option<TransactionEvidence>,
 
-    /// The course of the group's committed offset.
+    /// The group's committed offset over time.
     pub commits: Vec<Point>,
     /// For how long an offset of the group has waited in an open transaction.
     pub pending_ms: Option<u64>,
@@ -276,7 +276,7 @@ impl PartitionEvidence {
     }
 }
 
-/// Compares what is known of a member.
+/// Compares client ID and host: a group's description has no principals.
 pub(super) fn is_same(one: &ClientName, other: &ClientName) -> bool {
     one.id == other.id && one.host == other.host
 }

@@ -53,7 +53,7 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Adds what a value is now to its course.
+/// Appends the current value to a series, if it has changed.
 fn extend(points: &mut Vec<Point>, value: i64) {
     if points.last().is_none_or(|last| last.value != value) {
         points.push(Point { ago_ms: 0, value });

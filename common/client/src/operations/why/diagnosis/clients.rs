@@ -22,7 +22,7 @@ const CERTIFICATE_WARNING_MS: i64 = 3 * 86_400_000;
 const CHECK_ADDRESS: &str = "Check that clients can resolve and reach that address, and correct \
                              advertised.listeners if they cannot.";
 
-/// Whether the group has something to complain about.
+/// Whether the group is overdue, lags without members, or has no position in any partition.
 fn is_held_up(evidence: &Evidence) -> bool {
     let lags = || evidence.partitions.iter().any(|partition| evidence.lag(partition) > 0);
     !evidence.overdue().is_empty()
@@ -40,7 +40,7 @@ pub(super) fn throttled(evidence: &Evidence) -> Option<Finding> {
         Subject::Group(_) => is_held_up && evidence.is_member(&incident.client),
         Subject::Topic(_) => flows(evidence).any(|flow| flow.client == incident.client),
         Subject::Client(name) => incident.client.is(name),
-        // Quotas are there to protect it.
+        // Throttling protects the cluster, so it is not a problem of the cluster.
         Subject::Cluster => false,
     };
     let is_current = |it: &IncidentReport| it.last_ago_ms <= RECENT_MS.saturating_add(it.delay_ms);
@@ -192,7 +192,7 @@ fn fruitless<'a>(evidence: &'a Evidence, name: &str) -> Vec<&'a IncidentReport> 
     own().filter(|it| it.kind == IncidentKind::Bootstrapped && !has_worked(it)).collect()
 }
 
-/// A client that learns the brokers' addresses and never arrives there.
+/// A client that learns the brokers' addresses and never connects to them.
 pub(super) fn stranded(evidence: &Evidence) -> Option<Finding> {
     let Subject::Client(name) = &evidence.subject else { return None };
     let asked = fruitless(evidence, name);
@@ -212,7 +212,7 @@ pub(super) fn stranded(evidence: &Evidence) -> Option<Finding> {
     let mut finding = Finding::of(Cause::Refused, sentence);
     for incident in asked.iter().filter(|it| it.client == first.client).take(FACTS_MAX) {
         let (connections, address) = (count(incident.count, "connection"), &incident.what);
-        let text = format!("It was told {address}, on {connections}.");
+        let text = format!("The brokers advertised {address} to it on {connections}.");
         finding.evidence.push(evidence.fact(incident.last_ago_ms, text));
     }
     Some(finding.advise(CHECK_ADDRESS, None))

@@ -24,7 +24,7 @@ fn dirs(evidence: &Evidence) -> impl Iterator<Item = (i32, &DirReport)> {
 }
 
 pub(super) fn failed(evidence: &Evidence) -> Option<Finding> {
-    // A broker's other directories work on.
+    // A broker's other directories keep working.
     let suffers = |id: i32| {
         let lacks =
             |in_sync: &[i32], leader: Option<i32>| !in_sync.contains(&id) || leader.is_none();
@@ -105,6 +105,6 @@ pub(super) fn add_warnings(evidence: &Evidence, chosen: &dyn Fn(i32) -> bool, to
     let more = warnings.len().saturating_sub(FACTS_MAX);
     warnings.into_iter().take(FACTS_MAX).for_each(|warning| to.now(warning));
     if more > 0 {
-        to.now(format!("The brokers' /health pages have {} more.", count(more, "warning")));
+        to.now(format!("The brokers' /health pages list {}.", count(more, "more warning")));
     }
 }

@@ -77,7 +77,7 @@ pub(super) fn poll_interval(evidence: &Evidence) -> Option<Finding> {
     let mut finding = Finding::of(Cause::PollInterval, sentence);
     add_events(evidence, &found, &mut finding);
     if !says_so(last) {
-        finding.now("It gave no reason, but it left just that long after it joined.".to_owned());
+        finding.now("It gave no reason, but it left one poll interval after it joined.".to_owned());
     }
     finding.evidence.extend(behind(evidence));
     let next_step = "Lower max.poll.records, speed up the handling of a record, or raise \
@@ -94,7 +94,7 @@ fn stuck_rebalance(evidence: &Evidence) -> Option<Finding> {
     let since = match group.history.state_ms {
         _ if !group.is_rebalancing => return None,
         Some(ms) if ms >= evidence.patience_ms / 2 => format!("for {}", duration(ms)),
-        None if !evidence.overdue().is_empty() => "at every look".to_owned(),
+        None if !evidence.overdue().is_empty() => "throughout this check".to_owned(),
         _ => return None,
     };
     let awaited: Vec<String> = group.history.awaited.iter().map(words::client).collect();

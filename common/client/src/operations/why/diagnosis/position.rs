@@ -1,4 +1,4 @@
-//! Groups that have lost their place in a log, or are about to.
+//! Groups that have lost their position in a log, or are about to.
 
 use ottla_history::limits::HISTORY_MS;
 use ottla_history::report::{GroupChange, IncidentKind};
@@ -54,7 +54,7 @@ fn outside(evidence: &Evidence) -> Option<Finding> {
     Some(finding)
 }
 
-/// Consumers that were told OFFSET_OUT_OF_RANGE, and have continued elsewhere.
+/// Consumers that received OFFSET_OUT_OF_RANGE, and have continued elsewhere.
 fn jumped(evidence: &Evidence) -> Option<Finding> {
     let incidents = evidence.incidents.iter().filter(|it| {
         let is_read = || evidence.partitions.iter().any(|of| it.topic.as_ref() == Some(&of.topic));

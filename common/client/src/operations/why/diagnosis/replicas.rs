@@ -121,8 +121,7 @@ fn add_sync_times(evidence: &Evidence, ids: &[i32], finding: &mut Finding) {
     let mut times: Vec<_> = chosen.filter_map(|(id, it)| Some((id, sync_ms(it)?))).collect();
     times.sort_by(|one, other| other.1.total_cmp(&one.1));
     for (id, sync_ms) in times.into_iter().take(FACTS_MAX) {
-        finding
-            .now(format!("The syncs that broker {id} finished lately took {sync_ms:.0} ms each."));
+        finding.now(format!("Recent syncs of broker {id} took {sync_ms:.0} ms on average."));
     }
 }
 
@@ -236,7 +235,7 @@ fn describe(
             ClusterChange::BrokerLost => format!("Broker {id} left the cluster."),
             ClusterChange::BrokerJoined => format!("Broker {id} joined the cluster."),
             ClusterChange::LeftIsr => format!("Broker {id} fell out of sync in {name}."),
-            ClusterChange::LostLeader => format!("Broker {id} ceased to lead {name}."),
+            ClusterChange::LostLeader => format!("Broker {id} stopped leading {name}."),
             ClusterChange::UncleanElection => {
                 format!("Broker {id} became the leader of {name} without all its records.")
             }
