@@ -52,7 +52,7 @@ public class PerfTools {
         }
         Arrays.sort(micros);
         if (micros[0] < 0) {
-            throw new IllegalStateException("a record was refused");
+            throw new IllegalStateException("a send failed");
         }
         System.out.println(micros[micros.length / 2] + " " + micros[micros.length * 99 / 100]);
     }

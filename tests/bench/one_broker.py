@@ -1,13 +1,14 @@
 #!/usr/bin/env -S sh -c 'exec "${0%/*}/../harness/python" "$0" "$@"'
 """Compares one broker of Ottla with one of Apache Kafka, under Kafka's Java clients. `cargo dev bench` runs it.
 
-Each case says what the two promise for `acks=all`: by default Ottla waits for the disk and Kafka does not. For "both
+Each case names the durability of `acks=all`: by default Ottla waits for the disk and Kafka does not. For "both
 sync" Kafka's topic has `flush.messages=1`, and for "neither syncs" Ottla has `acks.all.durability=page-cache`.
+In all cases, deleted topics are removed at once, and groups start without the initial rebalance delay.
 
-All brokers run from the beginning to the end. The load is one Java process (`PerfTools.java`). Each measurement gets a new
-topic of 6 partitions, which is written to, synced, measured and deleted. Rounds that do not count give Java time to
-compile Kafka and the load. Then each round runs every case on both brokers, in an order that changes from round to round.
-The table has the medians.
+Kafka and an Ottla of each durability run from the beginning to the end. The load is one Java process (`PerfTools.java`).
+Each measurement gets a new topic of 6 partitions, which is first filled (for a producer, with a quarter of the records)
+and synced. Two warm-up rounds give Java time to compile Kafka and the load. Then each round runs every case on Ottla and
+on Kafka, in an order that changes from round to round. The table has the medians.
 """
 
 import argparse
@@ -32,7 +33,7 @@ DEFAULTS, BOTH_SYNC, NEITHER_SYNCS = "defaults", "both sync", "neither syncs"
 
 class Case(NamedTuple):
     name: str
-    promises: str
+    settings: str
     record_size: int
     records: int
     # Of the producer. A case without them measures a consumer.
@@ -103,8 +104,9 @@ class Load:
     def measure(self, server, case):
         """Returns the figures of one run by their units."""
         topic = f"bench-{time.time_ns()}"
-        syncs = server.kind == "kafka" and case.promises == BOTH_SYNC
+        syncs = server.kind == "kafka" and case.settings == BOTH_SYNC
         server.create_topic(topic, ["flush.messages=1"] * syncs)
+        # Warms up the partitions for a producer, or writes the records that the consumer reads.
         self.produce(server, topic, case._replace(records=case.records // 4) if case.properties else case)
         # Otherwise earlier dirty pages would be written during the measurement.
         os.sync()
@@ -128,7 +130,7 @@ def parsed():
                         help="the script that runs Kafka (default: tests/compat/java/kafka)")
     parser.add_argument("--rounds", type=int, default=5, metavar="N", help="default: %(default)s")
     parser.add_argument("--only", nargs="+", default=[], metavar="WORD",
-                        help="run only the cases whose names contain all of these words")
+                        help="run only the cases whose name and settings contain all of these words")
     parser.add_argument("--config", nargs="+", default=[], metavar="KEY=VALUE", help="properties of Ottla's broker")
     parser.add_argument("--chart", metavar="FILE", help="draw the throughputs as SVG, as in docs/performance.md")
     return parser.parse_args()
@@ -142,11 +144,11 @@ def rounds(load, servers, cases, count):
         title = f"round {number}" if number > 0 else "warm-up"
         print(f"{title}: fdatasync p50 {p50:.2f} ms, p99 {p99:.2f} ms, load {os.getloadavg()[0]:.1f}", flush=True)
         for case in cases:
-            pair = [servers["page-cache" if case.promises == NEITHER_SYNCS else "ottla"], servers["kafka"]]
+            pair = [servers["page-cache" if case.settings == NEITHER_SYNCS else "ottla"], servers["kafka"]]
             for side in (0, 1) if number % 2 else (1, 0):
                 for unit, value in load.measure(pair[side], case).items():
                     if number > 0:
-                        figures.setdefault((case.name, case.promises, unit), ([], []))[side].append(value)
+                        figures.setdefault((case.name, case.settings, unit), ([], []))[side].append(value)
     figures["resident memory at the end", DEFAULTS, "MB"] = [[servers[kind].memory_mb()] for kind in ("ottla", "kafka")]
     return figures
 
@@ -159,18 +161,18 @@ def print_table(figures):
         # Kafka's memory follows from the heap that it is given.
         ratio = f"{ours / theirs:.2f}" if theirs and row[2] != "MB" else ""
         print("| " + " | ".join([*row, *cells, ratio]) + " |")
-    for (name, promises, unit), values in figures.items():
+    for (name, settings, unit), values in figures.items():
         if unit == "p99 µs":
             ours, theirs = map(max, values)
-            print(f"\n{name}, {promises}: the worst round's p99 is {ours:,.0f} µs for Ottla, {theirs:,.0f} µs for Kafka")
+            print(f"\n{name}, {settings}: the worst round's p99 is {ours:,.0f} µs for Ottla, {theirs:,.0f} µs for Kafka")
 
 
 def main():
     arguments = parsed()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
-    cases = [case for case in CASES if all(word in f"{case.name} {case.promises}" for word in arguments.only)]
+    cases = [case for case in CASES if all(word in f"{case.name} {case.settings}" for word in arguments.only)]
     if not cases:
-        sys.exit("no case has all of these words: " + "; ".join(f"{case.name} ({case.promises})" for case in CASES))
+        sys.exit("no case has all of these words: " + "; ".join(f"{case.name} ({case.settings})" for case in CASES))
     subprocess.run([arguments.kafka, "fetch"], check=True, stdout=subprocess.DEVNULL)
     # Deleted topics leave the disk and the page cache at once.
     both = ["log.segment.delete.delay.ms=100", "group.initial.rebalance.delay.ms=0"]
