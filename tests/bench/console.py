@@ -9,7 +9,6 @@ it. Each page is requested over a new connection and read to its end, while the 
 """
 
 import argparse
-import os
 import statistics
 import tempfile
 import time
@@ -33,18 +32,16 @@ def get(port, path):
 
 
 def start_dev(servers, name, flags):
-    port = free_port()
-    dev = servers.add(name, [servers.program, "dev", "--dir", os.path.join(servers.base, name), "--port", str(port),
-                             "--coordinator-port", "0", "--registry-port", "0", *flags])
+    dev = servers.add_dev(name=name, more_flags=["--registry-port", "0", *flags])
     dev.start()
     until(lambda: any("ready in" in line for line in dev.printed()), "ottla dev is ready")
-    return dev, f"127.0.0.1:{port}"
+    return dev
 
 
 def measure_memory(servers):
     port = free_port()
-    without, _ = start_dev(servers, "without", ["--no-console"])
-    dev, _ = start_dev(servers, "with", ["--console-port", str(port)])
+    without = start_dev(servers, "without", ["--no-console"])
+    dev = start_dev(servers, "with", ["--console-port", str(port)])
     time.sleep(5)
     base = without.memory_mb()
     print(f"ottla dev --no-console        {base:6.1f} MB")
@@ -80,7 +77,7 @@ def fill(address, topics, groups):
 
 
 def measure_pages(servers, arguments):
-    _, address = start_dev(servers, "large", ["--no-console"])
+    address = start_dev(servers, "large", ["--no-console"]).address
     fill(address, arguments.topics, arguments.groups)
     port = free_port()
     console = servers.add("console", [servers.program, "console", "-b", address, "--listen", f"127.0.0.1:{port}"])

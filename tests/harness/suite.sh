@@ -67,7 +67,8 @@ start_dev() { # FOLDER FLAG...
     return 1
 }
 
-dev_coordinator() { sed -n 's/.*"coordinator": *"\([^"]*\)".*/\1/p' "$1.ready"; } # FOLDER
+# Prints an address of the `ottla dev` that start_dev has started in FOLDER.
+dev_address() { sed -n 's/.*"'"$2"'": *"\([^"]*\)".*/\1/p' "$1.ready"; } # FOLDER coordinator|registry
 
 stop_dev() {
     [ -z "${dev_pid:-}" ] || { kill "$dev_pid" && wait "$dev_pid"; } 2>/dev/null || true
@@ -86,7 +87,7 @@ use_broker() { # FOLDER [FLAG...]
     # shellcheck disable=SC2034
     data=$scratch/dev/broker-1
     start_dev "$scratch/dev" "${@:2}" || exit 1
-    [ "${BOOTSTRAP:-}" != coordinator ] || address=$(dev_coordinator "$scratch/dev")
+    [ "${BOOTSTRAP:-}" != coordinator ] || address=$(dev_address "$scratch/dev" coordinator)
 }
 
 # Runs when the suite exits, and fails it if the broker has logged an error. A suite that has more to stop sets its own

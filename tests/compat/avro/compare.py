@@ -1,15 +1,16 @@
-"""Sends the pairs that AvroPairs.java prints to a registry, and compares the answers with Java's.
+"""Sends the pairs that AvroPairs.java prints to a local registry, and compares the answers with Java's.
 
 usage: compare.py URL <PAIRS
 """
 
 import collections
-import http.client
 import json
 import re
 import sys
 import time
 import urllib.parse
+
+from servers.registry import Registry
 
 # Schemas that we accept although Java's Avro 1.12.2 does not.
 JAVA_ALONE_REFUSES = [
@@ -19,21 +20,19 @@ JAVA_ALONE_REFUSES = [
     lambda error, ours: error.endswith("Schema fields not set yet"),
 ]
 
-connection = http.client.HTTPConnection(urllib.parse.urlsplit(sys.argv[1]).netloc, timeout=120)
+registry = Registry(urllib.parse.urlsplit(sys.argv[1]).port, timeout_s=120)
 
 
 def call(method, path, body=None):
     """Returns the answer, or None if the schema is invalid. Waits for a registry that is starting or busy."""
     deadline = time.monotonic() + 120
     while True:
-        connection.request(method, path, body and json.dumps(body), {"Content-Type": "application/json"})
-        response = connection.getresponse()
-        answer = json.load(response)
-        if response.status == 200:
+        status, answer = registry.call(method, path, body)
+        if status == 200:
             return answer
-        if answer["error_code"] == 42201:
+        if answer and answer["error_code"] == 42201:
             return None
-        if response.status < 500 or time.monotonic() > deadline:
+        if status < 500 or time.monotonic() > deadline:
             sys.exit(f"FAILED {method} {path} {body}: {answer}")
         time.sleep(0.1)
 

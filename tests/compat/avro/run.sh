@@ -8,7 +8,7 @@ here=$(cd "$(dirname "$0")" && pwd)
 jars=$("$here/../java/kafka" libs "$here/pom.xml") || exit $?
 unset BROKER
 use_broker "${1:-}" --registry-port 0
-registry=$(sed -n 's/.*"registry": *"\([^"]*\)".*/\1/p' "$scratch/dev.ready")
+registry=$(dev_address "$scratch/dev" registry)
 echo "seed ${3:-1}"
 java -Xmx256m -XX:TieredStopAtLevel=1 -cp "$jars/*" "$here/AvroPairs.java" "${2:-10000}" "${3:-1}" >"$scratch/pairs" || exit 1
-python3 "$here/compare.py" "$registry" <"$scratch/pairs"
+PYTHONPATH=$top/tests/harness python3 "$here/compare.py" "$registry" <"$scratch/pairs"

@@ -19,7 +19,7 @@ suite() { BOOTSTRAP=coordinator "$here/../$1/run.sh" "$binaries" "${@:2}"; }
 both_ways() ( # COMMAND...
     use_broker "$binaries" --config group.initial.rebalance.delay.ms=0 --config offsets.topic.num.partitions=2 \
         --config transaction.state.log.num.partitions=2
-    timeout 240 "$@" "$(dev_coordinator "$scratch/dev")" && timeout 240 "$@" "$address"
+    timeout 240 "$@" "$(dev_address "$scratch/dev" coordinator)" && timeout 240 "$@" "$address"
 )
 
 kafka_python() { # NAME VERSION

@@ -11,7 +11,7 @@ for tool in npm go; do
 done
 unset BROKER
 use_broker "${1:-}"
-registry=$(sed -n 's/.*"registry": *"\([^"]*\)".*/\1/p' "$scratch/dev.ready")
+registry=$(dev_address "$scratch/dev" registry)
 mkdir -p "$work"
 
 run_python() {

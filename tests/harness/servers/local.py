@@ -13,12 +13,12 @@ def flags(flag, values):
 class DevServer(Process):
     """`ottla dev`, which keeps its ports when it is started again. `configs` are KEY=VALUE."""
 
-    def __init__(self, ottla, folder, log, configs=()):
+    def __init__(self, ottla, folder, log, configs=(), more_flags=()):
         self.port, coordinator_port = free_ports(2)
         self.address = f"127.0.0.1:{self.port}"
         super().__init__("ottla dev", [
             ottla, "dev", "--dir", folder, "--port", str(self.port), "--coordinator-port", str(coordinator_port),
-            *flags("--config", configs)], folder, log)
+            *flags("--config", configs), *more_flags], folder, log)
 
     def start(self):
         """Returns the time until the broker's port is open, in seconds."""
@@ -73,9 +73,9 @@ class Servers:
         folder = os.path.join(self.base, f"broker-{node}")
         self.brokers[node] = self.add(f"broker-{node}", [script, "serve", str(port), folder, *settings], **options)
 
-    def add_dev(self, configs=()):
-        folder = os.path.join(self.base, "dev")
-        self.processes.append(DevServer(self.program, folder, open(f"{folder}.log", "ab"), configs))
+    def add_dev(self, configs=(), name="dev", more_flags=()):
+        folder = os.path.join(self.base, name)
+        self.processes.append(DevServer(self.program, folder, open(f"{folder}.log", "ab"), configs, more_flags))
         return self.processes[-1]
 
     def start(self):
