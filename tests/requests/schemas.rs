@@ -13,7 +13,7 @@ use ottla_common::tls::ConnectorOptions;
 use ottla_tests::brokers::Brokers;
 use serde_json::{Value, json};
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 const LISTEN: (&str, &str) = ("schema.registry.listen", "127.0.0.1:0");
 
@@ -57,7 +57,8 @@ impl Registry {
             if !answer.status.is_server_error() {
                 return body;
             }
-            assert!(began.elapsed() < PATIENCE, "{line}: {body}");
+            assert!(began.elapsed() < TIMEOUT, "{line}: {body}");
+            tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 
@@ -82,7 +83,7 @@ fn schema(name: &str) -> Value {
 async fn until(what: &str, condition: impl AsyncFn() -> bool) {
     let began = Instant::now();
     while !condition().await {
-        assert!(began.elapsed() < PATIENCE, "timed out waiting until {what}");
+        assert!(began.elapsed() < TIMEOUT, "timed out waiting until {what}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }

@@ -15,7 +15,7 @@ use ottla_tests::brokers::Brokers;
 
 use super::kafka_client::{cluster, topic_name};
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// In the past, and within the retention.
 fn first_ms() -> i64 {
@@ -71,7 +71,7 @@ impl Topic {
 
     /// The numbers of the next hits, up to `count`.
     async fn take(&self, search: &mut Search, count: usize) -> Vec<i64> {
-        let (mut numbers, deadline) = (Vec::new(), Instant::now() + PATIENCE);
+        let (mut numbers, deadline) = (Vec::new(), Instant::now() + TIMEOUT);
         while numbers.len() < count
             && let Some(event) = search.next().await.unwrap()
         {
@@ -148,6 +148,7 @@ async fn a_live_search_begins_at_the_end_and_sees_new_partitions() {
     let more = NewPartitions { topic: topic.name.clone(), total: 2, assignments: None };
     Admin::new(cluster.clone()).create_partitions(&[more], false).await.unwrap();
     topic.partitions = 2;
+    let deadline = Instant::now() + TIMEOUT;
     while cluster
         .refresh(&[&topic.name])
         .await
@@ -157,6 +158,7 @@ async fn a_live_search_begins_at_the_end_and_sees_new_partitions() {
         .leader(1)
         .is_err()
     {
+        assert!(Instant::now() < deadline, "the new partition has no leader");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     topic.send(&topic.producer(Compression::None), 407..408, 0).await;
@@ -197,7 +199,7 @@ async fn connect(brokers: &Brokers) -> Cluster {
 #[tokio::test(flavor = "multi_thread")]
 async fn keys_are_indexed_after_the_first_lookup_or_by_config() {
     let brokers = Brokers::start(1, &[]).await.unwrap();
-    let (cluster, deadline) = (connect(&brokers).await, Instant::now() + PATIENCE);
+    let (cluster, deadline) = (connect(&brokers).await, Instant::now() + TIMEOUT);
     for is_enabled in [false, true] {
         let configs = [("segment.bytes", "2500000"), ("key.index.enable", &is_enabled.to_string())];
         let topic = Topic::create(&cluster, 1, &configs).await;

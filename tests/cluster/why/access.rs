@@ -64,7 +64,7 @@ async fn a_batch_is_too_large_and_a_producer_takes_an_id_for_each_record() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_is_told_an_address_at_which_no_broker_listens() {
+async fn no_broker_listens_at_the_advertised_address() {
     // The test holds the advertised port, and no broker is behind it.
     let nowhere = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (wrong, inside) = (nowhere.local_addr().unwrap(), ottla_tests::ports::free_port());

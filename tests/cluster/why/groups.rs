@@ -50,7 +50,7 @@ async fn a_healthy_cluster_under_load_has_nothing_wrong() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_cannot_be_seen_cannot_be_told() {
+async fn an_unknown_group_topic_or_client_gets_no_verdict() {
     let rig = Rig::start(1, 1).await;
     retry(async || rig.admin.group_offsets(GROUP).await).await;
     let unknown = [

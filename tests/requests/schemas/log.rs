@@ -48,7 +48,7 @@ async fn join_as_registry(client: &mut RawClient) -> LeaveGroupRequest {
             let (group_id, member_id) = (join.group_id, joined.member_id);
             return LeaveGroupRequest { group_id, member_id, ..Default::default() };
         }
-        assert!(began.elapsed() < PATIENCE, "{}", ErrorCode::from_code(joined.error_code));
+        assert!(began.elapsed() < TIMEOUT, "{}", ErrorCode::from_code(joined.error_code));
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }

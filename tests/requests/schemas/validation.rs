@@ -54,7 +54,8 @@ async fn refused(brokers: &Brokers, topic: &str, records: &[Sent<'_>]) -> Vec<St
         let response = brokers.client(1).await.unwrap().call(9, &request).await.unwrap();
         let partition = only_partition(&response);
         let error = ErrorCode::from_code(partition.error_code);
-        if error == ErrorCode::NotEnoughReplicas && began.elapsed() < PATIENCE {
+        if error == ErrorCode::NotEnoughReplicas && began.elapsed() < TIMEOUT {
+            tokio::time::sleep(Duration::from_millis(20)).await;
             continue;
         }
         let errors = &partition.record_errors;
