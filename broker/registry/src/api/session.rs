@@ -172,11 +172,27 @@ impl<'a> Session<'a> {
         work(&mut Resolver::new(self.registry, &|| self.caller.is_out_of_time()))
     }
 
-    /// The text of a schema in the requested `format`.
+    /// Whether the query asks for `format=serialized`. Refuses the formats that we cannot print.
+    fn wants_serialized(&self) -> Result<bool, ApiError> {
+        let format = self.parameter("format").unwrap_or_default();
+        match format.to_ascii_lowercase().as_str() {
+            "" | "default" => Ok(false),
+            "serialized" => Ok(true),
+            _ => Err(ApiError::new(
+                422,
+                format!(
+                    "The format {format:?} is not supported. Omit it to get the stored text, or \
+                     use format=serialized for a Protobuf descriptor."
+                ),
+            )),
+        }
+    }
+
+    /// The text of a schema in the requested `format`. As in Confluent's registry, the serialized
+    /// form of Avro and JSON Schema is their text.
     pub(super) fn text(&self, subject: &str, stored: &Stored) -> Result<String, ApiError> {
         let definition = &stored.definition;
-        let format = self.parameter("format").unwrap_or_default();
-        if definition.format != Format::Protobuf || !format.eq_ignore_ascii_case("serialized") {
+        if !self.wants_serialized()? || definition.format != Format::Protobuf {
             return Ok(definition.text.clone());
         }
         let schema: Schema =

@@ -247,6 +247,26 @@ fn sizes_cycles_and_time_are_bounded() {
 }
 
 #[test]
+fn an_unsupported_format_is_refused_and_registers_nothing() {
+    let mut server = Server::default();
+    server.register("s", &record(&["a"]));
+    let written = server.log.len();
+    for path in ["/schemas", "/schemas/ids/1", "/schemas/ids/1/schema", "/subjects/s/versions/1"] {
+        for format in ["resolved", "ignore_extensions", "xml"] {
+            let refusal = server.ask(&format!("GET {path}?format={format}"));
+            assert_eq!(refusal["error_code"], 422, "{path} {format}");
+            assert!(refusal["message"].as_str().unwrap().contains(format), "{refusal}");
+        }
+        let stored = server.ask(&format!("GET {path}"));
+        for format in ["", "default", "serialized", "SERIALIZED"] {
+            assert_eq!(server.ask(&format!("GET {path}?format={format}")), stored);
+        }
+    }
+    assert_eq!(server.code(&format!("{REGISTER}?format=resolved"), &record(&[])), 422);
+    assert_eq!(server.log.len(), written);
+}
+
+#[test]
 fn lists_are_paged() {
     let mut server = Server::default();
     for subject in ["a1", "a2", "a3", "b"] {
