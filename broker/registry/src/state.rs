@@ -57,6 +57,12 @@ pub(crate) struct Usage {
     pub versions: Vec<(Arc<str>, i32)>,
 }
 
+impl Usage {
+    pub(crate) fn has_subject(&self, subject: &str) -> bool {
+        self.versions.iter().any(|(own, _)| **own == *subject)
+    }
+}
+
 impl Registry {
     /// Applies a record of the log. Parses no schema: old ones may be invalid today, and are served
     /// all the same. An error says why the record was skipped.

@@ -63,6 +63,15 @@ fn misfit(reason: impl ToString) -> Misfit {
     Misfit { reason: reason.to_string(), is_unregistered: false }
 }
 
+/// The schemas of the default context with this id. A guid can belong to several ids.
+fn usages<'a>(registry: &'a Registry, id: &'a SchemaId) -> impl Iterator<Item = &'a Usage> {
+    let ids = match id {
+        SchemaId::Id(number) => std::slice::from_ref(number),
+        SchemaId::Guid(guid) => registry.ids_of_guid(DEFAULT_CONTEXT, guid),
+    };
+    ids.iter().filter_map(move |id| registry.usage(DEFAULT_CONTEXT, *id))
+}
+
 impl<'a> Validator<'a> {
     pub fn new(
         registry: &'a Registry,
@@ -100,13 +109,9 @@ impl<'a> Validator<'a> {
             }
         }
         let (id, registry) = (framed.id, self.registry);
-        let ids = match &id {
-            SchemaId::Id(number) => std::slice::from_ref(number),
-            SchemaId::Guid(guid) => registry.ids_of_guid(DEFAULT_CONTEXT, guid),
-        };
         let mut refusal =
             Misfit { reason: format!("the schema {id} is not registered"), is_unregistered: true };
-        for usage in ids.iter().filter_map(|id| registry.usage(DEFAULT_CONTEXT, *id)) {
+        for usage in usages(registry, &id) {
             match self.accept(usage, framed) {
                 Err(misfit) if misfit.is_unregistered => refusal = misfit,
                 decided => return decided,
@@ -118,8 +123,7 @@ impl<'a> Validator<'a> {
     fn accept(&mut self, usage: &Usage, framed: &Framed<'_>) -> Result<(), Misfit> {
         let id = framed.id;
         let is_under = |subject: &str| {
-            let is_found = usage.versions.iter().any(|(own, _)| **own == *subject);
-            is_found.then_some(()).ok_or_else(|| Misfit {
+            usage.has_subject(subject).then_some(()).ok_or_else(|| Misfit {
                 reason: format!("the schema {id} is not registered under the subject {subject}"),
                 is_unregistered: true,
             })
@@ -156,12 +160,7 @@ impl<'a> Validator<'a> {
 impl ParsedSchemas {
     /// The schema with this id, if it is a version of `subject` and parses.
     pub fn of_subject(&self, registry: &Registry, subject: &str, id: SchemaId) -> Option<Schema> {
-        let ids = match &id {
-            SchemaId::Id(number) => std::slice::from_ref(number),
-            SchemaId::Guid(guid) => registry.ids_of_guid(DEFAULT_CONTEXT, guid),
-        };
-        let mut usages = ids.iter().filter_map(|id| registry.usage(DEFAULT_CONTEXT, *id));
-        let usage = usages.find(|usage| usage.versions.iter().any(|(own, _)| **own == *subject))?;
+        let usage = usages(registry, &id).find(|usage| usage.has_subject(subject))?;
         let mut bytes_left = usize::MAX;
         self.get(registry, &usage.schema, &mut bytes_left).ok()
     }

@@ -4,6 +4,11 @@
 use super::limits::{COMPARISON_DEPTH_MAX, JSON_NESTING_MAX};
 use super::*;
 
+/// Lets tests write JSON with single quotes.
+pub(super) fn quote(text: &str) -> String {
+    text.replace('\'', "\"")
+}
+
 pub(super) fn schema(format: Format, text: &str) -> Schema {
     Schema::parse(format, text, &[], Strictness::New).unwrap_or_else(|e| panic!("{text}: {e}"))
 }

@@ -1,13 +1,8 @@
 //! Tests of Avro. `tests/compat/avro` compares stored texts and verdicts with Java's at large.
 
 use crate::formats::limits::PAYLOAD_NESTING_MAX;
-use crate::formats::tests::{findings, import, on_small_stack, refusal, schema};
+use crate::formats::tests::{findings, import, on_small_stack, quote, refusal, schema};
 use crate::formats::{Format, Schema, Strictness};
-
-/// Schemas and values are written with single quotes here.
-fn quote(text: &str) -> String {
-    text.replace('\'', "\"")
-}
 
 fn avro(text: &str) -> Schema {
     schema(Format::Avro, &quote(text))

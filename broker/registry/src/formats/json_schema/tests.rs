@@ -1,12 +1,7 @@
 //! Tests of JSON Schema.
 
-use crate::formats::tests::{findings, import, refusal, schema};
+use crate::formats::tests::{findings, import, quote, refusal, schema};
 use crate::formats::{Format, Import, JSON_PAYLOADS, Policy, Schema, Strictness};
-
-/// Schemas and values are written with single quotes here.
-fn quote(text: &str) -> String {
-    text.replace('\'', "\"")
-}
 
 fn json(text: &str) -> Schema {
     schema(Format::Json, &quote(text))

@@ -8,7 +8,7 @@ use prost_reflect::prost_types::{Duration, Timestamp};
 
 use super::model::{Field, FieldType, Form, Label, Message, Model};
 use super::wire::WireType;
-use crate::formats::binary::write_varint;
+use crate::formats::binary::{to_zigzag, write_varint};
 use crate::formats::errors::PayloadError;
 use crate::formats::json::{ExactNumber, Json, read_float};
 use crate::formats::limits::PAYLOAD_NESTING_MAX;
@@ -183,14 +183,13 @@ impl Encoder<'_> {
             let quoted = value.as_str().map(|text| Json::Number(text.to_owned()));
             read_float(value, is_single).or_else(|| read_float(&quoted?, is_single))
         };
-        let zigzag = |number: i64| ((number << 1) ^ (number >> 63)) as u64;
         let bits = match ty {
             FieldType::Int32 | FieldType::Sfixed32 => int32()? as u64,
             FieldType::Int64 | FieldType::Sfixed64 => int64()? as u64,
             FieldType::Uint32 | FieldType::Fixed32 => u32::try_from(integer()?).ok()?.into(),
             FieldType::Uint64 | FieldType::Fixed64 => integer()?.try_into().ok()?,
-            FieldType::Sint32 => zigzag(int32()?),
-            FieldType::Sint64 => zigzag(int64()?),
+            FieldType::Sint32 => to_zigzag(int32()?),
+            FieldType::Sint64 => to_zigzag(int64()?),
             FieldType::Float => (float(true)? as f32).to_bits().into(),
             FieldType::Double => float(false)?.to_bits(),
             FieldType::Bool => value.as_bool()?.into(),

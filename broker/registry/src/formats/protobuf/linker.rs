@@ -211,7 +211,7 @@ fn prepare_types(
         }
         prepare_fields(&mut message.field, filter);
         prepare_fields(&mut message.extension, filter);
-        if message.options.as_ref().is_some_and(|options| options.map_entry()) {
+        if is_implied_entry(message) {
             check_map_entry(message)?;
         }
         prepare_types(&mut message.nested_type, &mut message.enum_type, filter)?;
