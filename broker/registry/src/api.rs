@@ -47,7 +47,7 @@ pub enum Right {
     Configure,
 }
 
-/// Who asks, and for how long.
+/// The rights and the deadline of a request.
 pub trait Caller {
     /// Whether the caller has a right on a subject, or with `None` on the whole registry. Reports a
     /// denial.
@@ -84,8 +84,8 @@ impl Call<'_> {
         self.method == "GET" && is_by_id && !has_format
     }
 
-    /// Whether a success without records is worth giving from a state that may be out of date: it
-    /// names one schema that serializers need, and no list or latest version.
+    /// Whether a state that may be out of date can answer it, if it succeeds without records: it
+    /// asks for one schema that serializers need, not for a list or the latest version.
     pub fn takes_old_state(&self) -> bool {
         match (self.method, self.route()) {
             ("GET", ["schemas", "ids" | "guids", _] | ["schemas", "ids", _, "schema"])

@@ -29,7 +29,7 @@ const RULE_FIELDS: [&str; 11] = [
     "disabled",
 ];
 
-/// Each part is a JSON object in one spelling, or null, so that equal contracts compare equal.
+/// Each part is a JSON object in canonical form, or null, so equal contracts compare equal.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Contract {
     pub metadata: Value,

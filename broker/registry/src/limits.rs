@@ -7,7 +7,7 @@ pub const BODY_BYTES_MAX: usize = 4 << 20;
 /// About the memory of a body once it is parsed.
 pub(crate) const BODY_TREE_BYTES_MAX: usize = 16 << 20;
 
-/// The name of a context. One node of the coordinators holds all of them.
+/// The name of a context. A single znode holds all of them.
 pub(crate) const CONTEXT_BYTES_MAX: usize = 255;
 
 /// The name of a subject, with its context. Protobuf imports make subjects of whole paths.
@@ -37,6 +37,6 @@ pub(crate) const REASONS_MAX: usize = 20;
 /// The texts of the schemas that validation keeps parsed, which takes 5 to 50 times as much.
 pub(crate) const PARSED_BYTES_MAX: usize = 4 << 20;
 
-/// The texts that are parsed for the keys or the values of one batch. Its records can take turns
-/// with more schemas than are kept.
+/// The texts that are parsed for the keys or the values of one batch. Its records can alternate
+/// between more schemas than the cache holds.
 pub(crate) const BATCH_PARSED_BYTES_MAX: usize = 4 * PARSED_BYTES_MAX;

@@ -24,7 +24,7 @@ pub(crate) fn context_of(subject: &str) -> &str {
     split(subject).0
 }
 
-/// The one spelling of `subject`, which is in `context` unless it names its own.
+/// The canonical spelling of `subject`, which is in `context` unless it names its own.
 pub(crate) fn qualified(context: &str, subject: &str) -> String {
     let (mut context, mut name) = (context, subject);
     while name.starts_with(":.") {

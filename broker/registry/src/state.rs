@@ -116,7 +116,7 @@ impl Registry {
                 let (modes, size) = (Arc::make_mut(&mut self.modes), scope.len() + ENTRY_BYTES);
                 self.size_bytes -= modes.remove(&scope).map_or(0, |_| size);
                 if let Some(value) = value {
-                    // An unknown mode, such as FORWARD, is no leave to write.
+                    // An unknown mode, such as FORWARD, counts as read-only.
                     let mode = text(value, "mode")?.and_then(Mode::from_name);
                     modes.insert(scope, mode.unwrap_or(Mode::ReadOnly));
                     self.size_bytes += size;

@@ -74,7 +74,7 @@ pub(super) fn enforce(
     ))
 }
 
-/// What speaks against `schema`, from the newest of `versions` that it does not fit.
+/// Why `schema` is incompatible. Stops at the newest of `versions` that yields a reason.
 fn reasons(
     session: &Session<'_>,
     subject: &str,

@@ -69,13 +69,13 @@ fn check_unreferenced(
     subject: &str,
     versions: &[&Version],
 ) -> Result<(), ApiError> {
-    let goes = |own: &str, number: i32| {
+    let is_target = |own: &str, number: i32| {
         own == subject && versions.binary_search_by_key(&number, |it| it.number).is_ok()
     };
     let is_permanent = session.flag("permanent");
     let found = session.registry.references().into_iter().find(|link| {
-        goes(&link.target, link.target_version)
-            && !goes(link.subject, link.version.number)
+        is_target(&link.target, link.target_version)
+            && !is_target(link.subject, link.version.number)
             && (is_permanent || !link.version.is_deleted)
     });
     let Some(link) = found else { return Ok(()) };

@@ -194,7 +194,7 @@ fn import(
     }
     let as_given = definition.clone();
     let (_, form) = print(session, subject, &mut definition, &Config::standard());
-    // Serializers go on registering what they use, without an id.
+    // Serializers still register their schemas during an import, without an id.
     let versions = candidates(session, subject, chosen);
     let fits = |stored: &Contract| as_given.contract.means(stored);
     if let Some(found) = matching::find(session, subject, &versions, &definition, form, &fits)? {

@@ -25,7 +25,7 @@ fn scope(session: &mut Session<'_>, right: Right) -> Result<String, ApiError> {
     Ok(scope)
 }
 
-/// Whether the request is content with what the scope inherits.
+/// Whether the response may be a setting that the scope inherits.
 fn inherits(session: &Session<'_>) -> bool {
     session.segment(1).is_empty() || session.flag("defaultToGlobal")
 }

@@ -70,7 +70,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// A subject or a context in its one spelling.
+    /// A subject or a context in its canonical spelling.
     pub(super) fn qualified(&self, name: &str) -> String {
         names::qualified(self.context.as_deref().unwrap_or(DEFAULT_CONTEXT), name)
     }

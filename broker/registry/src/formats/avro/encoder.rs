@@ -151,7 +151,7 @@ impl Encoder<'_> {
                 self.steps += 1 + weight(inner);
             }
             self.out.truncate(start);
-            // A branch that the value names has the last word.
+            // Prefers the error of a branch that the value names.
             if closest.is_none() || !std::ptr::eq(*inner, value) {
                 closest = Some(error);
             }

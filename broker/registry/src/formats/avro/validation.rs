@@ -23,7 +23,7 @@ pub(super) fn check_unions(avro: &Avro) -> Result<(), SchemaError> {
     Ok(())
 }
 
-/// A name may be defined again, as when two references contain the same type, but only alike.
+/// A name may have several definitions if they agree, as when two references contain one type.
 pub(super) fn check_redefinition(
     avro: &Avro,
     first: usize,

@@ -1,5 +1,5 @@
-//! Compares the objects and arrays of two JSON Schemas. Whether a property or an item may come or
-//! go depends on what the other side allows in its place.
+//! Compares the objects and arrays of two JSON Schemas. Whether a property or an item may be added
+//! or removed depends on what the other side allows in its place.
 
 use regex::bytes::{Regex, RegexBuilder};
 

@@ -358,7 +358,7 @@ fn canonical(value: &Json) -> String {
     whole.map_or_else(|| value.clone().sorted().to_string(), |number| number.to_string())
 }
 
-/// Points every reference at the end of its chain. A circle of references allows anything.
+/// Points every reference at the end of its chain. A cycle of references allows anything.
 fn shorten_references(nodes: &mut [Node]) {
     for start in 0..nodes.len() {
         let (mut chain, mut end) = (Vec::new(), start);

@@ -87,7 +87,7 @@ impl<'a> Check<'a> {
         if self.comparison.spend(size(reader) + size(writer)) {
             self.fields(reader, writer);
             self.oneofs(reader, writer);
-            // A group goes with its field.
+            // A group is compared with its field.
             let group = |f: &Field| if let FieldType::Group(i) = f.ty { Some(i) } else { None };
             let groups: HashSet<usize> = writer.fields.iter().filter_map(group).collect();
             let declared = writer.nested.iter().copied().filter(|index| !groups.contains(index));
@@ -112,7 +112,7 @@ impl<'a> Check<'a> {
             }
             self.comparison.pop();
         }
-        // A oneof may go as a whole, but not field by field.
+        // A oneof may be removed as a whole, but not field by field.
         let names: HashSet<&String> = reader.oneofs.iter().collect();
         let mut stays: Vec<bool> = writer.oneofs.iter().map(|name| names.contains(name)).collect();
         let is_kept = |field: &&Field| reader.index_of(field.number).is_some();

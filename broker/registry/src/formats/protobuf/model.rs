@@ -282,7 +282,7 @@ impl Builder {
     }
 }
 
-/// Goes by the file, since the linker takes these files only from prost-reflect.
+/// Decides by the file name, since the linker takes these files only from prost-reflect.
 fn form(message: &MessageDescriptor) -> Form {
     match (message.parent_file().name(), message.name()) {
         _ if message.is_map_entry() => Form::MapEntry,
