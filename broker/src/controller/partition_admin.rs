@@ -37,7 +37,8 @@ const ATTEMPTS: usize = 10;
 /// How long to wait for the image to show the change that won the race.
 const RACE_PAUSE: Duration = Duration::from_millis(500);
 
-/// Each costs a request to the coordinator. Events that change partitions change many together.
+/// How many partition states a request compares with the image before it decides. Each costs a
+/// round trip to the coordinator, and a sample is enough: one event changes many partitions.
 const CHECKED_STATES_MAX: usize = 16;
 
 /// Kafka's `ElectionType`.
@@ -193,7 +194,7 @@ impl ClusterAdmin {
     }
 
     /// Waits until the image has the newest states of the first partitions of a request. A write
-    /// on an old state fails and is repeated, but a refusal would stand.
+    /// based on a stale state fails and is retried, but a refusal would be final.
     async fn catch_up_with<T>(&self, asked: &PerPartition<T>) {
         let paths = asked.iter().flat_map(|(topic, partitions)| {
             partitions.keys().map(move |number| PartitionState::path(topic, *number))
@@ -202,10 +203,14 @@ impl ClusterAdmin {
         if self.client.sync().await.is_err() {
             return;
         }
+        let mut newest = None;
         for path in paths {
-            if let Ok(found) = self.client.exists(&path).await {
-                self.shown_as_found(found.as_ref()).await;
+            if let Ok(Some(stat)) = self.client.exists(&path).await {
+                newest = newest.max(Some(stat.mzxid));
             }
+        }
+        if let Some(zxid) = newest {
+            self.shown_at(zxid).await;
         }
     }
 
