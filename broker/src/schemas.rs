@@ -53,10 +53,10 @@ pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a request waits for the leader before it makes do with an older view, if it can.
 pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a registration waits for the coordinators to note its id.
+/// How long a registration waits for the coordinators to read or store the last ids.
 const TREE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// For how long the attempt to note it goes on.
+/// How long the attempt to store them continues in the background.
 const NOTING_TIMEOUT: Duration = Duration::from_secs(60);
 
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -71,7 +71,7 @@ const DECISIONS_MAX: usize = 4;
 const REQUESTS_MAX: usize = 1024;
 
 /// A request counts once more for each this many bytes of its body.
-const BODY_BYTES_PER_PLACE: usize = 128 << 10;
+const BODY_BYTES_PER_PERMIT: usize = 128 << 10;
 
 const MISFIT_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -84,7 +84,8 @@ pub struct Schemas {
     pub(crate) views: Arc<Views>,
     pub(crate) leader: Arc<Leader>,
     pub(crate) parsed: ParsedSchemas,
-    /// A place for each thread that checks records, which can take far more memory than they do.
+    /// One permit for each thread that checks records. A check can need far more memory than its
+    /// batch.
     pub(crate) checks: Arc<Semaphore>,
     /// For the log lines about records that fail validation, by topic.
     pub(crate) misfits: KeyedLogThrottle<Arc<str>>,
@@ -101,13 +102,14 @@ pub struct Schemas {
     writer: Mutex<Writer>,
     /// The last ids that this broker has given to the coordinators.
     noted_ids: Mutex<LastIds>,
-    /// Set if they have not arrived there.
+    /// Set if storing them has failed, so that the next request tries again.
     is_noting_due: Arc<AtomicBool>,
 }
 
 #[derive(Default)]
 struct Writer {
-    /// The coordinators' last ids, as read during a leadership. Only a new one can lack records.
+    /// The coordinators' last ids, as read during a leadership. Only a new leader can lack
+    /// records.
     floor: Option<(Origin, LastIds)>,
 }
 
@@ -177,11 +179,11 @@ impl Schemas {
         Some(registry.advertised_url.clone().unwrap_or(url))
     }
 
-    /// A place for one call of [`Schemas::answer`].
+    /// The permit for one call of [`Schemas::answer`].
     pub(crate) fn admit(&self, body_bytes: usize) -> Result<OwnedSemaphorePermit, ApiError> {
         let full = |_| ApiError::new(503, "Too many requests are waiting. Try again.");
-        let places = u32::try_from(1 + body_bytes / BODY_BYTES_PER_PLACE).unwrap_or(u32::MAX);
-        self.requests.clone().try_acquire_many_owned(places).map_err(full)
+        let permits = u32::try_from(1 + body_bytes / BODY_BYTES_PER_PERMIT).unwrap_or(u32::MAX);
+        self.requests.clone().try_acquire_many_owned(permits).map_err(full)
     }
 
     /// Answers a look-up by id from memory, if the view is recent and has it.
@@ -271,7 +273,7 @@ impl Schemas {
         registry: Registry,
     ) -> Result<Decision, ApiError> {
         // The semaphore is never closed.
-        let _place = self.decisions.acquire().await;
+        let _permit = self.decisions.acquire().await;
         let request = request.clone();
         let deciding = tasks::spawn_blocking(move || {
             let mut decided = None;
@@ -339,15 +341,15 @@ impl Schemas {
                 let text = format!("The change is larger than max.message.bytes of {topic}.");
                 Setback::Final(ApiError::too_large(text))
             }
-            // If it has, a second attempt would report that there is nothing to delete.
+            // If the delete took effect, a retry would report that there is nothing to delete.
             ErrorCode::RequestTimedOut if is_delete => Setback::Final(unknown()),
             ErrorCode::RequestTimedOut => Setback::Passing(unknown()),
             code => Setback::Passing(view::unavailable(&self.topic, code)),
         })
     }
 
-    /// Gives the last ids to the coordinators before a client learns of a new one. The log has
-    /// them in any case, so the registry goes on while the coordinators are away.
+    /// Stores the last ids on the coordinators before a client learns of a new one. The log has
+    /// them in any case, so the registry keeps working while the coordinators are unavailable.
     async fn note_ids(&self, issued: Option<LastIds>) {
         let Some(issued) = issued else { return };
         let mut noted = self.noted_ids.lock().await;
@@ -361,7 +363,7 @@ impl Schemas {
         let noting = tasks::spawn(async move {
             let raised = timeout(NOTING_TIMEOUT, admin.raise_last_schema_ids(&issued)).await;
             if let Err(error) = raised.unwrap_or_else(|elapsed| Err(elapsed.into())) {
-                warn!(%error, "cannot give the last schema ids to the coordinators");
+                warn!(%error, "cannot store the last schema ids on the coordinators");
                 is_due.store(true, Ordering::Relaxed);
             }
         });

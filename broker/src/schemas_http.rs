@@ -1,4 +1,4 @@
-//! Serves the schema registry over HTTP at `schema.registry.listen`: logs a request in, and has
+//! Serves the schema registry over HTTP at `schema.registry.listen`: authenticates a request, and has
 //! `schemas` answer it with that principal's rights.
 
 mod access;
@@ -140,11 +140,11 @@ impl RegistryApi {
         }
         // In a task, so that a change is carried through and audited even if the client leaves.
         let (schemas, request) = (self.parts.schemas.clone(), Arc::new(request));
-        let place = schemas.admit(body_bytes)?;
+        let permit = schemas.admit(body_bytes)?;
         let answering = tasks::spawn(async move {
             let decision = schemas.answer(request.clone()).await?;
             request.audit(&decision);
-            drop(place);
+            drop(permit);
             Ok(decision.body)
         });
         answering.await.unwrap_or_else(|error| Err(ApiError::new(500, error.to_string())))

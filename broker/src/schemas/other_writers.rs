@@ -14,7 +14,7 @@ use super::{Schemas, Setback};
 
 const PROTOCOL_TYPE: &str = "sr";
 
-/// The topic that other registries use unless they are told otherwise.
+/// The topic that other registries use by default.
 const USUAL_TOPIC: &str = "_schemas";
 
 /// The states of a group that has members.
@@ -27,7 +27,7 @@ pub(super) async fn check(schemas: &Schemas, is_empty: bool) -> Result<(), Setba
     if is_empty && topic != USUAL_TOPIC {
         return Ok(());
     }
-    // No broker lists a group that has no coordinator, while its members go on writing.
+    // No broker lists a group that has no coordinator, but its members may still write.
     let is_live = |leader: BrokerId| image.brokers.contains_key(&leader);
     if !is_empty && !offsets.partitions.iter().all(|it| it.leader.is_some_and(is_live)) {
         let text = format!(
@@ -36,7 +36,7 @@ pub(super) async fn check(schemas: &Schemas, is_empty: bool) -> Result<(), Setba
         );
         return Err(Setback::Passing(ApiError::new(50003, text)));
     }
-    // A new coordinator must know that it is one.
+    // A broker that has just become a group's coordinator must know that before it is asked.
     schemas.peer_images.catch_up_with(&image).await;
     let own_id = schemas.leader.own_id();
     let led = (0..).zip(&offsets.partitions).filter(|(_, it)| it.leader == Some(own_id));

@@ -24,8 +24,8 @@ use tracing::warn;
 
 use super::leader::{Leader, LogChunk, LogRequest, Origin};
 
-/// For how long a view answers look-ups by id, and accepts records, without asking the leader. So
-/// long a schema that was deleted permanently through another broker can still be served.
+/// For how long a view answers look-ups by id, and accepts records, without asking the leader. A
+/// schema that was deleted permanently through another broker can be served for this long.
 const RECENT: Duration = Duration::from_secs(1);
 
 const SKIPPED_LOG_INTERVAL: Duration = Duration::from_secs(1);
@@ -85,8 +85,8 @@ impl Views {
         self.latest.load_full()
     }
 
-    /// A view with everything that was committed before this call. A long load goes on after the
-    /// `limit`.
+    /// A view with everything that was committed before this call. A load that exceeds `limit`
+    /// continues in the background.
     pub(crate) async fn current(self: &Arc<Self>, limit: Duration) -> Result<Arc<View>, ApiError> {
         let (views, asked_at) = (self.clone(), Instant::now());
         let catching_up = tasks::spawn(async move { views.catch_up(asked_at).await });
@@ -232,7 +232,7 @@ impl Views {
         if let Err(reason) = registry.replay(key, record.value.as_deref(), offset, record.timestamp)
             && let Some(skipped) = self.skipped.count()
         {
-            warn!(topic = self.topic, offset, %reason, skipped, "skipped a record of schemas");
+            warn!(topic = self.topic, offset, %reason, skipped, "skipped an invalid schema record");
         }
     }
 }

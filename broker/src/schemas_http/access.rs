@@ -1,6 +1,6 @@
 //! The rights of a request on subjects. A subject's ACLs are those of the topic `/subjects/NAME`.
-//! For `T-key` and `T-value` those of the topic `T` count too, so that whoever may produce or
-//! consume needs no further ACL. As always, a Deny on either wins.
+//! For `T-key` and `T-value` those of the topic `T` count too, so that producers and consumers
+//! need no further ACL. As always, a Deny on either wins.
 
 use std::sync::Arc;
 

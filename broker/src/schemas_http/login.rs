@@ -22,8 +22,8 @@ use crate::network::ConnectionInfo;
 use crate::security::mechanism::LoginFailure;
 use crate::security::sessions::LoginAttempt;
 
-/// Passwords that are remembered as right. Checking one takes milliseconds, and each request has
-/// it.
+/// Verified passwords that are cached. A check takes milliseconds, and every request carries the
+/// password.
 const VERIFIED_MAX: usize = 4096;
 
 /// Passwords that are checked at the same time, so that guessing cannot take all processors.
@@ -109,10 +109,10 @@ impl HttpLogins {
         if self.verified.lock().contains(&hash) {
             return Ok(principal);
         }
-        // The thread holds the place: it goes on when the client leaves.
-        let (place, own) = (self.checks.clone().acquire_owned().await, parts.clone());
+        // The thread holds the permit, since it keeps running if the client disconnects.
+        let (permit, own) = (self.checks.clone().acquire_owned().await, parts.clone());
         let checking = tasks::spawn_blocking(move || {
-            let _place = place;
+            let _permit = permit;
             let listener = own.logins.authenticator.listener(&own.config.registry.secured_as);
             listener.map(|listener| listener.verify_password(&user, password.expose(), &image))
         });

@@ -271,12 +271,12 @@ impl Journal {
         let mut speed = DiskSpeed::default();
         files.last_mut().map_or(Ok(()), |file| file.probe(&mut speed))?;
         *self.speed.lock() = speed;
-        self.is_too_large();
+        self.update_room();
         Ok(files)
     }
 
     /// Limits the files by the free space of the volume. Returns whether one is far beyond that.
-    pub(crate) fn is_too_large(&self) -> bool {
+    pub(crate) fn update_room(&self) -> bool {
         let Ok((_, free)) = self.file_system.volume_bytes(&self.dir) else { return false };
         // Not from `laps`, whose lock a commit holds for as long as a stalled disk takes.
         let sizes = file::paths(&self.dir).map(|path| path.metadata().map_or(0, |it| it.len()));

@@ -1,4 +1,4 @@
-//! Ends a connection whose peer has stopped reading, which would otherwise hold its place and its
+//! Ends a connection whose peer has stopped reading, which would otherwise hold its permit and its
 //! response for ever.
 
 use std::io;

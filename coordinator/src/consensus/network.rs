@@ -149,7 +149,8 @@ impl Network for PeerNetwork {
         let at_start = self.at_start.get_or_insert_with(|| membership.clone());
         let mut addresses = BTreeMap::new();
         for (id, member) in &membership.members {
-            // The first leader writes its own file to the log, which may say `0.0.0.0` of itself.
+            // The first leader logs the members of its config, where its own address may be
+            // `0.0.0.0`. Peers cannot dial that, so it must not override the one they configured.
             if !member.peer_address.is_empty() && is_unspecified(&member.peer_address) {
                 continue;
             }

@@ -132,10 +132,10 @@ async fn check_off_thread(
     registry: Registry,
 ) -> Vec<Option<Failure>> {
     let (schemas, own) = (context.parts.schemas.clone(), batches.clone());
-    // The thread holds the place: it goes on when the client leaves.
-    let place = schemas.checks.clone().acquire_owned().await;
+    // The thread holds the permit, since it keeps running if the client disconnects.
+    let permit = schemas.checks.clone().acquire_owned().await;
     let checking = move || {
-        let _place = place;
+        let _permit = permit;
         own.iter().map(|it| it.check(&registry, &schemas.parsed)).collect()
     };
     let checked = tasks::spawn_blocking(checking).await;

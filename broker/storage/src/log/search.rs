@@ -77,7 +77,7 @@ impl Log {
             let next = segments.get(index + 1);
             let part_end = next.map_or(end, |next| next.base_offset().min(end));
             let part = scan.found.searched.next_offset..part_end;
-            if part.is_empty() || part.start > start && !scan.goes_on() {
+            if part.is_empty() || part.start > start && !scan.is_within_limits() {
                 break;
             }
             let invalid = |error: ScanError| error.into_storage_error(segment.file());
@@ -107,25 +107,25 @@ impl Log {
         Ok(scan.found)
     }
 
-    /// Builds the key indexes that searches have missed, and with `key.index.enable` all, newest
-    /// first. Takes as long as reading these segments, unless `goes_on` returns false.
+    /// Builds the key indexes that searches have asked for, or all with `key.index.enable`, newest
+    /// first. Takes as long as reading these segments, unless `may_continue` returns false.
     ///
     /// # Errors
     /// The first one, after the other segments have been indexed.
     pub fn index_keys(
         &self,
         shape: IndexShape,
-        goes_on: &dyn Fn() -> bool,
+        may_continue: &dyn Fn() -> bool,
     ) -> Result<(), StorageError> {
         let (segments, is_enabled) = (self.segments.load_full(), self.config().key_index_enable);
         // Records need the disk's space more.
-        let goes_on = || goes_on() && !self.is_closed() && !self.dir().space().is_short();
+        let may_continue = || may_continue() && !self.is_closed() && !self.dir().space().is_short();
         let mut result = Ok(());
-        for (age, segment) in segments.iter().rev().enumerate().take_while(|_| goes_on()) {
+        for (age, segment) in segments.iter().rev().enumerate().take_while(|_| may_continue()) {
             let is_wanted = segment.take_key_index_wish();
             let chunks = if is_wanted { EXTENSION_CHUNKS_MIN } else { shape.group_chunks as u64 };
             if (is_wanted || is_enabled) && needs_index(segment, age == 0, shape, chunks) {
-                result = result.and(self.index_segment(segment, shape, &goes_on));
+                result = result.and(self.index_segment(segment, shape, &may_continue));
             }
         }
         result
@@ -135,7 +135,7 @@ impl Log {
         &self,
         segment: &Arc<Segment>,
         shape: IndexShape,
-        goes_on: &dyn Fn() -> bool,
+        may_continue: &dyn Fn() -> bool,
     ) -> Result<(), StorageError> {
         let builder = {
             let _writer = self.writer()?;
@@ -146,7 +146,7 @@ impl Log {
             }
             KeyIndexBuilder::open(segment).map_err(segment.error("create the key index of"))?
         };
-        let built = builder.run(self.topic_id().unwrap_or_default(), shape, goes_on);
+        let built = builder.run(self.topic_id().unwrap_or_default(), shape, may_continue);
         built.map_err(|error| match error {
             ScanError::Io(source) => segment.error("index the keys of")(source),
             invalid => invalid.into_storage_error(segment.file()),
@@ -172,7 +172,7 @@ struct Scan<'a> {
 }
 
 impl Scan<'_> {
-    fn goes_on(&self) -> bool {
+    fn is_within_limits(&self) -> bool {
         self.found.records.len() < self.search.result_bytes_max
             && self.found.searched.scanned_bytes < self.search.scanned_bytes_max
             && (self.search.has_time)()
@@ -205,7 +205,7 @@ impl Scan<'_> {
             let searched = &mut self.found.searched;
             searched.scanned_bytes += batch.bytes.len() as u64;
             (searched.next_offset, searched.last_timestamp) = (reached, header.max_timestamp);
-            if reached < wanted.end || !self.goes_on() {
+            if reached < wanted.end || !self.is_within_limits() {
                 return Ok(false);
             }
             if reached == offsets.end {

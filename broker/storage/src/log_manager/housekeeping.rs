@@ -36,7 +36,7 @@ impl LogManager {
         // Files with unsynced data cannot be closed, so when too many are open, flushes are due.
         let is_crowded = self.config.file_system.is_crowded();
         for dir in self.dirs.iter().filter(|dir| dir.check_online().is_ok()) {
-            let is_too_large = dir.journal().is_too_large();
+            let is_too_large = dir.journal().update_room();
             // The free space does not show a quota. And the journal keeps deleted segments open,
             // with their space, until it is emptied.
             if is_crowded || is_too_large || dir.space().is_short() {

@@ -140,7 +140,7 @@ fn list_folders(file_system: &FileSystem, loaded: &mut LoadedDir) -> Result<Fold
         } else if let Some(topic_partition) = parse_folder(name) {
             folders.logs.push(topic_partition);
         } else if name != "lost+found" && name != "coordinator" {
-            // The latter is that of a container's built-in coordinator, which shares the volume.
+            // `coordinator` belongs to a container's built-in coordinator, which shares the volume.
             warn!(folder = %path.display(), "ignoring a folder that is not that of a log");
         }
     }

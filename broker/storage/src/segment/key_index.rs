@@ -11,7 +11,7 @@
 //! or a concurrent writer makes the index unusable, never wrong.
 //!
 //! The directory names the topic and the last covered batch, with its position, leader epoch and
-//! CRC. That unmasks an index that another program left behind when it changed the segment.
+//! CRC. That detects an index that another program left behind when it changed the segment.
 
 mod bloom;
 mod builder;
@@ -38,7 +38,7 @@ pub(crate) const KEY_INDEX_SUFFIX: &str = ".keyindex";
 pub(crate) struct KeyIndexState {
     /// The bytes of the segment that it is known to cover.
     covered_bytes: AtomicU64,
-    /// A search has missed it.
+    /// A search has asked for it to be built or extended.
     is_wanted: AtomicBool,
 }
 

@@ -54,7 +54,11 @@ impl RegistryConfig {
                 URL,
                 "must begin with http:// or https://",
             ),
-            (is_valid_name(&topic) && !is_internal_name(&topic), TOPIC, "is no name for a topic"),
+            (
+                is_valid_name(&topic) && !is_internal_name(&topic),
+                TOPIC,
+                "must be a valid topic name, and not that of an internal topic",
+            ),
         ] {
             read.checked(if is_fine { Ok(()) } else { Err(Problem::new(key, reason)) });
         }

@@ -1,8 +1,8 @@
 //! Reads the variables of Kafka's container images: `KAFKA_*` of Apache's and Confluent's, and
 //! `KAFKA_CFG_*` of Bitnami's. Used by `ottla broker`, `ottla dev` and the image's entry point.
 //!
-//! Java's options and the settings of clients have the same prefix. So a variable that is no key is
-//! named in a warning, and is no error.
+//! Java's options and the settings of clients have the same prefix. So a variable that is not a key
+//! causes a warning, not an error.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -38,8 +38,8 @@ const OF_LISTENERS: [&str; 4] = [
     "listener.security.protocol.map",
 ];
 
-/// The ends of keys that keep clients out. A broker never starts without them because of a mistake
-/// in another variable.
+/// Suffixes of the keys that restrict access. If a variable sets one, a mistake in any variable is
+/// fatal: ignoring them all would leave the broker open.
 const GUARDS: [&str; 2] = ["authorizer.class.name", "ssl.client.auth"];
 
 /// The variables of this process. Bytes that are not UTF-8 become U+FFFD.

@@ -16,7 +16,8 @@ use crate::schemas::Schemas;
 /// The look-ups that are remembered. Binary data can look framed, each record with another ID.
 const REMEMBERED_MAX: usize = 256;
 
-/// The parsed schemas among them, each of which can be large. The client decodes with the others.
+/// The parsed schemas among them, each of which can be large. Records with further schemas are left
+/// to the client.
 const SCHEMAS_MAX: usize = 32;
 
 pub(super) struct TopicDecoder<'a> {

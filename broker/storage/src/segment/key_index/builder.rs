@@ -53,13 +53,13 @@ impl<'a> KeyIndexBuilder<'a> {
         Ok(Self { segment, file, size: segment.size(), version: segment.version() })
     }
 
-    /// Stops early, with what is complete, when `goes_on` returns false. A log has one builder at a
-    /// time.
+    /// Stops early, with what is complete, when `may_continue` returns false. A log has one builder
+    /// at a time.
     pub(crate) fn run(
         self,
         topic_id: TopicId,
         shape: IndexShape,
-        goes_on: &dyn Fn() -> bool,
+        may_continue: &dyn Fn() -> bool,
     ) -> Result<(), ScanError> {
         let segment = self.segment;
         let mut directory = match Directory::read(&self.file, segment, topic_id) {
@@ -76,7 +76,7 @@ impl<'a> KeyIndexBuilder<'a> {
             }
             let (position, mut bytes, mut hashes) = (directory.filters_bytes(), vec![], vec![]);
             for _ in 0..shape.group_chunks {
-                if !goes_on() {
+                if !may_continue() {
                     return Ok(());
                 }
                 hashes.extend(add_chunk(&mut batches, shape, &mut directory, &mut bytes)?);
