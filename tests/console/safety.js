@@ -210,6 +210,13 @@ test("downloads are attachments, and CSV has no formulas", async () => {
   assert.deepEqual([value.headers["content-type"], value.text], ["application/octet-stream", MARKUP]);
 });
 
+test("a record that cannot be decoded does not abort an export", async () => {
+  // It names a schema that does not exist.
+  dev.ottla(["produce", "cells", "--whole"], Buffer.from([0, 0, 0, 127, 127, 2]));
+  const { text } = await request(`${site}/topics/cells/export?q=quoted`);
+  assert.deepEqual(text.trim().split("\n").map((line) => JSON.parse(line).offset), [4]);
+});
+
 test("huge records, a compression bomb, deep nesting and stalled streams take bounded memory", async () => {
   const produce = (input, ...flags) => dev.ottla(["produce", "large", "--whole", ...flags], input);
   produce("x".repeat(900_000));

@@ -1,5 +1,5 @@
 //! Downloads of all records that a search finds, as JSON lines or CSV. They are streamed, and one
-//! that fails breaks its connection, so that the browser does not take it for whole.
+//! that fails breaks its connection, so that the browser reports the download as failed.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -15,6 +15,8 @@ use crate::text::utc;
 use crate::visit::Visit;
 
 const CHUNK_BYTES: usize = 64 << 10;
+/// Starts the search's warning about records that it matched as bytes. None of them was skipped.
+const UNDECODED: &str = "some records were searched undecoded";
 
 /// The header that makes a response a download. Topic names need no escaping, but are not trusted.
 pub(crate) fn attachment(response: HttpResponse, name: &str) -> HttpResponse {
@@ -68,6 +70,7 @@ async fn write(
     let decoder = super::decoder(visit).await;
     let head = if is_csv { "partition,offset,timestamp,key,value,headers\r\n" } else { "" };
     let mut chunk = head.to_owned();
+    let mut last_warning: Option<Failure> = None;
     loop {
         let event = search.next().await?;
         query::check_session(visit)?;
@@ -84,14 +87,17 @@ async fn write(
                     continue;
                 }
             }
-            Some(SearchEvent::Warning(text)) => return Err(Failure::unavailable(text)),
-            Some(SearchEvent::Progress(_)) | None => {}
+            Some(SearchEvent::Warning(text)) if !text.starts_with(UNDECODED) => {
+                last_warning = Some(Failure::unavailable(text));
+            }
+            Some(SearchEvent::Warning(_) | SearchEvent::Progress(_)) | None => {}
         }
         if !chunk.is_empty() && sender.send(std::mem::take(&mut chunk).into()).await.is_err() {
             return Ok(());
         }
         if event.is_none() {
-            return Ok(());
+            // A partition that failed for a while may have been searched after all.
+            return last_warning.filter(|_| !search.progress().is_complete).map_or(Ok(()), Err);
         }
     }
 }
