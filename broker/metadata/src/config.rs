@@ -42,6 +42,7 @@ pub use broker::{
     BrokerConfig, InitialCredential, InitialUser, MechanismKind, OauthConfig, SaslConfig,
     SaslListenerConfig, TokenConfig,
 };
+pub use keys::OffsetReset;
 pub use topic::TopicConfig;
 
 use keys::{ConfigKey, Value};

@@ -5,20 +5,28 @@
 //! |---|---|---|
 //! | `eligible.leader.replicas.version` | 1 | eligible leader replicas (KIP-966) are always on |
 //! | `group.version` | 0, 1 | 1: the consumer group protocol (KIP-848) is served |
+//! | `share.version` | 0 to 2 | 1: share groups (KIP-932); 2: dead-letter topics (KIP-1191) |
+//! | `streams.version` | 0, 1 | 1: streams groups (KIP-1071) |
 //! | `transaction.version` | 0 to 2 | 2: a producer epoch for each transaction (KIP-890) |
 //!
 //! `metadata.version` and `kraft.version` describe a KRaft metadata log, which does not exist here.
 //!
-//! Each broker registers with the levels that it supports. `transaction.version` is 0 while a
-//! registered broker does not know it.
+//! Each broker registers with the levels that it supports. The last three features are 0 while a
+//! registered broker does not know them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use ottla_common::cluster_tree::SupportedFeature;
 use ottla_common::types::BrokerId;
 
 /// The level that turns on the consumer group protocol.
 pub const GROUP_VERSION: &str = "group.version";
+
+/// The level that turns on share groups, and at 2 their dead-letter topics.
+pub const SHARE_VERSION: &str = "share.version";
+
+/// The level that turns on streams groups.
+pub const STREAMS_VERSION: &str = "streams.version";
 
 /// The level that decides how transactions are stored and which producer epochs they have.
 pub const TRANSACTION_VERSION: &str = "transaction.version";
@@ -34,11 +42,16 @@ pub struct Feature {
 }
 
 /// All supported features, by name.
-pub const FEATURES: [Feature; 3] = [
+pub const FEATURES: [Feature; 5] = [
     Feature { name: "eligible.leader.replicas.version", levels: (1, 1), default: 1 },
     Feature { name: GROUP_VERSION, levels: (0, 1), default: 1 },
+    Feature { name: SHARE_VERSION, levels: (0, 2), default: 2 },
+    Feature { name: STREAMS_VERSION, levels: (0, 1), default: 1 },
     Feature { name: TRANSACTION_VERSION, levels: (0, 2), default: 2 },
 ];
+
+/// The features that brokers of earlier versions do not have.
+const LATER_FEATURES: [&str; 3] = [SHARE_VERSION, STREAMS_VERSION, TRANSACTION_VERSION];
 
 /// The levels that this software supports, for the broker's registration.
 pub fn supported() -> BTreeMap<String, SupportedFeature> {
@@ -55,14 +68,14 @@ pub struct FinalizedLevels {
     pub set: BTreeMap<String, i16>,
     /// Grows with each change; 0 before the first.
     pub epoch: i64,
-    /// Registered brokers that do not know `transaction.version`.
-    pub without_transactions: BTreeSet<BrokerId>,
+    /// Registered brokers, each with a feature that it does not know.
+    pub lacking: Vec<(BrokerId, &'static str)>,
 }
 
 impl FinalizedLevels {
     /// The level of a feature; 0 if it is off or unknown.
     pub fn level(&self, name: &str) -> i16 {
-        if name == TRANSACTION_VERSION && !self.without_transactions.is_empty() {
+        if self.is_lacking(name) {
             return 0;
         }
         let known = FEATURES.iter().find(|feature| feature.name == name);
@@ -70,9 +83,14 @@ impl FinalizedLevels {
     }
 
     /// The epoch for clients, which keep the levels with the highest one; -1 means unknown. A level
-    /// that is low only until all brokers are upgraded must not replace the final one.
+    /// that is low only until all brokers are upgraded must not replace the final one. Clients keep
+    /// only `transaction.version`.
     pub fn shown_epoch(&self) -> i64 {
-        if self.without_transactions.is_empty() { self.epoch } else { -1 }
+        if self.is_lacking(TRANSACTION_VERSION) { -1 } else { self.epoch }
+    }
+
+    fn is_lacking(&self, name: &str) -> bool {
+        self.lacking.iter().any(|(_, lacking)| *lacking == name)
     }
 
     /// Applies a broker's registration.
@@ -81,15 +99,14 @@ impl FinalizedLevels {
         broker_id: BrokerId,
         supported: &BTreeMap<String, SupportedFeature>,
     ) {
-        if supported.contains_key(TRANSACTION_VERSION) {
-            self.without_transactions.remove(&broker_id);
-        } else {
-            self.without_transactions.insert(broker_id);
-        }
+        self.broker_removed(broker_id);
+        let unknown = LATER_FEATURES.into_iter().filter(|name| !supported.contains_key(*name));
+        self.lacking.extend(unknown.map(|name| (broker_id, name)));
+        self.lacking.sort_unstable();
     }
 
     pub(crate) fn broker_removed(&mut self, broker_id: BrokerId) {
-        self.without_transactions.remove(&broker_id);
+        self.lacking.retain(|(id, _)| *id != broker_id);
     }
 
     /// The features whose level is not 0.
@@ -191,7 +208,9 @@ mod tests {
         };
         assert_eq!(check_update(&off, &up(1), 7), Ok(()));
         assert!(check_update(&off, &up(2), 7).unwrap_err().contains("to a newer version"));
-        assert_eq!(off.finalized().collect::<Vec<_>>(), [("eligible.leader.replicas.version", 1)]);
+        let on =
+            [("eligible.leader.replicas.version", 1), (SHARE_VERSION, 2), (STREAMS_VERSION, 1)];
+        assert_eq!(off.finalized().collect::<Vec<_>>(), on);
     }
 
     #[test]
@@ -205,6 +224,20 @@ mod tests {
         let high = check(GROUP_VERSION, 2, 1).unwrap_err();
         assert!(high.ends_with("Local controller 7 only supports versions 0-1"), "{high}");
     }
+
+    #[test]
+    fn share_and_streams_groups_wait_for_the_last_broker_to_be_upgraded() {
+        let mut levels = FinalizedLevels { epoch: 5, ..FinalizedLevels::default() };
+        let all = |levels: &FinalizedLevels| LATER_FEATURES.map(|name| levels.level(name));
+        let mut older = supported();
+        older.retain(|name, _| name != SHARE_VERSION && name != STREAMS_VERSION);
+        levels.broker_registered(BrokerId(1), &supported());
+        levels.broker_registered(BrokerId(2), &older);
+        assert_eq!((all(&levels), levels.shown_epoch()), ([0, 0, 2], 5));
+        levels.broker_registered(BrokerId(2), &supported());
+        assert_eq!(all(&levels), [2, 1, 2]);
+    }
+
     #[test]
     fn transactions_have_their_level_once_every_broker_knows_it() {
         let mut levels = FinalizedLevels { epoch: 5, ..FinalizedLevels::default() };

@@ -224,6 +224,19 @@ pub const PROTOCOLS_PER_MEMBER_MAX: usize = 100;
 /// Bytes of metadata that one member of a classic group may send for all its protocols.
 pub const MEMBER_METADATA_SIZE_MAX: usize = 1024 * 1024;
 
+/// Subtopologies and topics that the topology of a streams group may name, together. Resolving
+/// partition counts takes up to the square of it.
+pub const TOPOLOGY_PARTS_MAX: usize = 5000;
+
+/// Tasks of one streams group. Its assignor runs within a heartbeat.
+pub const TASKS_PER_GROUP_MAX: usize = 100_000;
+
+/// Client tags of one member of a streams group. Kafka Streams allows 5 for rack awareness.
+pub const CLIENT_TAGS_MAX: usize = 100;
+
+/// Internal topics of streams groups that a broker is creating, or whose failure it remembers.
+pub const STREAMS_TOPIC_CREATIONS_MAX: usize = 10_000;
+
 const _: () = assert!(READ_SIZE_MIN <= READ_SIZE && FRAME_COPY_SIZE_MAX < READ_SIZE);
 const _: () = assert!(UNREAD_REPLY_SIZE_MAX < REPLY_SIZE_QUEUED_MAX);
 const _: () = assert!(UNCHECKED_FRAME_SIZE_MAX <= READ_SIZE && READ_SIZE < FRAME_SIZE_MAX);

@@ -23,18 +23,20 @@ mod no_effect;
 mod older_keys;
 mod registry;
 mod sasl;
+mod share;
 mod tls;
 mod transactions;
 mod variables;
 
 pub use access::AccessConfig;
 pub use authorization::AuthorizationConfig;
-pub use groups::{ConsumerGroupsConfig, GroupsConfig};
+pub use groups::{ConsumerGroupsConfig, GroupsConfig, MembershipConfig, StreamsGroupsConfig};
 pub use registry::RegistryConfig;
 pub use sasl::{
     InitialCredential, InitialUser, MechanismKind, OauthConfig, SaslConfig, SaslListenerConfig,
     TokenConfig,
 };
+pub use share::{ShareConfig, ShareCoordinatorConfig, ShareDeliveryConfig, ShareGroupsConfig};
 pub use tls::TlsConfig;
 pub use transactions::{TransactionTopicConfig, TransactionsConfig};
 pub use variables::{Environment, Variables, environment};
@@ -80,6 +82,7 @@ pub struct BrokerConfig {
     pub logs: LogsConfig,
     pub topics: TopicsConfig,
     pub groups: GroupsConfig,
+    pub share: ShareConfig,
     pub transactions: TransactionsConfig,
     pub transaction_topic: TransactionTopicConfig,
     pub quotas: QuotasConfig,
@@ -370,6 +373,7 @@ impl BrokerConfig {
             logs: read.logs(),
             authorization: AuthorizationConfig::read(&read),
             groups: GroupsConfig::read(&read),
+            share: ShareConfig::read(&read),
             transactions: TransactionsConfig::read(&read),
             transaction_topic: TransactionTopicConfig::read(&read),
             topics: TopicsConfig {
@@ -422,6 +426,13 @@ struct Read<'a> {
 }
 
 impl Read<'_> {
+    /// Reads a part of the configs of a broker on which nothing is set.
+    fn defaults<T>(part: impl FnOnce(&Read<'_>) -> T) -> T {
+        let none = Overrides::new();
+        let layers = BrokerLayers { own: &none, all: &none, file: &none };
+        part(&Read { layers: &layers, problems: RefCell::default() })
+    }
+
     /// Records a problem and continues with an empty value, so that all problems are found
     /// together.
     fn checked<T: Default>(&self, result: Result<T, Problem>) -> T {

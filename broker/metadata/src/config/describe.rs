@@ -81,9 +81,13 @@ fn describe_topic_key(
 }
 
 /// All configs of a group, sorted by name. The default is the broker config with the prefix
-/// `group.`.
+/// `group.`, if there is one.
 pub fn describe_group(group: &Overrides, layers: &BrokerLayers<'_>) -> Vec<ConfigEntry> {
-    let entries = keys::group_keys().map(|key| {
+    let mut keys: Vec<_> = keys::group_keys()
+        .filter(|key| key.is_always_listed() || group.contains_key(key.name))
+        .collect();
+    keys.sort_unstable_by_key(|key| key.name);
+    let entries = keys.into_iter().map(|key| {
         let broker_name = format!("group.{}", key.name);
         let mut synonyms = Vec::new();
         if let Some(value) = group.get(key.name) {
@@ -91,6 +95,7 @@ pub fn describe_group(group: &Overrides, layers: &BrokerLayers<'_>) -> Vec<Confi
             synonyms.push(Synonym { name, value, source: ConfigSource::Group });
         }
         let value = group.get(key.name).cloned().or_else(|| broker_value(&broker_name, layers));
+        let value = value.or_else(|| key.default.map(str::to_owned));
         synonyms.extend(synonym_values(&broker_name, layers));
         ConfigEntry {
             name: key.name.to_owned(),

@@ -142,29 +142,28 @@ pub fn replace_client_metrics(entries: &[(String, Option<String>)]) -> Result<Ov
     Ok(next)
 }
 
-/// Each value must be within the broker's `group.consumer.min.*` and `group.consumer.max.*`.
+/// Each value must be within the broker's bounds for it, such as `group.share.min.*`.
 fn check_group(group: &Overrides, layers: &BrokerLayers<'_>) -> Result<(), Refusal> {
     for (name, text) in group {
         let Some(key) = keys::group_key(name) else {
             return Err(Refusal::InvalidConfig(format!("Unknown group config name: {name}")));
         };
-        let value = key.parse(text).map_err(Refusal::InvalidConfig)?;
-        let bound = |which: &str| {
-            let short = name.trim_start_matches("consumer.");
-            let key = keys::broker_key(&format!("group.consumer.{which}.{short}"))?;
-            match layers.value(key)? {
-                Value::Integer(number) => Some(number),
-                _ => None,
-            }
+        let Value::Integer(value) = key.parse(text).map_err(Refusal::InvalidConfig)? else {
+            continue;
         };
-        if let (Value::Integer(value), Some(least), Some(most)) =
-            (value, bound("min"), bound("max"))
-            && !(least..=most).contains(&value)
-        {
-            return Err(Refusal::InvalidConfig(format!(
-                "{name} must be in the range {least} to {most} inclusive."
-            )));
-        }
+        let bound = |which: &str| match layers.value(keys::group_bound(name, which)?)? {
+            Value::Integer(number) => Some(number),
+            _ => None,
+        };
+        let rule = match (bound("min"), bound("max")) {
+            (Some(least), Some(most)) if !(least..=most).contains(&value) => {
+                format!("in the range {least} to {most} inclusive.")
+            }
+            (Some(least), None) if value < least => format!("greater than or equal to {least}"),
+            (None, Some(most)) if value > most => format!("less than or equal to {most}"),
+            _ => continue,
+        };
+        return Err(Refusal::InvalidConfig(format!("{name} must be {rule}")));
     }
     Ok(())
 }

@@ -16,6 +16,7 @@ mod group;
 mod groups;
 mod internal;
 mod log;
+mod offset_reset;
 mod own;
 mod registry;
 pub(crate) mod retired;
@@ -25,6 +26,7 @@ mod topic;
 mod value;
 
 pub(crate) use effect::Effect;
+pub use offset_reset::OffsetReset;
 pub(crate) use value::Value;
 
 /// The type of a config, with its code in DescribeConfigs (KIP-569).
@@ -82,6 +84,12 @@ pub enum Valid {
     NonEmpty,
     /// A list of `partition:broker`, or `*`.
     ThrottledReplicas,
+    /// A text of at most this many bytes.
+    SizeAtMost(usize),
+    /// What [`OffsetReset`] parses.
+    OffsetReset,
+    /// Empty, or a topic name that does not start with `__`.
+    DeadLetterTopic,
 }
 
 /// Whether a broker config can change at run time, and for which brokers (KIP-226).
@@ -210,11 +218,18 @@ pub(crate) fn topic_key(name: &str) -> Option<&'static ConfigKey> {
 }
 
 pub(crate) fn group_keys() -> impl Iterator<Item = &'static ConfigKey> {
-    group::GROUP.iter()
+    [group::GROUP, group::GROUP_INTERNAL, group::GROUP_OWN].into_iter().flatten()
 }
 
 pub(crate) fn group_key(name: &str) -> Option<&'static ConfigKey> {
     group_keys().find(|key| key.name == name)
+}
+
+/// The broker config that limits a group config: `group.share.max.session.timeout.ms` for `max`
+/// and `share.session.timeout.ms`.
+pub(crate) fn group_bound(name: &str, which: &str) -> Option<&'static ConfigKey> {
+    let (kind, rest) = name.split_once('.')?;
+    broker_key(&format!("group.{kind}.{which}.{}", rest.trim_start_matches("num.")))
 }
 
 /// Finds the key in `listener.name.<listener>.<key>` or
@@ -299,7 +314,8 @@ mod tests {
 
     #[test]
     fn names_are_unique_and_defaults_are_good() {
-        for keys in [broker_keys().collect::<Vec<_>>(), topic_keys().collect()] {
+        let brokers: Vec<_> = broker_keys().collect();
+        for keys in [brokers, topic_keys().collect(), group_keys().collect()] {
             let mut names: Vec<_> = keys.iter().map(|key| key.name).collect();
             names.sort_unstable();
             names.dedup();

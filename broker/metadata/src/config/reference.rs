@@ -49,7 +49,9 @@ pub fn page() -> String {
     let mut topic: Vec<&ConfigKey> = keys::topic_keys().filter(works).collect();
     topic.sort_by_key(|key| key.name);
     section(&mut page, "Configs of topics", topic, |_| "yes");
-    section(&mut page, "Configs of consumer groups", keys::group_keys().filter(works), |_| "yes");
+    let mut group: Vec<&ConfigKey> = keys::group_keys().filter(works).collect();
+    group.sort_by_key(|key| key.name);
+    section(&mut page, "Configs of groups", group, |_| "yes");
     page.push_str(WITHOUT_EFFECT);
     by_reason(&mut page, "Of brokers", keys::broker_keys());
     by_reason(&mut page, "Of topics and groups", keys::topic_keys().chain(keys::group_keys()));

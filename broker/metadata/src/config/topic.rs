@@ -41,6 +41,8 @@ pub struct TopicConfig {
     pub compression_type: CompressionType,
     /// How long tombstones are kept after compaction.
     pub delete_retention_ms: i64,
+    /// Whether share groups may write dead letters to the topic.
+    pub errors_deadletterqueue_group_enable: bool,
     /// How long deleted files are kept.
     pub file_delete_delay_ms: i64,
     /// The number of records after which the log is flushed.
@@ -104,6 +106,8 @@ impl TopicConfig {
             compression_zstd_level: read.int("compression.zstd.level"),
             compression_type: compression_type(&read.text("compression.type")),
             delete_retention_ms: read.long("delete.retention.ms"),
+            errors_deadletterqueue_group_enable: read
+                .boolean("errors.deadletterqueue.group.enable"),
             file_delete_delay_ms: read.long("file.delete.delay.ms"),
             flush_messages: read.long("flush.messages"),
             flush_ms: read.long("flush.ms"),

@@ -1,6 +1,10 @@
 //! The configs of groups and of the offsets topic.
 
+use super::share::ShareGroupsConfig;
 use super::{Problem, Read};
+use crate::config::Overrides;
+use crate::config::keys::{self, Value};
+use crate::limits::MEMBERS_PER_GROUP_MAX;
 
 /// Fields are named like their keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -11,6 +15,8 @@ pub struct GroupsConfig {
     pub group_max_size: u32,
     /// `group.consumer.*`.
     pub consumer: ConsumerGroupsConfig,
+    pub share: ShareGroupsConfig,
+    pub streams: StreamsGroupsConfig,
     pub offset_metadata_max_bytes: u32,
     pub offsets_commit_timeout_ms: u32,
     /// In bytes.
@@ -34,6 +40,8 @@ impl GroupsConfig {
             group_max_session_timeout_ms: read.i32("group.max.session.timeout.ms"),
             group_max_size: read.u32("group.max.size"),
             consumer: ConsumerGroupsConfig::read(read),
+            share: ShareGroupsConfig::read(read),
+            streams: StreamsGroupsConfig::read(read),
             offset_metadata_max_bytes: read.u32("offset.metadata.max.bytes"),
             offsets_commit_timeout_ms: read.u32("offsets.commit.timeout.ms"),
             offsets_load_buffer_size: read.u32("offsets.load.buffer.size"),
@@ -103,4 +111,119 @@ fn assignors(read: &Read<'_>) -> Result<Vec<String>, Problem> {
         return Err(Problem::new(key, "must name an assignor: uniform, range or both"));
     }
     Ok(named)
+}
+
+/// The configs that one group has set. Invalid values, which can only exist if they were written
+/// without the broker's checks, count as not set.
+#[derive(Clone, Copy)]
+pub(super) struct GroupOverrides<'a>(pub &'a Overrides);
+
+impl GroupOverrides<'_> {
+    fn value(self, name: &str) -> Option<Value> {
+        let text = self.0.get(name)?;
+        keys::group_key(name)?.parse(text).ok()
+    }
+
+    pub(super) fn number<T: TryFrom<i64>>(self, name: &str, default: T) -> T {
+        match self.value(name) {
+            Some(Value::Integer(number)) => T::try_from(number).unwrap_or(default),
+            _ => default,
+        }
+    }
+
+    /// An empty text counts as not set.
+    pub(super) fn text(self, name: &str) -> Option<String> {
+        self.value(name).map(|value| value.to_text()).filter(|text| !text.is_empty())
+    }
+}
+
+/// The configs that share and streams groups have in common. Fields are named like their keys,
+/// without `group.share.` or `group.streams.`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MembershipConfig {
+    pub assignment_interval_ms: i32,
+    pub heartbeat_interval_ms: i32,
+    pub session_timeout_ms: i32,
+    /// Never more than [`MEMBERS_PER_GROUP_MAX`].
+    pub max_size: usize,
+}
+
+impl MembershipConfig {
+    pub(super) fn read(read: &Read<'_>, kind: &str) -> Self {
+        let number = |name: &str| read.i32(&format!("group.{kind}.{name}"));
+        Self {
+            assignment_interval_ms: number("assignment.interval.ms"),
+            heartbeat_interval_ms: number("heartbeat.interval.ms"),
+            session_timeout_ms: number("session.timeout.ms"),
+            max_size: usize::try_from(number("max.size")).unwrap_or(0).min(MEMBERS_PER_GROUP_MAX),
+        }
+    }
+
+    pub(super) fn with(self, own: GroupOverrides<'_>, kind: &str) -> Self {
+        if own.0.is_empty() {
+            return self;
+        }
+        let number = |name: &str, default| own.number(&format!("{kind}.{name}"), default);
+        Self {
+            assignment_interval_ms: number("assignment.interval.ms", self.assignment_interval_ms),
+            heartbeat_interval_ms: number("heartbeat.interval.ms", self.heartbeat_interval_ms),
+            session_timeout_ms: number("session.timeout.ms", self.session_timeout_ms),
+            max_size: self.max_size,
+        }
+    }
+}
+
+/// The configs of streams groups (KIP-1071). Fields are named like their keys, without
+/// `group.streams.`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StreamsGroupsConfig {
+    pub membership: MembershipConfig,
+    pub initial_rebalance_delay_ms: i32,
+    pub num_standby_replicas: usize,
+    pub rack_aware_assignment_tags: Vec<String>,
+    pub task_offset_interval_ms: i32,
+    pub acceptable_recovery_lag: i64,
+}
+
+impl StreamsGroupsConfig {
+    fn read(read: &Read<'_>) -> Self {
+        let standby_replicas = read.i64("group.streams.num.standby.replicas");
+        Self {
+            membership: MembershipConfig::read(read, "streams"),
+            initial_rebalance_delay_ms: read.i32("group.streams.initial.rebalance.delay.ms"),
+            num_standby_replicas: usize::try_from(standby_replicas).unwrap_or(0),
+            rack_aware_assignment_tags: read.list("group.streams.rack.aware.assignment.tags"),
+            task_offset_interval_ms: read.i32("group.streams.task.offset.interval.ms"),
+            acceptable_recovery_lag: read.i64("group.streams.acceptable.recovery.lag"),
+        }
+    }
+
+    /// With the configs of one group on top.
+    #[must_use]
+    pub fn with(&self, overrides: &Overrides) -> Self {
+        let own = GroupOverrides(overrides);
+        let tags = match own.value("streams.rack.aware.assignment.tags") {
+            Some(Value::List(tags)) => tags.into_iter().filter(|tag| !tag.is_empty()).collect(),
+            _ => self.rack_aware_assignment_tags.clone(),
+        };
+        Self {
+            membership: self.membership.with(own, "streams"),
+            initial_rebalance_delay_ms: own
+                .number("streams.initial.rebalance.delay.ms", self.initial_rebalance_delay_ms),
+            num_standby_replicas: own
+                .number("streams.num.standby.replicas", self.num_standby_replicas),
+            rack_aware_assignment_tags: tags,
+            task_offset_interval_ms: own
+                .number("streams.task.offset.interval.ms", self.task_offset_interval_ms),
+            acceptable_recovery_lag: own
+                .number("streams.acceptable.recovery.lag", self.acceptable_recovery_lag),
+        }
+    }
+}
+
+/// Kafka's defaults.
+impl Default for StreamsGroupsConfig {
+    fn default() -> Self {
+        Read::defaults(Self::read)
+    }
 }

@@ -38,7 +38,7 @@ pub(crate) const COORDINATOR_WAIT: Effect =
 pub(crate) const FAILED_DIRECTORIES: Effect =
     Ignored("a broker with a failed log directory continues with its others");
 pub(crate) const GROUP_PROTOCOLS: Effect =
-    Ignored("classic and consumer groups are always offered, share and streams groups not yet");
+    Ignored("all kinds of groups are offered; the cluster's features switch them off");
 pub(crate) const GROUP_SHARDS: Effect =
     Ignored("the group coordinator has no threads or buffers of its own, nor an append delay");
 pub(crate) const JAVA: Effect = Ignored("Ottla loads no Java classes");
@@ -50,6 +50,8 @@ pub(crate) const LISTENERS_TOGETHER: Effect = Ignored("all listeners open at the
 pub(crate) const LZ4_LEVEL: Effect = Ignored("the lz4 encoder has one level");
 pub(crate) const METRICS: Effect =
     Ignored("metrics are served over HTTP (http.listen), without samples");
+pub(crate) const ONE_ASSIGNOR: Effect =
+    Ignored("share groups always use the assignor simple, and streams groups sticky");
 pub(crate) const OTHER_BROKERS: Effect =
     Ignored("requests to other brokers wait for replica.socket.timeout.ms");
 pub(crate) const PROVIDERS: Effect =
@@ -59,10 +61,10 @@ pub(crate) const RELEASED_ONLY: Effect = Ignored("only released versions are off
 pub(crate) const SCOPES: Effect = Ignored("ACLs name the subject of an OAuth token, not its scope");
 pub(crate) const SETUP_TIMEOUT: Effect =
     Ignored("every connection attempt may take socket.connection.setup.timeout.ms");
-pub(crate) const SHARE_GROUPS: Effect = Ignored("this broker has no share groups yet");
+pub(crate) const SHARE_SHARDS: Effect =
+    Ignored("the share coordinator has no threads or buffers of its own, nor an append delay");
 pub(crate) const SOCKET_BUFFERS: Effect =
     Ignored("the operating system sizes the followers' socket buffers");
-pub(crate) const STREAMS_GROUPS: Effect = Ignored("this broker has no streams groups yet");
 pub(crate) const THREADS: Effect = Ignored("the broker sizes its thread pools itself");
 pub(crate) const THROTTLES: Effect =
     Ignored("throttled replication is paced byte by byte, without sample windows");
@@ -71,6 +73,7 @@ pub(crate) const TLS_VERSIONS: Effect =
     Ignored("the newest TLS version in ssl.enabled.protocols is tried first");
 pub(crate) const TWO_PHASE_COMMIT: Effect =
     Ignored("two-phase commits (KIP-939) are not final in Kafka and not offered");
+pub(crate) const WARM_UP: Effect = Ignored("as in Kafka 4.4, no warm-up tasks are assigned");
 
 /// Ignoring the policy would allow clients what it should forbid.
 pub(crate) const POLICY: Effect = Refused(

@@ -14,29 +14,29 @@ config_keys! {
         "Whether consumer group assignments are computed on a background thread.";
     Int "group.consumer.regex.refresh.interval.ms" = "600000", AtLeast(10_000), ReadOnly, AT_ONCE:
         "Time after which subscriptions by pattern are matched again.";
-    Boolean "group.share.assignor.offload.enable" = "true", Any, ClusterWide, SHARE_GROUPS:
+    Boolean "group.share.assignor.offload.enable" = "true", Any, ClusterWide, ASSIGNED_IN_PLACE:
         "Whether share group assignments are computed on a background thread.";
     String "group.share.dlq.manager.class.name" =
         "org.apache.kafka.server.share.dlq.DefaultShareGroupDLQManager", Any,
-        ReadOnly, SHARE_GROUPS:
+        ReadOnly, JAVA:
         "Java class that writes to dead-letter topics; Ottla loads no Java classes.";
-    Int "group.share.initialize.retry.interval.ms" = "30000", AtLeast(1), ReadOnly, SHARE_GROUPS:
+    Int "group.share.initialize.retry.interval.ms" = "30000", AtLeast(1), ReadOnly, Works:
         "Wait before the state of a share group's partitions is initialised again.";
     String "group.share.persister.class.name" =
         "org.apache.kafka.server.share.persister.DefaultStatePersister", Any,
-        ReadOnly, SHARE_GROUPS:
+        ReadOnly, JAVA:
         "Java class that keeps share group state; Ottla loads no Java classes.";
-    Long "group.streams.acceptable.recovery.lag" = "10000", AtLeast(0), ReadOnly, STREAMS_GROUPS:
+    Long "group.streams.acceptable.recovery.lag" = "10000", AtLeast(0), ReadOnly, Works:
         "Lag up to which a standby task counts as caught up.";
-    Boolean "group.streams.assignor.offload.enable" = "true", Any, ClusterWide, STREAMS_GROUPS:
+    Boolean "group.streams.assignor.offload.enable" = "true", Any, ClusterWide, ASSIGNED_IN_PLACE:
         "Whether streams group assignments are computed on a background thread.";
-    Int "group.streams.max.warmup.replicas" = "20", AtLeast(0), ReadOnly, STREAMS_GROUPS:
+    Int "group.streams.max.warmup.replicas" = "20", AtLeast(0), ReadOnly, WARM_UP:
         "Largest number of warm-up replicas that a streams group may be given.";
-    Int "group.streams.min.task.offset.interval.ms" = "15000", AtLeast(1), ReadOnly, STREAMS_GROUPS:
+    Int "group.streams.min.task.offset.interval.ms" = "15000", AtLeast(1), ReadOnly, Works:
         "Smallest interval of task offset reports that a streams group may be given.";
-    Int "group.streams.num.warmup.replicas" = "2", AtLeast(0), ReadOnly, STREAMS_GROUPS:
+    Int "group.streams.num.warmup.replicas" = "2", AtLeast(0), ReadOnly, WARM_UP:
         "Warm-up replicas that a streams group may have in addition.";
-    Int "group.streams.task.offset.interval.ms" = "60000", AtLeast(1), ReadOnly, STREAMS_GROUPS:
+    Int "group.streams.task.offset.interval.ms" = "60000", AtLeast(1), ReadOnly, Works:
         "Interval at which members of streams groups report their task offsets.";
     Long "internal.metadata.delete.delay.millis" = "60000", Any, ReadOnly, KRAFT:
         "Time after which old KRaft metadata segments are deleted; for tests.";
@@ -60,10 +60,10 @@ config_keys! {
         ReadOnly, COORDINATOR_WAIT:
         "Time after which a start that has not finished is given up.";
     Int "share.coordinator.cold.partition.snapshot.interval.ms" = "300000", AtLeast(1),
-        ReadOnly, SHARE_GROUPS:
+        ReadOnly, Works:
         "Time after which share state that did not change is written again.";
     Int "share.coordinator.state.topic.prune.interval.ms" = "300000", AtLeast(1),
-        ReadOnly, SHARE_GROUPS:
+        ReadOnly, Works:
         "Time between two prunings of the share state topic.";
     Long "unclean.leader.election.interval.ms" = "300000", AtLeast(1), ReadOnly, AT_ONCE:
         "Time between two looks for partitions that need an unclean election.";

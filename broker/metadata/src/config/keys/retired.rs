@@ -31,7 +31,7 @@ pub(crate) const NAMES: [(&str, Retired); 32] = [
         Ignored("the cluster's feature eligible.leader.replicas.version decides"),
     ),
     ("group.coordinator.new.enable", Ignored(effect::GROUP_PROTOCOLS.reason())),
-    ("group.share.max.groups", Ignored(effect::SHARE_GROUPS.reason())),
+    ("group.share.max.groups", Ignored("share groups count towards the limit of all groups")),
     ("host.name", PartOf("listeners")),
     ("inter.broker.protocol.version", Ignored("brokers negotiate versions themselves")),
     (

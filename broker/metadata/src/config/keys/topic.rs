@@ -19,7 +19,7 @@ config_keys! {
         "Level used where the broker itself compresses with zstd.";
     Long "delete.retention.ms" = "86400000", AtLeast(0), ClusterWide, Works:
         "Time for which tombstones are kept after they were compacted.";
-    Boolean "errors.deadletterqueue.group.enable" = "false", Any, ClusterWide, SHARE_GROUPS:
+    Boolean "errors.deadletterqueue.group.enable" = "false", Any, ClusterWide, Works:
         "Whether share groups may write what they cannot deliver to this topic.";
     Long "file.delete.delay.ms" = "60000", AtLeast(0), ClusterWide, Works:
         "Time between marking a file as deleted and deleting it.";

@@ -1,6 +1,8 @@
 //! Parses and validates config values, and formats them like Kafka.
 
-use super::{ConfigKey, ConfigType, Valid};
+use ottla_common::topic_name::is_valid_name;
+
+use super::{ConfigKey, ConfigType, OffsetReset, Valid};
 
 /// A config value, of the type of its key.
 #[derive(Clone, Debug, PartialEq)]
@@ -119,6 +121,19 @@ impl ConfigKey {
                 Err("List must not be empty".to_owned())
             }
             (Valid::ThrottledReplicas, Value::List(list)) => self.check_replicas(list),
+            (Valid::SizeAtMost(size), Value::Text(text)) if text.len() > size => {
+                Err(format!("String must have at most {size} bytes"))
+            }
+            (Valid::OffsetReset, Value::Text(text)) if OffsetReset::parse(text).is_none() => {
+                Err("Value must be earliest, latest, or by_duration: with an ISO 8601 duration \
+                     such as PT1H"
+                    .to_owned())
+            }
+            (Valid::DeadLetterTopic, Value::Text(name))
+                if !name.is_empty() && (name.starts_with("__") || !is_valid_name(name)) =>
+            {
+                Err("Value must be a valid topic name that does not start with __".to_owned())
+            }
             _ => Ok(()),
         }
     }

@@ -9,7 +9,7 @@ use crate::config::keys::{ConfigKey, ConfigType, Effect, Valid};
 
 /// Keys that are read by name, outside [`BrokerConfig`] and [`TopicConfig`], with the file that
 /// reads them.
-const READ_BY_NAME: [(&str, &str); 19] = [
+const READ_BY_NAME: [(&str, &str); 13] = [
     ("confluent.key.schema.validation", "config/schema_validation.rs"),
     ("confluent.key.subject.name.strategy", "config/schema_validation.rs"),
     ("confluent.value.schema.validation", "config/schema_validation.rs"),
@@ -19,12 +19,6 @@ const READ_BY_NAME: [(&str, &str); 19] = [
     ("consumer.session.timeout.ms", "../../groups/src/consumer.rs"),
     ("cordoned.log.dirs", "image.rs"),
     ("follower.replication.throttled.replicas", "../../src/replication/throttle.rs"),
-    ("group.consumer.max.assignment.interval.ms", "config/relations.rs"),
-    ("group.consumer.max.heartbeat.interval.ms", "config/relations.rs"),
-    ("group.consumer.max.session.timeout.ms", "config/relations.rs"),
-    ("group.consumer.min.assignment.interval.ms", "config/relations.rs"),
-    ("group.consumer.min.heartbeat.interval.ms", "config/relations.rs"),
-    ("group.consumer.min.session.timeout.ms", "config/relations.rs"),
     ("leader.replication.throttled.replicas", "../../src/replication/throttle.rs"),
     ("process.roles", "config/broker/check.rs"),
     ("schema.validation.level", "config/schema_validation.rs"),
@@ -109,6 +103,11 @@ fn file_for(key: &ConfigKey) -> Overrides {
     file
 }
 
+fn is_bound_of_group_config(key: &ConfigKey) -> bool {
+    let bounds = |group: &ConfigKey| ["min", "max"].map(|it| keys::group_bound(group.name, it));
+    keys::group_keys().flat_map(bounds).flatten().any(|bound| bound.name == key.name)
+}
+
 #[test]
 fn samples_are_found_for_every_key() {
     for key in keys::broker_keys().chain(keys::topic_keys()) {
@@ -131,6 +130,7 @@ fn a_broker_config_changes_what_is_read_if_and_only_if_it_works() {
         });
         let is_read = changes
             || READ_BY_NAME.iter().any(|(name, _)| *name == key.name)
+            || is_bound_of_group_config(key)
             || key.name == providers::KEY
             || sasl::SASL_LISTENER_KEYS.contains(&key.name);
         if is_read != (key.effect == Effect::Works) {
