@@ -35,10 +35,11 @@ const TOP_LEVEL: [&str; 11] = [
 ];
 
 /// Crates that a crate must not use, although the compiler would allow it.
-const FORBIDDEN_CRATES: [(&str, &[&str]); 6] = [
+const FORBIDDEN_CRATES: [(&str, &[&str]); 7] = [
     ("broker", &["ottla-coordinator"]),
     ("broker/groups", &["ottla-coordinator", "ottla-storage"]),
     ("broker/metadata", &["ottla-coordinator", "ottla-storage"]),
+    ("broker/share", &["ottla-coordinator", "ottla-storage"]),
     ("broker/storage", &["ottla-coordinator", "ottla-metadata"]),
     ("coordinator", &["ottla-broker", "ottla-groups", "ottla-metadata", "ottla-storage"]),
     ("deploy/cli/base", &["ottla-broker", "ottla-coordinator", "ottla-metadata"]),
@@ -53,6 +54,7 @@ const TYPE_FOLDERS: &[&str] = &[
     "coordinator/src/",
     "broker/groups/src/",
     "broker/metadata/src/",
+    "broker/share/src/",
     "broker/storage/src/",
     "broker/src/",
     "deploy/cli/base/src/",

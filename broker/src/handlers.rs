@@ -30,6 +30,7 @@ mod create_topics;
 mod delete_acls;
 mod delete_groups;
 mod delete_records;
+mod delete_share_group_state;
 mod delete_topics;
 mod describe_acls;
 mod describe_client_quotas;
@@ -52,6 +53,7 @@ mod get_telemetry_subscriptions;
 mod heartbeat;
 mod incremental_alter_configs;
 mod init_producer_id;
+mod initialize_share_group_state;
 mod join_group;
 mod leave_group;
 mod list_config_resources;
@@ -67,13 +69,18 @@ mod offset_fetch;
 mod offset_for_leader_epoch;
 mod produce;
 mod push_telemetry;
+mod read_share_group_state;
+mod read_share_group_state_summary;
 mod renew_delegation_token;
 mod sasl_authenticate;
 mod sasl_handshake;
+mod share_acknowledge;
+mod share_fetch;
 mod sync_group;
 mod txn_offset_commit;
 mod unregister_broker;
 mod update_features;
+mod write_share_group_state;
 mod write_txn_markers;
 
 use std::net::SocketAddr;
@@ -216,6 +223,19 @@ pub const APIS: &[Api] = &[
     api(ApiKey::ListConfigResources, 0..=1, |c, b| plain(c, b, list_config_resources::handle)),
     api(ApiKey::DescribeTopicPartitions, 0..=0, |c, b| {
         plain(c, b, describe_topic_partitions::handle)
+    }),
+    api(ApiKey::ShareFetch, 1..=2, |c, b| staged(c, b, share_fetch::handle)),
+    api(ApiKey::ShareAcknowledge, 1..=2, |c, b| staged(c, b, share_acknowledge::handle)),
+    api(ApiKey::InitializeShareGroupState, 0..=0, |c, b| {
+        staged(c, b, initialize_share_group_state::handle)
+    }),
+    api(ApiKey::ReadShareGroupState, 0..=0, |c, b| staged(c, b, read_share_group_state::handle)),
+    api(ApiKey::WriteShareGroupState, 0..=1, |c, b| staged(c, b, write_share_group_state::handle)),
+    api(ApiKey::DeleteShareGroupState, 0..=0, |c, b| {
+        staged(c, b, delete_share_group_state::handle)
+    }),
+    api(ApiKey::ReadShareGroupStateSummary, 0..=1, |c, b| {
+        staged(c, b, read_share_group_state_summary::handle)
     }),
 ];
 
@@ -369,6 +389,7 @@ impl Dispatch for Handlers {
     }
 
     fn closed(&self, connection: &ConnectionInfo, close: &Close) {
+        self.parts.share.disconnected(connection);
         // Idle connections time out in a healthy cluster.
         if close.is_ordinary() || matches!(close, Close::TimedOut(_)) {
             return;

@@ -9,6 +9,7 @@
 
 mod clients;
 mod server;
+mod share;
 mod transactions;
 mod unread;
 mod usage;
@@ -185,6 +186,7 @@ impl Figures {
         lags.truncate(METRICS_GROUP_SERIES_MAX);
         let mut gauges = gauges(pages);
         gauges.extend(transactions::gauges(parts));
+        gauges.extend(share::gauges(parts));
         gauges.extend(metrics.certificates.expiry_s().map(|expiry_s| {
             let help = "When the first of the listeners' certificates expires, as Unix time";
             ("tls_certificate_expiry_timestamp_seconds", help, expiry_s as f64)
@@ -192,7 +194,7 @@ impl Figures {
         gauges.push(("series_left_out", "Partition and lag series omitted", left_out as f64));
         let took = |key: ApiKey| metrics.requests(key).map(|took| (key.name(), took.get()));
         let requests = APIS.iter().filter_map(|api| took(api.key));
-        Self {
+        let mut figures = Self {
             gauges,
             counters: vec![
                 ("produced_bytes", "Bytes appended from producers", metrics.produced_bytes.get()),
@@ -250,7 +252,9 @@ impl Figures {
             lags,
             usage: UsageFigures::of(parts),
             telemetry: parts.telemetry.figures(),
-        }
+        };
+        figures.counters.extend(share::counters(parts));
+        figures
     }
 }
 

@@ -104,12 +104,23 @@ const BROKER: Order = &[
     ("controller", &["error", "metrics"]),
     ("groups", &["internal_topics"]),
     ("transactions", &["groups", "controller"]),
+    ("share", &["transactions"]),
     ("schemas", &["transactions"]),
-    ("handlers", &["network", "groups", "schemas", "controller", "search", "telemetry"]),
+    ("handlers", &["network", "share", "schemas", "controller", "search", "telemetry"]),
     ("monitoring", &["handlers"]),
     ("schemas_http", &["handlers"]),
     ("broker", &["monitoring", "schemas_http"]),
     ("serve", &["broker"]),
+];
+
+const SHARE: Order = &[
+    ("limits", &[]),
+    ("refusal", &[]),
+    ("state", &[]),
+    ("coordinator", &["limits", "refusal", "state"]),
+    ("sessions", &["limits", "refusal", "state"]),
+    ("partition", &["limits", "refusal", "state"]),
+    ("dead_letters", &["partition"]),
 ];
 
 const CLI_BASE: Order = &[
@@ -162,6 +173,7 @@ pub(crate) const MODULES: &[(&str, Order)] = &[
     ("common/src/", COMMON),
     ("coordinator/src/", COORDINATOR),
     ("broker/storage/src/", STORAGE),
+    ("broker/share/src/", SHARE),
     ("broker/src/", BROKER),
     ("deploy/cli/base/src/", CLI_BASE),
     ("deploy/cli/src/", CLI),

@@ -31,6 +31,7 @@ use crate::replication::replica_manager::{ReplicaManager, ReplicaManagerParts};
 use crate::replication::throttle::Throttles;
 use crate::schemas::{Schemas, SchemasParts};
 use crate::security::audit;
+use crate::share::{Shares, SharesParts};
 use crate::transactions::marker_sender::MarkerSender;
 use crate::transactions::peers::BrokerPeers;
 use crate::transactions::verification::Verifier;
@@ -104,6 +105,15 @@ pub(crate) async fn build(
     let peers = BrokerPeers::new(dialler.for_purpose("verifier"), image.clone());
     let verifier = Verifier::new(image.clone(), transactions.clone(), peers, settings);
     let admin = Arc::new(ClusterAdmin::new(client.clone(), image.clone(), dynamic.clone()));
+    let share = SharesParts {
+        dynamic: dynamic.clone(),
+        image: image.clone(),
+        replicas: replicas.clone(),
+        admin: admin.clone(),
+        dialler: &dialler,
+        problems: problems.clone(),
+    };
+    let share = Shares::start(share, background);
     let schemas = Schemas::new(SchemasParts {
         topic: config.registry.topic.clone(),
         image: image.clone(),
@@ -123,6 +133,7 @@ pub(crate) async fn build(
             groups,
             transactions,
             verifier,
+            share,
             schemas,
             peer_images: PeerImages::new(dialler.for_purpose("admin")),
             audit: audit::start(config)?,

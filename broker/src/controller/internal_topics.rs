@@ -1,8 +1,8 @@
-//! Creates `__consumer_offsets` and `__transaction_state` when they are first needed, and adds
-//! replicas to them as the cluster grows.
+//! Creates `__consumer_offsets`, `__transaction_state` and `__share_group_state` when they are
+//! first needed, and adds replicas to them as the cluster grows.
 
 use ottla_common::placement::{ReplicaCandidate, extend};
-use ottla_common::types::{CONSUMER_OFFSETS, TRANSACTION_STATE};
+use ottla_common::types::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::limits::REPLICATION_FACTOR_MAX;
@@ -19,15 +19,18 @@ pub enum InternalTopic {
     Offsets,
     /// Transactional IDs and their transactions.
     Transactions,
+    /// The progress of share groups in each partition.
+    ShareState,
 }
 
 impl InternalTopic {
-    pub const ALL: [Self; 2] = [Self::Offsets, Self::Transactions];
+    pub const ALL: [Self; 3] = [Self::Offsets, Self::Transactions, Self::ShareState];
 
     pub fn name(self) -> &'static str {
         match self {
             Self::Offsets => CONSUMER_OFFSETS,
             Self::Transactions => TRANSACTION_STATE,
+            Self::ShareState => SHARE_GROUP_STATE,
         }
     }
 
@@ -35,6 +38,7 @@ impl InternalTopic {
         match self {
             Self::Offsets => config.groups.offsets_topic_replication_factor,
             Self::Transactions => config.transaction_topic.replication_factor,
+            Self::ShareState => config.share.coordinator.state_topic_replication_factor,
         }
     }
 
@@ -42,26 +46,38 @@ impl InternalTopic {
         match self {
             Self::Offsets => config.groups.offsets_topic_num_partitions,
             Self::Transactions => config.transaction_topic.num_partitions,
+            Self::ShareState => config.share.coordinator.state_topic_num_partitions,
         }
     }
 
     fn configs(self, config: &BrokerConfig) -> Vec<(String, Option<String>)> {
+        let share = &config.share.coordinator;
         let own = match self {
             Self::Offsets => vec![
+                ("cleanup.policy", "compact".to_owned()),
                 ("compression.type", "producer".to_owned()),
                 ("segment.bytes", config.groups.offsets_topic_segment_bytes.to_string()),
             ],
             // The outcomes of transactions must not be lost, whatever the defaults for topics are.
             Self::Transactions => vec![
+                ("cleanup.policy", "compact".to_owned()),
                 ("compression.type", "uncompressed".to_owned()),
                 ("min.insync.replicas", config.transaction_topic.min_isr.to_string()),
                 ("segment.bytes", config.transaction_topic.segment_bytes.to_string()),
                 ("unclean.leader.election.enable", "false".to_owned()),
             ],
+            // Every update counts, so nothing but the share coordinator may delete one.
+            Self::ShareState => vec![
+                ("cleanup.policy", "delete".to_owned()),
+                ("compression.type", "producer".to_owned()),
+                ("min.insync.replicas", share.state_topic_min_isr.to_string()),
+                ("retention.bytes", "-1".to_owned()),
+                ("retention.ms", "-1".to_owned()),
+                ("segment.bytes", share.state_topic_segment_bytes.to_string()),
+                ("unclean.leader.election.enable", "false".to_owned()),
+            ],
         };
-        let compact = ("cleanup.policy", "compact".to_owned());
-        let all = std::iter::once(compact).chain(own);
-        all.map(|(key, value)| (key.to_owned(), Some(value))).collect()
+        own.into_iter().map(|(key, value)| (key.to_owned(), Some(value))).collect()
     }
 }
 

@@ -4,17 +4,18 @@
 //! - A group's coordinator is the leader of its partition of `__consumer_offsets`, that of a
 //!   transactional ID the leader of its partition of `__transaction_state`. The first request
 //!   creates the topic, and the reply waits briefly for it.
+//! - A share partition's coordinator is the leader of its partition of `__share_group_state`. The
+//!   key is `group:topicId:partition`, and asking for it needs CLUSTER_ACTION.
 //! - While that partition has no leader: COORDINATOR_NOT_AVAILABLE, upon which clients retry.
 //!
 //! Version notes: 1 key types and messages; 3 flexible; 4 several keys (KIP-699); 6 share groups
 //! (KIP-932).
-//!
-//! Missing: share groups (INVALID_REQUEST, as from a Kafka broker without them).
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::find_coordinator::response::Coordinator;
 use ottla_protocol::messages::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse};
 use ottla_protocol::wire::KafkaString;
+use ottla_share::state::ShareKey;
 
 use super::Served;
 use super::shared::authorization::{Operation, Resource};
@@ -25,17 +26,21 @@ use crate::internal_topics::partition_for;
 /// The first version that can request several keys.
 const BATCHES_FROM: i16 = 4;
 
+/// The first version with the keys of share partitions.
+const SHARE_KEYS_FROM: i16 = 6;
+
 /// The topic whose leaders are the coordinators for a key type of the protocol.
-fn topic_of(key_type: i8) -> Option<InternalTopic> {
+fn topic_of(context: &Context, key_type: i8) -> Option<InternalTopic> {
     match key_type {
         0 => Some(InternalTopic::Offsets),
         1 => Some(InternalTopic::Transactions),
+        2 if context.version() >= SHARE_KEYS_FROM => Some(InternalTopic::ShareState),
         _ => None,
     }
 }
 
 pub(crate) fn handle(context: Context, request: FindCoordinatorRequest) -> Served {
-    match topic_of(request.key_type) {
+    match topic_of(&context, request.key_type) {
         Some(topic)
             if context.image.topic(topic.name()).is_none()
                 && may_ask(&context, topic, &request) =>
@@ -50,17 +55,20 @@ pub(crate) fn handle(context: Context, request: FindCoordinatorRequest) -> Serve
     }
 }
 
-fn resource(topic: InternalTopic, key: &str) -> Resource<'_> {
+/// The right that a client needs to ask for a key.
+fn right(topic: InternalTopic, key: &str) -> (Operation, Resource<'_>) {
     match topic {
-        InternalTopic::Offsets => Resource::Group(key),
-        InternalTopic::Transactions => Resource::TransactionalId(key),
+        InternalTopic::Offsets => (Operation::Describe, Resource::Group(key)),
+        InternalTopic::Transactions => (Operation::Describe, Resource::TransactionalId(key)),
+        InternalTopic::ShareState => (Operation::ClusterAction, Resource::Cluster),
     }
 }
 
 /// A client without rights must not make the broker create a topic.
 fn may_ask(context: &Context, topic: InternalTopic, request: &FindCoordinatorRequest) -> bool {
     let may = |key: &KafkaString| {
-        context.is_authorized_unaudited(Operation::Describe, resource(topic, key))
+        let (operation, resource) = right(topic, key);
+        context.is_authorized_unaudited(operation, resource)
     };
     match context.version() >= BATCHES_FROM {
         true => request.coordinator_keys.iter().any(may),
@@ -106,12 +114,15 @@ fn leader(
     key_type: i8,
     key: &str,
 ) -> Result<Coordinator, (ErrorCode, &'static str)> {
-    let Some(topic) = topic_of(key_type) else {
+    let Some(topic) = topic_of(context, key_type) else {
         return Err((ErrorCode::InvalidRequest, "There are no coordinators of this type."));
     };
-    let resource = resource(topic, key);
-    if !context.is_authorized(Operation::Describe, resource) {
+    let (operation, resource) = right(topic, key);
+    if !context.is_authorized(operation, resource) {
         return Err(resource.denial());
+    }
+    if topic == InternalTopic::ShareState && ShareKey::parse(key).is_none() {
+        return Err((ErrorCode::InvalidRequest, "The key must be group:topicId:partition."));
     }
     let available = || {
         let topic = context.image.topic(topic.name())?;

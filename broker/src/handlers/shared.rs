@@ -9,5 +9,7 @@ pub(crate) mod dedup;
 pub(crate) mod delegation_tokens;
 pub(crate) mod groups;
 pub(crate) mod noting;
+pub(crate) mod share_requests;
+pub(crate) mod share_state;
 pub(crate) mod topics;
 pub mod transactions;

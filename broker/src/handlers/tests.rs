@@ -21,7 +21,7 @@ fn only_versions_of_the_table_are_found() {
     assert!(find(ApiKey::Fetch, 19).is_none());
     // These versions are not final in Kafka.
     assert!(find(ApiKey::InitProducerId, 6).is_none());
-    assert!(find(ApiKey::ShareFetch, 1).is_none());
+    assert!(find(ApiKey::ShareFetch, 0).is_none());
 }
 
 #[test]

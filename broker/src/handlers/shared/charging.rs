@@ -122,6 +122,11 @@ impl QuotaUsage {
     /// Charges the bytes that a search has scanned, and the time of its thread.
     pub(crate) fn searched(&self, bytes: u64, time: Duration) {
         self.time.lock().spent += time;
+        self.delivered(bytes);
+    }
+
+    /// Charges bytes that count as fetched whatever the quota allows.
+    pub(crate) fn delivered(&self, bytes: u64) {
         let (quotas, now_ms) = (&self.quotas, monotonic_ms());
         let throttle_ms = quotas.record(Usage::Fetch, self.client(), bytes as f64, now_ms);
         self.throttle(QuotaKey::ConsumerByteRate, throttle_ms);

@@ -35,6 +35,7 @@ use crate::search::Searches;
 use crate::security::authenticator::Authenticator;
 use crate::security::authorizer::Authorizer;
 use crate::security::sessions::Logins;
+use crate::share::Shares;
 use crate::telemetry::ClientTelemetry;
 use crate::transactions::Transactions;
 use crate::transactions::marker_sender::LocalMarkers;
@@ -62,6 +63,7 @@ pub struct Parts {
     pub verifier: Arc<Verifier>,
     /// What WriteTxnMarkers writes to.
     pub transaction_markers: LocalMarkers,
+    pub share: Arc<Shares>,
     pub schemas: Arc<Schemas>,
     pub logins: Logins,
     /// Waits until the other brokers' images include a change.
@@ -83,6 +85,7 @@ pub struct Services {
     pub groups: Groups,
     pub transactions: Transactions,
     pub verifier: Arc<Verifier>,
+    pub share: Arc<Shares>,
     pub schemas: Arc<Schemas>,
     pub audit: Option<AuditLog>,
     pub peer_images: PeerImages,
@@ -130,6 +133,7 @@ impl Parts {
             transactions,
             verifier,
             transaction_markers,
+            share: services.share,
             schemas: services.schemas,
             peer_images: services.peer_images,
             metrics,

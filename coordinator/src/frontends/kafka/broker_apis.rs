@@ -71,4 +71,11 @@ pub(super) const BROKER_APIS: &[(ApiKey, RangeInclusive<i16>)] = &[
     (ApiKey::ConsumerGroupDescribe, 0..=1),
     (ApiKey::ListConfigResources, 0..=1),
     (ApiKey::DescribeTopicPartitions, 0..=0),
+    (ApiKey::ShareFetch, 1..=2),
+    (ApiKey::ShareAcknowledge, 1..=2),
+    (ApiKey::InitializeShareGroupState, 0..=0),
+    (ApiKey::ReadShareGroupState, 0..=0),
+    (ApiKey::WriteShareGroupState, 0..=1),
+    (ApiKey::DeleteShareGroupState, 0..=0),
+    (ApiKey::ReadShareGroupStateSummary, 0..=1),
 ];

@@ -1,0 +1,173 @@
+//! The fetching half of a ShareFetch: acquires records from the session's partitions, and waits
+//! for some if there are none.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::select_all;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::share_fetch::ShareFetchRequest;
+use ottla_protocol::traffic::Traffic;
+use ottla_share::partition::{Delivery, Demand};
+use ottla_share::refusal::Refusal;
+use ottla_share::sessions::{Member, SessionView};
+use ottla_share::state::{PartitionId, ShareKey};
+use tokio::time::{Instant, timeout_at};
+
+use crate::handlers::shared::context::Context;
+use crate::replication::waiting::FetchWaiter;
+use crate::share::leader::ShareLeader;
+
+/// `share_acquire_mode` of a client that takes no more than `max_records`.
+const RECORD_LIMIT: i8 = 1;
+
+/// How often a fetch with `min_bytes` looks for records that were released or have become due.
+const MIN_BYTES_INTERVAL: Duration = Duration::from_millis(100);
+
+type Results = Vec<(PartitionId, Result<Delivery, Refusal>)>;
+
+pub(super) struct Acquisition {
+    member: Member,
+    session_id: u64,
+    /// For all partitions together.
+    demand: Demand,
+    min_bytes: u64,
+    leaders: Vec<(PartitionId, Arc<ShareLeader>)>,
+    /// The partitions that have records or an error.
+    results: Results,
+}
+
+impl Acquisition {
+    /// `None` if the request asks for no records, or the client may have none now.
+    pub(super) fn new(
+        context: &Context,
+        member: &Member,
+        session: SessionView,
+        request: &ShareFetchRequest,
+    ) -> Option<Self> {
+        // Records that were acquired and not sent would stay locked, so the quota is checked first.
+        let charge = context.charge.as_ref();
+        if request.max_records <= 0 || charge.is_some_and(|charge| !charge.fetched(0)) {
+            return None;
+        }
+        let quota = charge.and_then(|charge| charge.fetch_bytes_max()).unwrap_or(u64::MAX);
+        let configured = u64::from(context.parts.config.network.fetch_max_bytes);
+        let max_bytes = u64::try_from(request.max_bytes).unwrap_or(0).min(configured).min(quota);
+        let demand = Demand {
+            member_id: member.member_id.clone(),
+            max_records: request.max_records.into(),
+            is_record_limit: request.share_acquire_mode == RECORD_LIMIT,
+            batch_size: request.batch_size.into(),
+            max_bytes: usize::try_from(max_bytes).unwrap_or(usize::MAX),
+            min_one_batch: true,
+        };
+        let (mut leaders, mut results) = (Vec::new(), Vec::new());
+        for id in session.partitions {
+            let key = ShareKey { group_id: member.group_id.clone(), id };
+            match context.share_source(id).and_then(|source| context.parts.share.lead(key, source))
+            {
+                Ok(leader) => leaders.push((id, leader)),
+                Err(refusal) => results.push((id, Err(refusal))),
+            }
+        }
+        let min_bytes = u64::try_from(request.min_bytes).unwrap_or(0).min(max_bytes);
+        let (member, session_id) = (member.clone(), session.id);
+        Some(Self { member, session_id, demand, min_bytes, leaders, results })
+    }
+
+    pub(super) fn partitions(&self) -> usize {
+        self.leaders.len() + self.results.len()
+    }
+
+    pub(super) async fn run(mut self, context: &Context, wait: Duration) -> Results {
+        let deadline = Instant::now() + wait;
+        if self.min_bytes > 1 && !self.has_news() {
+            self.wait_for_min_bytes(deadline).await;
+        }
+        // Nobody would release what is acquired after the session's end.
+        while context.parts.share.with_sessions(|it| it.is_open(&self.member, self.session_id)) {
+            let is_interrupted = self.acquire(context);
+            if self.has_news() || Instant::now() >= deadline {
+                break;
+            }
+            if is_interrupted {
+                tokio::task::yield_now().await;
+                continue;
+            }
+            let turns: Vec<_> = self.leaders.iter().map(|(_, it)| Box::pin(it.turn())).collect();
+            if timeout_at(deadline, select_all(turns)).await.is_err() {
+                return self.results;
+            }
+        }
+        for (_, leader) in &self.leaders {
+            leader.wake_a_fetch();
+        }
+        self.results
+    }
+
+    /// Whether the response should be sent now. A member with several topics must not busy-loop
+    /// because one was deleted or is forbidden, so such errors wait for the others.
+    fn has_news(&self) -> bool {
+        let is_urgent = |result: &Result<Delivery, Refusal>| match result {
+            Ok(_) => true,
+            Err(refusal) => refusal.code == ErrorCode::NotLeaderOrFollower,
+        };
+        self.leaders.is_empty() || self.results.iter().any(|(_, result)| is_urgent(result))
+    }
+
+    /// Waits outside the partitions' queues, where it would hold up fetches that take less.
+    async fn wait_for_min_bytes(&self, deadline: Instant) {
+        let mut waiter = FetchWaiter::new();
+        for (_, leader) in &self.leaders {
+            leader.partition.watch(&mut waiter);
+        }
+        while self.available_bytes() < self.min_bytes && Instant::now() < deadline {
+            waiter.wait(deadline.min(Instant::now() + MIN_BYTES_INTERVAL)).await;
+        }
+    }
+
+    fn available_bytes(&self) -> u64 {
+        self.leaders.iter().map(|(_, leader)| leader.available_bytes()).fold(0, u64::saturating_add)
+    }
+
+    /// Asks each partition once. Returns whether one has more to search.
+    fn acquire(&mut self, context: &Context) -> bool {
+        let mut demand = self.demand.clone();
+        let (mut bytes_left, mut partitions_left) = (demand.max_bytes, self.leaders.len());
+        let mut is_interrupted = false;
+        self.leaders.retain(|(id, leader)| {
+            if demand.max_records <= 0 {
+                return true;
+            }
+            // An equal part of what the earlier partitions have left.
+            demand.max_bytes = bytes_left / partitions_left;
+            partitions_left -= 1;
+            let result = leader.acquire(&demand);
+            let is_usable = result.is_ok();
+            if let Ok(delivery) = &result {
+                is_interrupted |= delivery.is_interrupted;
+                if delivery.acquired.is_empty() {
+                    return true;
+                }
+                demand.max_records -= delivery.count();
+                demand.min_one_batch = false;
+                bytes_left = bytes_left.saturating_sub(delivery.records.len());
+                count(context, leader, delivery.records.len() as u64);
+            } else {
+                leader.wake_a_fetch();
+            }
+            self.results.push((*id, result));
+            is_usable
+        });
+        is_interrupted
+    }
+}
+
+fn count(context: &Context, leader: &ShareLeader, consumed_bytes: u64) {
+    let (topic, client_id) = (&leader.partition.topic_partition().topic, &context.header.client_id);
+    let traffic = Traffic { consumed_bytes, ..Traffic::default() };
+    context.parts.metrics.count_traffic(topic, client_id.as_deref(), traffic);
+    if let Some(charge) = &context.charge {
+        charge.delivered(consumed_bytes);
+    }
+}
