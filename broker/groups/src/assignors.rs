@@ -68,3 +68,33 @@ pub struct Subscriber<'a> {
     /// What the last run of an assignor gave it, whether or not it owns that yet.
     pub assigned: &'a Assignment,
 }
+
+/// Shares a number of places evenly: each member gets `base`, and some get one more.
+pub(crate) struct Quota {
+    base: usize,
+    /// How many more members may get one more.
+    extras: usize,
+}
+
+impl Quota {
+    pub(crate) fn new(places: usize, members: usize) -> Self {
+        Self { base: places / members.max(1), extras: places % members.max(1) }
+    }
+
+    /// Whether a member with `count` places must get more.
+    pub(crate) fn is_short(&self, count: usize) -> bool {
+        count < self.base
+    }
+
+    /// Whether a member with `count` places may get another.
+    pub(crate) fn has_room(&self, count: usize) -> bool {
+        count < self.base || (count == self.base && self.extras > 0)
+    }
+
+    /// Notes that a member with `count` places gets another.
+    pub(crate) fn take(&mut self, count: usize) {
+        if count == self.base {
+            self.extras = self.extras.saturating_sub(1);
+        }
+    }
+}

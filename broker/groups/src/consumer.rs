@@ -1,21 +1,8 @@
-//! Consumer groups (KIP-848, `group.protocol=consumer`): the broker makes a target assignment, and
-//! each member moves towards its part of it with its own heartbeats.
+//! Consumer groups (KIP-848, `group.protocol=consumer`). [`membership`](crate::membership) explains
+//! their epochs, and how members move towards their targets.
 //!
-//! ```text
-//!  subscriptions or topics change ──► group epoch + 1
-//!  group epoch > assignment epoch ──► assignor ──► targets, assignment epoch = group epoch
-//!  each heartbeat of a member     ──► one step from what it owns towards its target
-//!
-//!             ┌───────────── revoked ───────────────┐
-//!             │                                     ▼
-//!   UNREVOKED_PARTITIONS ◄── has to revoke ────── STABLE, in the target's epoch
-//!             │                                     ▲
-//!             └─ revoked ──► UNRELEASED_PARTITIONS ─┘ other members have released the rest
-//! ```
-//!
-//! A member gets a partition only if no other member holds it, that is, owns it or has not
-//! confirmed yet that it has revoked it. A member that does not revoke in time, or sends no
-//! heartbeats, is removed.
+//! A member gets a partition only if no other member holds it. A member that does not revoke in
+//! time, or sends no heartbeats, is removed.
 //!
 //! [`ConsumerGroup::heartbeat`] and the other requests read the group and return a
 //! [`ConsumerDecision`]; only [`ConsumerGroup::replay`] of the decision's records changes the
@@ -31,7 +18,6 @@ pub mod leave;
 pub mod member;
 pub(crate) mod migration;
 pub(crate) mod overlay;
-pub(crate) mod reconcile;
 pub mod records;
 pub mod requests;
 pub(crate) mod subscription;
@@ -41,19 +27,20 @@ pub(crate) mod target;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 
 use ottla_common::types::TopicId;
 use ottla_metadata::config::broker::ConsumerGroupsConfig;
 use ottla_metadata::image::Overrides;
 use ottla_metadata::limits::MEMBERS_PER_GROUP_MAX;
-use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::wire::KafkaString;
 
-use super::assignors::{Assignment, Assignor};
+use super::assignors::Assignor;
 use super::decision::{GroupContext, GroupDecision};
 use crate::machine::TimerChange;
-use member::{ConsumerMember, MemberState};
+use crate::membership::epochs::{GroupEpochs, GroupState};
+use crate::membership::roster::Roster;
+use member::ConsumerMember;
 use records::ConsumerGroupRecord;
 use subscription_counts::SubscriptionCounts;
 use target::Regexes;
@@ -140,75 +127,18 @@ pub enum ConsumerTimer {
     Sync(KafkaString),
 }
 
-/// The error of a response, with an optional message.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct GroupError {
-    pub code: ErrorCode,
-    pub message: Option<String>,
-}
-
-impl GroupError {
-    pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
-        Self { code, message: Some(message.into()) }
-    }
-}
-
-impl From<ErrorCode> for GroupError {
-    fn from(code: ErrorCode) -> Self {
-        Self { code, message: None }
-    }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum GroupState {
-    Empty,
-    /// The target assignment is older than the group's epoch.
-    Assigning,
-    /// Some members do not own their target yet.
-    Reconciling,
-    /// All members own their target.
-    Stable,
-}
-
-impl GroupState {
-    /// The name that Kafka's responses use.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Empty => "Empty",
-            Self::Assigning => "Assigning",
-            Self::Reconciling => "Reconciling",
-            Self::Stable => "Stable",
-        }
-    }
-}
-
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConsumerGroup {
     id: KafkaString,
-    epoch: i32,
-    /// When the record of the epoch was written, in wall time. For a group without members, that is
-    /// when the last one left.
-    epoch_since_ms: i64,
-    /// A hash of the subscribed topics as of `epoch`. It changes when one of them is created,
-    /// deleted or gets partitions.
-    metadata_hash: i64,
-    /// The group epoch that the targets were made for.
-    assignment_epoch: i32,
-    /// When the targets were made, in milliseconds since 1970; 0 if the next ones need not wait for
-    /// the assignment interval.
-    assigned_at_ms: i64,
-    members: BTreeMap<KafkaString, ConsumerMember>,
+    epochs: GroupEpochs,
+    members: Roster<ConsumerMember>,
     /// How many of `members` ask for each topic name, regular expression and assignor.
     counts: SubscriptionCounts,
-    /// Member ids by instance id.
-    static_members: BTreeMap<KafkaString, KafkaString>,
-    /// The target assignment, by member id.
-    targets: BTreeMap<KafkaString, Assignment>,
     /// The topics that each subscribed regular expression matches.
     regexes: Regexes,
     /// The member that holds each partition.
     holders: HashMap<(TopicId, i32), KafkaString>,
-    /// Topics may have changed since `metadata_hash` was computed. Not stored in the log.
+    /// Topics may have changed since the metadata hash was computed. Not stored in the log.
     has_stale_topics: bool,
     /// Members of the classic protocol that were asked to join again. Not stored in the log.
     rejoin_requested: BTreeSet<KafkaString>,
@@ -219,16 +149,9 @@ impl ConsumerGroup {
     pub fn new(id: &KafkaString) -> Self {
         Self {
             id: id.detached(),
-            // The first member raises it to 2, which is also the first epoch that Kafka records.
-            epoch: 1,
-            epoch_since_ms: 0,
-            metadata_hash: 0,
-            assignment_epoch: 1,
-            assigned_at_ms: 0,
-            members: BTreeMap::new(),
+            epochs: GroupEpochs::default(),
+            members: Roster::default(),
             counts: SubscriptionCounts::default(),
-            static_members: BTreeMap::new(),
-            targets: BTreeMap::new(),
             regexes: Regexes::new(),
             holders: HashMap::new(),
             has_stale_topics: true,
@@ -241,12 +164,15 @@ impl ConsumerGroup {
     }
 
     pub fn epoch(&self) -> i32 {
-        self.epoch
+        self.epochs.group
     }
 
-    /// Wall time of the last change of epoch. A group without members has been empty since then.
-    pub(crate) fn epoch_since_ms(&self) -> i64 {
-        self.epoch_since_ms
+    pub(crate) fn epochs(&self) -> &GroupEpochs {
+        &self.epochs
+    }
+
+    pub(crate) fn roster(&self) -> &Roster<ConsumerMember> {
+        &self.members
     }
 
     pub fn members(&self) -> impl Iterator<Item = &ConsumerMember> {
@@ -258,15 +184,7 @@ impl ConsumerGroup {
     }
 
     pub fn state(&self) -> GroupState {
-        if self.members.is_empty() {
-            GroupState::Empty
-        } else if self.epoch > self.assignment_epoch {
-            GroupState::Assigning
-        } else if self.members.values().all(|m| m.is_reconciled_to(self.assignment_epoch)) {
-            GroupState::Stable
-        } else {
-            GroupState::Reconciling
-        }
+        self.members.state(&self.epochs)
     }
 
     pub fn is_empty(&self) -> bool {
@@ -307,7 +225,7 @@ impl ConsumerGroup {
     /// Notes which topics a member may not see, for the assignments that heartbeats of others make.
     /// A member that is only joining is noted with its next heartbeat.
     pub(crate) fn hide_topics(&mut self, member_id: &str, topics: BTreeSet<KafkaString>) {
-        if let Some(member) = self.members.get_mut(member_id) {
+        if let Some(member) = self.members.unrecorded(member_id) {
             member.hidden_topics = topics;
         }
     }
@@ -329,7 +247,7 @@ impl ConsumerGroup {
             let timeout_ms = classic.unwrap_or(context.settings.session_timeout_ms);
             timers.push(TimerChange::Set(session, context.deadline(timeout_ms)));
             // A classic member that has to revoke gets a `Join` timer with its next heartbeat.
-            if classic.is_none() && member.state == MemberState::UnrevokedPartitions {
+            if classic.is_none() && member.progress.is_revoking() {
                 let rebalance = ConsumerTimer::Rebalance(member.id.clone());
                 let deadline_ms = context.deadline(member.rebalance_timeout_ms);
                 timers.push(TimerChange::Set(rebalance, deadline_ms));

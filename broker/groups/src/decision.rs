@@ -16,6 +16,8 @@
 //!    `remove_group`: each returns a decision. `replay` applies records.
 //! 3. Variants of `GroupRecord`, `Group` and `GroupTimer`, and an implementation of `KindTimer`.
 //!    The compiler then names every place in `shard` that has to handle the new kind.
+//!
+//! If the broker makes the kind's assignments, build it from [`membership`](crate::membership).
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -23,6 +25,7 @@ use std::sync::Arc;
 use ottla_common::acl::{Access, AclOperation, AclPolicy, Requester, ResourceType};
 use ottla_common::principal::Principal;
 use ottla_metadata::image::MetadataImage;
+use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::join_group::JoinGroupResponse;
 use ottla_protocol::messages::sync_group::SyncGroupResponse;
 
@@ -66,6 +69,29 @@ impl<R, E, T> GroupDecision<R, E, T> {
     pub(crate) fn with_response<S>(self, response: S) -> GroupDecision<S, E, T> {
         let Self { response: _, records, answers, timers } = self;
         GroupDecision { response, records, answers, timers }
+    }
+}
+
+/// The error of a response, with an optional message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupError {
+    pub code: ErrorCode,
+    pub message: Option<String>,
+}
+
+impl GroupError {
+    pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
+        Self { code, message: Some(message.into()) }
+    }
+
+    pub(crate) fn invalid_request(message: impl Into<String>) -> Self {
+        Self::new(ErrorCode::InvalidRequest, message)
+    }
+}
+
+impl From<ErrorCode> for GroupError {
+    fn from(code: ErrorCode) -> Self {
+        Self { code, message: None }
     }
 }
 

@@ -2,13 +2,15 @@
 //! its type, a value with its version. Each kind of group decodes its own records; those of
 //! committed offsets are here.
 
-use bytes::Bytes;
 use ottla_protocol::messages::records::offset_commit::{OffsetCommitKey, OffsetCommitValue};
 use ottla_protocol::wire::{Decode, Reader, WireError};
 
 use super::classic::ClassicGroupRecord;
 use super::consumer::records::ConsumerGroupRecord;
 use crate::machine::Record;
+use crate::record_set::read;
+use crate::share::records::ShareGroupRecord;
+use crate::streams::records::StreamsGroupRecord;
 
 /// The version that offsets are written in: the first with a topic id, which tells a topic from a
 /// later one of the same name. Kafka 4.4 reads it.
@@ -26,6 +28,8 @@ pub enum GroupRecord {
     Offset(OffsetCommitKey, Option<OffsetCommitValue>),
     Classic(ClassicGroupRecord),
     Consumer(ConsumerGroupRecord),
+    Share(ShareGroupRecord),
+    Streams(StreamsGroupRecord),
     /// A record of an unknown type, for example of a newer Kafka.
     Other {
         kind: i16,
@@ -44,6 +48,18 @@ impl From<ConsumerGroupRecord> for GroupRecord {
     }
 }
 
+impl From<ShareGroupRecord> for GroupRecord {
+    fn from(record: ShareGroupRecord) -> Self {
+        Self::Share(record)
+    }
+}
+
+impl From<StreamsGroupRecord> for GroupRecord {
+    fn from(record: StreamsGroupRecord) -> Self {
+        Self::Streams(record)
+    }
+}
+
 impl GroupRecord {
     /// # Errors
     /// Damaged bytes, or a later version.
@@ -53,10 +69,16 @@ impl GroupRecord {
         // Both versions of the key have the same fields.
         if matches!(kind, 0 | OffsetCommitKey::TYPE) {
             let key = OffsetCommitKey::decode(&mut key, 0)?;
-            return Ok(Self::Offset(key, offset_value(record.value.as_ref())?));
+            return Ok(Self::Offset(key, read(record.value.as_ref())?));
         }
         if let Some(record) = ClassicGroupRecord::decode(record)? {
             return Ok(Self::Classic(record));
+        }
+        if let Some(record) = ShareGroupRecord::decode(record)? {
+            return Ok(Self::Share(record));
+        }
+        if let Some(record) = StreamsGroupRecord::decode(record)? {
+            return Ok(Self::Streams(record));
         }
         let decoded = ConsumerGroupRecord::decode(record)?;
         Ok(decoded.map_or(Self::Other { kind }, Self::Consumer))
@@ -77,20 +99,16 @@ impl GroupRecord {
             }
             Self::Classic(record) => record.encode(),
             Self::Consumer(record) => record.encode(),
+            Self::Share(record) => record.encode(),
+            Self::Streams(record) => record.encode(),
             Self::Other { .. } => Err(WireError::UnsupportedVersion("record of a group", -1)),
         }
     }
 }
 
-fn offset_value(bytes: Option<&Bytes>) -> Result<Option<OffsetCommitValue>, WireError> {
-    let Some(bytes) = bytes else { return Ok(None) };
-    let mut reader = Reader::new(bytes.clone());
-    let version = reader.i16()?;
-    OffsetCommitValue::decode(&mut reader, version).map(Some)
-}
-
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
     use ottla_common::types::Uuid;
     use ottla_protocol::messages::records::group_metadata::{GroupMetadataValue, MemberMetadata};
 

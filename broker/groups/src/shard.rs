@@ -10,10 +10,14 @@
 mod consumers;
 mod decisions;
 mod expiry;
+mod group;
 mod history;
+mod member_timers;
 mod migration;
 mod offset_requests;
 mod reads;
+mod share;
+mod streams;
 #[cfg(test)]
 mod tests;
 
@@ -35,13 +39,15 @@ use super::classic::{
     ClassicContext, ClassicGroup, ClassicGroupRecord, ClassicTimer, JoinRequest, State, join_error,
     leave_response, sync_error,
 };
-use super::consumer::{ConsumerGroup, ConsumerGroupSettings, ConsumerTimer};
+use super::consumer::{ConsumerGroupSettings, ConsumerTimer};
 use super::decision::GroupResponse;
 use super::offsets::GroupOffsets;
 use super::records::GroupRecord;
 use super::settings::GroupSettings;
 use crate::machine::{LogPosition, Producer, Record, StateMachine, Ticket, TopicChanges, Turn};
+use crate::membership::timers::MemberTimer;
 
+pub use group::Group;
 pub use offset_requests::{Commit, OffsetToCommit};
 pub use reads::{DescribedGroup, DescribedMember, FetchedOffset, ListedGroup};
 
@@ -53,42 +59,18 @@ pub type GroupTurn = Turn<GroupTimer, GroupResponse>;
 pub enum GroupTimer {
     Classic(Arc<str>, ClassicTimer),
     Consumer(Arc<str>, ConsumerTimer),
+    /// Of a share or streams group.
+    Member(Arc<str>, MemberTimer),
     /// Looks for expired offsets.
     Expiry,
     /// Looks for offsets of deleted topics.
     DeletedTopics,
 }
 
-/// A group of any kind.
-#[derive(Clone, Debug)]
-pub enum Group {
-    /// Of the classic protocol, or a group that only has offsets.
-    Classic(ClassicGroup),
-    /// Of the consumer protocol (KIP-848).
-    Consumer(ConsumerGroup),
-}
-
-impl Group {
-    pub fn is_empty(&self) -> bool {
-        match self {
-            Self::Classic(group) => group.is_empty(),
-            Self::Consumer(group) => group.is_empty(),
-        }
-    }
-
-    /// Whether members consume a topic, as far as the broker can tell.
-    pub(crate) fn is_subscribed(&self, topic: &str) -> bool {
-        match self {
-            Self::Classic(group) => group.is_subscribed(topic),
-            Self::Consumer(group) => group.is_subscribed(topic),
-        }
-    }
-}
-
 pub struct GroupShard {
     settings: Arc<GroupSettings>,
     consumer_settings: Arc<ConsumerGroupSettings>,
-    /// `None` in tests.
+    /// `None` in tests, in which share and streams groups have Kafka's defaults.
     dynamic: Option<DynamicConfig>,
     groups: BTreeMap<Arc<str>, Group>,
     offsets: GroupOffsets,
@@ -145,11 +127,12 @@ impl GroupShard {
             Some(Group::Consumer(group)) if !group.is_empty() => {
                 return self.join_consumers(join, turn);
             }
-            Some(Group::Consumer(group)) => {
+            Some(group @ (Group::Consumer(_) | Group::Streams(_))) if group.is_empty() => {
                 // A classic group replaces the empty one.
-                carry_out(group_id, group.remove_group(), turn);
+                group.remove(group_id, turn);
                 self.create_classic(group_id, turn.now().wall_time_ms);
             }
+            Some(_) => return refuse(ErrorCode::InconsistentGroupProtocol, turn),
             None if !join.is_new() => return refuse(ErrorCode::UnknownMemberId, turn),
             None if self.groups.len() >= GROUPS_PER_SHARD_MAX => {
                 return refuse(ErrorCode::GroupMaxSizeReached, turn);
@@ -189,7 +172,7 @@ impl GroupShard {
                 carry_out(group_id, group.sync(request, ticket, &context), turn);
             }
             Some(Group::Consumer(_)) => self.sync_consumers(request, ticket, turn),
-            None => refuse(ErrorCode::UnknownMemberId, turn),
+            _ => refuse(ErrorCode::UnknownMemberId, turn),
         }
     }
 
@@ -213,7 +196,7 @@ impl GroupShard {
                 carry_out(group_id, group.heartbeat(request, &context), turn)
             }
             Some(Group::Consumer(_)) => self.heartbeat_consumers(request, turn),
-            None => Err(ErrorCode::UnknownMemberId),
+            _ => Err(ErrorCode::UnknownMemberId),
         }
     }
 
@@ -240,7 +223,7 @@ impl GroupShard {
                 carry_out(group_id, group.leave(members, &context), turn)
             }
             Some(Group::Consumer(_)) => self.leave_consumers(group_id, members, turn),
-            None => members.iter().map(|member| leave_response(member, unknown)).collect(),
+            _ => members.iter().map(|member| leave_response(member, unknown)).collect(),
         };
         for ((identity, member), result) in members.iter().zip(leaving).zip(&results) {
             if let Some(member) = member.filter(|_| result.error_code == 0) {
@@ -334,6 +317,8 @@ impl StateMachine for GroupShard {
             Ok(GroupRecord::Consumer(record)) => {
                 self.replay_consumers(&record, position.timestamp_ms);
             }
+            Ok(GroupRecord::Share(record)) => self.replay_share(&record, position.timestamp_ms),
+            Ok(GroupRecord::Streams(record)) => self.replay_streams(&record, position.timestamp_ms),
             Ok(GroupRecord::Other { kind }) => {
                 tracing::debug!(kind, offset, "skipped a record of an unknown type");
             }
@@ -356,6 +341,7 @@ impl StateMachine for GroupShard {
         }
         self.classic_loaded(turn);
         self.consumers_loaded(turn);
+        self.start_member_timers(turn);
         let check_interval_ms = self.settings.offsets_retention_check_interval_ms;
         turn.set_timer_in(GroupTimer::Expiry, check_interval_ms);
         // The shard was not notified of topics that were deleted while it loaded.
@@ -366,6 +352,7 @@ impl StateMachine for GroupShard {
         match &timer {
             GroupTimer::Classic(id, timer) => self.classic_due(id, timer, turn),
             GroupTimer::Consumer(id, timer) => self.consumer_due(id, timer, turn),
+            GroupTimer::Member(id, timer) => self.member_due(id, timer, turn),
             GroupTimer::Expiry => self.expire_offsets(turn),
             GroupTimer::DeletedTopics => self.delete_offsets_of_deleted_topics(turn),
         }

@@ -16,14 +16,16 @@ use ottla_protocol::messages::records::consumer_group_member_metadata::{
 use ottla_protocol::messages::sync_group::SyncGroupRequest;
 use ottla_protocol::wire::KafkaString;
 
-use super::heartbeat::RequestMember;
-use super::member::{ConsumerMember, MemberState};
+use super::heartbeat::FoundConsumer;
+use super::member::ConsumerMember;
 use super::{ConsumerContext, ConsumerDecision, ConsumerGroup, ConsumerTimer};
 use crate::consumer_protocol::{
     CONSUMER_PROTOCOL, by_topic_id, read_subscription, write_assignment,
 };
 use crate::decision::GroupClient;
 use crate::machine::TimerChange;
+use crate::membership::progress::MemberState;
+use crate::membership::sender::RequestMember;
 
 /// The response to a JoinGroup.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,7 +96,7 @@ impl ConsumerGroup {
         ]);
         let response = JoinResult {
             member_id: next.id.clone(),
-            generation: next.epoch,
+            generation: next.progress.epoch,
             protocol: best.name.detached(),
         };
         Ok(ConsumerDecision::new(response, records, timers))
@@ -105,7 +107,7 @@ impl ConsumerGroup {
         request: &JoinGroupRequest,
         is_new_id: bool,
         context: &ConsumerContext<'_>,
-    ) -> Result<RequestMember<'a>, ErrorCode> {
+    ) -> Result<FoundConsumer<'a>, ErrorCode> {
         let id = &request.member_id;
         let stored = self.members.get(id);
         let is_full = stored.is_none() && self.members.len() >= context.settings.size_max;
@@ -119,7 +121,7 @@ impl ConsumerGroup {
                 None => Ok(RequestMember::new(id)),
             };
         };
-        let holder = self.static_members.get(instance_id).and_then(|id| self.members.get(id));
+        let holder = self.members.holder_of(instance_id);
         match holder {
             Some(holder) if holder.id == *id => Ok(RequestMember::existing(holder)),
             Some(holder) if is_new_id => Ok(RequestMember::in_place_of(holder, id)),
@@ -162,7 +164,9 @@ impl ConsumerGroup {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
         // A member that still has to revoke partitions gets its assignment first, to do that.
-        if self.epoch > member.epoch && member.state != MemberState::UnrevokedPartitions {
+        if self.epochs.group > member.progress.epoch
+            && member.progress.state != MemberState::UnrevokedPartitions
+        {
             return Err(ErrorCode::RebalanceInProgress);
         }
         let (version, _) =
@@ -197,9 +201,9 @@ impl ConsumerGroup {
         let session_deadline_ms = context.deadline(classic.session_timeout_ms);
         let mut timers = vec![TimerChange::Set(session, session_deadline_ms)];
         let must_rejoin = self.has_stale_topics
-            || member.epoch < self.epoch
-            || member.state == MemberState::UnrevokedPartitions
-            || member.state == MemberState::UnreleasedPartitions && !self.waits(member);
+            || member.progress.epoch < self.epochs.group
+            || member.progress.state == MemberState::UnrevokedPartitions
+            || member.progress.state == MemberState::UnreleasedPartitions && !self.waits(member);
         if !must_rejoin {
             return Ok(ConsumerDecision::new(Ok(()), Vec::new(), timers));
         }
@@ -214,7 +218,7 @@ impl ConsumerGroup {
 
     /// Whether other members hold a partition of a member's target.
     fn waits(&self, member: &ConsumerMember) -> bool {
-        let Some(target) = self.targets.get(&member.id) else { return false };
+        let Some(target) = self.members.target(&member.id) else { return false };
         let mut wanted = target.iter().flat_map(|(topic, all)| all.iter().map(|p| (*topic, *p)));
         wanted.any(|partition| {
             self.holders.get(&partition).is_some_and(|holder| *holder != member.id)
@@ -229,11 +233,13 @@ impl ConsumerGroup {
         generation: i32,
     ) -> Result<(&ConsumerMember, &ClassicMemberMetadata), ErrorCode> {
         let member = match instance_id {
-            Some(instance_id) => self.static_member(instance_id, member_id).map_err(|r| r.code)?,
+            Some(instance_id) => {
+                self.members.static_member(instance_id, member_id).map_err(|r| r.code)?
+            }
             None => self.members.get(member_id).ok_or(ErrorCode::UnknownMemberId)?,
         };
         let classic = member.classic.as_ref().ok_or(ErrorCode::UnknownMemberId)?;
-        if member.epoch != generation {
+        if member.progress.epoch != generation {
             return Err(ErrorCode::IllegalGeneration);
         }
         Ok((member, classic))
@@ -250,12 +256,11 @@ impl ConsumerGroup {
         instance_id: Option<&str>,
     ) -> Result<&ConsumerMember, ErrorCode> {
         if let (true, Some(instance_id)) = (member_id.is_empty(), instance_id) {
-            let id = self.static_members.get(instance_id).ok_or(ErrorCode::UnknownMemberId)?;
-            return self.members.get(id).ok_or(ErrorCode::UnknownMemberId);
+            return self.members.holder_of(instance_id).ok_or(ErrorCode::UnknownMemberId);
         }
         match instance_id {
             Some(instance_id) => {
-                self.static_member(instance_id, member_id).map_err(|refusal| refusal.code)
+                self.members.static_member(instance_id, member_id).map_err(|refusal| refusal.code)
             }
             None => self.members.get(member_id).ok_or(ErrorCode::UnknownMemberId),
         }

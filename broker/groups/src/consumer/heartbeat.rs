@@ -14,18 +14,19 @@ use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use ottla_protocol::wire::KafkaString;
 
-use super::member::{ConsumerMember, LEAVE_GROUP_STATIC_MEMBER_EPOCH, MemberState};
+use super::member::ConsumerMember;
 use super::overlay::Overlay;
-use super::reconcile::{Goal, reconcile};
 use super::records::{ConsumerGroupRecord, RecordBuilder};
-use super::subscription::{ResolvedRegex, metadata_hash, resolve};
+use super::subscription::{ResolvedRegex, resolve};
 use super::target::{Regexes, all_names, assign, names_of, preferred_assignor, subscribed_part};
-use super::{
-    ConsumerContext, ConsumerDecision, ConsumerGroup, ConsumerTimer, GroupError, member_timers,
-};
+use super::{ConsumerContext, ConsumerDecision, ConsumerGroup, ConsumerTimer, member_timers};
 use crate::assignors::Assignment;
-use crate::decision::GroupClient;
+use crate::decision::{GroupClient, GroupError};
 use crate::machine::TimerChange;
+use crate::membership::epochs::metadata_hash;
+use crate::membership::progress::add_partitions;
+use crate::membership::reconcile::{Goal, reconcile};
+use crate::membership::sender::{RequestMember, Sender, update};
 
 /// The response to a member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -41,16 +42,7 @@ pub struct HeartbeatResult {
 }
 
 /// The member that has sent a request.
-pub(super) struct RequestMember<'a> {
-    /// Its state before the request; for a new member, its initial state.
-    pub(super) member: ConsumerMember,
-    /// `None` if the group has no member with this id.
-    stored: Option<&'a ConsumerMember>,
-    /// The static member that it replaces.
-    replaced: Option<&'a ConsumerMember>,
-    /// It has sent its previous epoch, because it has missed the last response.
-    is_behind: bool,
-}
+pub(super) type FoundConsumer<'a> = RequestMember<'a, ConsumerMember>;
 
 /// The consequences of a member's subscription.
 struct Subscribed {
@@ -69,19 +61,21 @@ impl ConsumerGroup {
         client: &GroupClient,
         context: &ConsumerContext<'_>,
     ) -> Result<ConsumerDecision<HeartbeatResult>, GroupError> {
-        let found = self.find(request, context)?;
+        let (sender, owned) = (self.sender(request), owned_partitions(request));
+        self.members.check_room(sender, context.settings.size_max)?;
+        let found = self.members.find(sender, owned.as_ref())?;
         let mut updated = with_request(&found.member, request, client)?;
         updated.hidden_topics = self.hidden_topics(&updated.topic_regex, client, context);
         // A member that missed the last response does not know all that it was given, so its report
         // cannot confirm a revocation.
-        let owned = owned_partitions(request).filter(|_| !found.is_behind);
+        let owned = owned.filter(|_| !found.is_behind);
         let (next, records) = self.advance(&found, &updated, owned.as_ref(), context);
         let timers = timers(&found, &next, context);
         let needs_assignment = request.member_epoch == 0 || found.is_behind || is_full(request);
-        let has_changed = updated.assigned != next.assigned;
+        let has_changed = updated.progress.assigned != next.progress.assigned;
         let response = HeartbeatResult {
             member_id: next.id.clone(),
-            member_epoch: next.epoch,
+            member_epoch: next.progress.epoch,
             heartbeat_interval_ms: context.settings.heartbeat_interval_ms,
             assignment: (needs_assignment || has_changed).then(|| next.assignment()),
             hidden_topics: updated.hidden_topics,
@@ -113,7 +107,7 @@ impl ConsumerGroup {
     /// of all consequences of the request.
     pub(super) fn advance(
         &self,
-        found: &RequestMember<'_>,
+        found: &FoundConsumer<'_>,
         updated: &ConsumerMember,
         owned: Option<&Assignment>,
         context: &ConsumerContext<'_>,
@@ -135,115 +129,35 @@ impl ConsumerGroup {
             self.assign_if_due(overlay, regexes, subscribed.epoch, context, &mut builder);
         let (goal_epoch, target) = match &assigned {
             Some(target) => (subscribed.epoch, Some(target)),
-            None => (self.assignment_epoch, overlay.target(&updated.id)),
+            None => (self.epochs.assignment, overlay.target(&updated.id)),
         };
         let target = target.map(|target| subscribed_part(target, updated, regexes, context.image));
         let goal = Goal { epoch: goal_epoch, target: &target.unwrap_or_default(), owned };
-        let next = reconcile(updated, &goal, |topic, partition| {
-            !self.holders.contains_key(&(topic, partition))
+        let progress = reconcile(&updated.progress, &goal, |topic, partition| {
+            !self.holders.contains_key(&(*topic, partition))
         });
+        let next = ConsumerMember { progress, ..updated.clone() };
         // The progress record holds the member's epoch and partitions; write it if they are new.
-        let is_known = found.stored.is_some() || found.replaced.is_some();
-        if !is_known || !next.has_same_progress(updated) {
+        if found.before().is_none() || next.progress != updated.progress {
             builder.progress(&next);
         }
         (next, builder.records)
     }
 
-    /// Finds the member of a request, and checks that it may join or continue.
-    fn find<'a>(
-        &'a self,
-        request: &ConsumerGroupHeartbeatRequest,
-        context: &ConsumerContext<'_>,
-    ) -> Result<RequestMember<'a>, GroupError> {
-        let is_joining = request.member_epoch == 0;
-        let stored = self.members.get(&request.member_id);
-        if stored.is_none() && is_joining && self.members.len() >= context.settings.size_max {
-            let size_max = context.settings.size_max;
-            let message = format!(
-                "The consumer group has reached its maximum capacity of {size_max} members."
-            );
-            return Err(GroupError::new(ErrorCode::GroupMaxSizeReached, message));
+    pub(super) fn sender<'a>(&'a self, request: &'a ConsumerGroupHeartbeatRequest) -> Sender<'a> {
+        Sender {
+            group_id: &self.id,
+            member_id: &request.member_id,
+            instance_id: request.instance_id.as_deref(),
+            epoch: request.member_epoch,
         }
-        if let Some(instance_id) = &request.instance_id {
-            if !is_joining {
-                let member = self.static_member(instance_id, &request.member_id)?;
-                return self.continuing(member, request);
-            }
-            return self.join_static(instance_id, &request.member_id);
-        }
-        match stored {
-            Some(member) if is_joining => Ok(RequestMember::existing(member)),
-            Some(member) => self.continuing(member, request),
-            None if is_joining => Ok(RequestMember::new(&request.member_id)),
-            None => Err(self.unknown_member(&request.member_id)),
-        }
-    }
-
-    /// Lets a static member join if its instance ID is free.
-    fn join_static(
-        &self,
-        instance: &str,
-        member_id: &KafkaString,
-    ) -> Result<RequestMember<'_>, GroupError> {
-        let holder = self.static_members.get(instance).and_then(|id| self.members.get(id));
-        let Some(holder) = holder else { return Ok(RequestMember::new(member_id)) };
-        // The holder itself joins again after a lost response, or after its epoch was fenced.
-        // Another member replaces it once it has left, or while it uses the classic protocol.
-        let can_join = holder.id == *member_id
-            || holder.epoch == LEAVE_GROUP_STATIC_MEMBER_EPOCH
-            || holder.classic.is_some();
-        if !can_join {
-            let message = format!(
-                "Static member {member_id} with instance id {instance} cannot join the group \
-                 because the instance id is owned by {} member.",
-                holder.id
-            );
-            return Err(GroupError::new(ErrorCode::UnreleasedInstanceId, message));
-        }
-        Ok(RequestMember::in_place_of(holder, member_id))
-    }
-
-    /// Checks the epoch that a member has sent. The previous epoch is valid if the member owns no
-    /// more than it was assigned: it has then missed only the last response.
-    fn continuing<'a>(
-        &self,
-        member: &'a ConsumerMember,
-        request: &ConsumerGroupHeartbeatRequest,
-    ) -> Result<RequestMember<'a>, GroupError> {
-        let (sent, known) = (request.member_epoch, member.epoch);
-        let fenced = |how| {
-            let message = format!(
-                "The consumer group member has a {how} member epoch ({sent}) than the one known \
-                 by the group coordinator ({known}). The member must abandon all its partitions \
-                 and rejoin."
-            );
-            Err(GroupError::new(ErrorCode::FencedMemberEpoch, message))
-        };
-        if sent > known {
-            return fenced("greater");
-        }
-        let is_behind = sent < known;
-        let owns_no_more = || {
-            let owned = owned_partitions(request);
-            owned.is_some_and(|owned| {
-                owned.iter().all(|(topic, owned)| {
-                    let assigned = member.assigned.get(topic);
-                    owned.iter().all(|p| assigned.is_some_and(|all| all.contains_key(p)))
-                })
-            })
-        };
-        if is_behind && (sent != member.previous_epoch || !owns_no_more()) {
-            return fenced("smaller");
-        }
-        Ok(RequestMember { is_behind, ..RequestMember::existing(member) })
     }
 
     /// Moves the membership of a static member to its new id.
     fn replace(&self, old: &ConsumerMember, new: &ConsumerMember, builder: &mut RecordBuilder) {
         builder.remove_member(&old.id);
         builder.member(new);
-        if let Some(target) = self.targets.get(&old.id) {
+        if let Some(target) = self.members.target(&old.id) {
             builder.target(&new.id, target);
         }
         builder.progress(new);
@@ -253,12 +167,12 @@ impl ConsumerGroup {
     /// the subscribed topics or the preferred assignor have changed.
     fn subscribe(
         &self,
-        found: &RequestMember<'_>,
+        found: &FoundConsumer<'_>,
         overlay: Overlay<'_>,
         context: &ConsumerContext<'_>,
         builder: &mut RecordBuilder,
     ) -> Subscribed {
-        let before = found.stored.or(found.replaced);
+        let before = found.before();
         let none = ConsumerMember::default();
         let (old, new) = (before.unwrap_or(&none), overlay.member.unwrap_or(&none));
         let is_same_regex = old.topic_regex == new.topic_regex;
@@ -266,7 +180,7 @@ impl ConsumerGroup {
             && is_same_regex
             && old.hidden_topics == new.hidden_topics;
         if is_same && old.assignor == new.assignor && !self.has_stale_topics {
-            return Subscribed { epoch: self.epoch, regexes: None };
+            return Subscribed { epoch: self.epochs.group, regexes: None };
         }
         let regexes = match !is_same_regex || self.has_stale_topics {
             true => self.resolve_regexes(overlay, context, builder),
@@ -278,12 +192,12 @@ impl ConsumerGroup {
         let offered = &context.settings.assignors;
         let unchanged = Overlay { group: self, member: None, gone: None };
         let is_changed = names(old, &self.regexes) != names(new, resolved)
-            || hash != self.metadata_hash
+            || hash != self.epochs.metadata_hash
             || preferred_assignor(&unchanged, offered) != preferred_assignor(&overlay, offered);
         if !is_changed {
-            return Subscribed { epoch: self.epoch, regexes };
+            return Subscribed { epoch: self.epochs.group, regexes };
         }
-        let epoch = self.epoch.saturating_add(1);
+        let epoch = self.epochs.next();
         builder.epoch(epoch, hash);
         Subscribed { epoch, regexes }
     }
@@ -329,10 +243,7 @@ impl ConsumerGroup {
         builder: &mut RecordBuilder,
     ) -> Option<Assignment> {
         let now_ms = context.now.wall_time_ms;
-        let age_ms = now_ms.saturating_sub(self.assigned_at_ms);
-        // A negative age means that the clock was set back: the interval does not apply then.
-        let is_recent = (0..i64::from(context.settings.assignment_interval_ms)).contains(&age_ms);
-        if self.assignment_epoch >= epoch || is_recent {
+        if !self.epochs.is_assignment_due(epoch, now_ms, context.settings.assignment_interval_ms) {
             return None;
         }
         let assignor = preferred_assignor(&overlay, &context.settings.assignors);
@@ -348,59 +259,9 @@ impl ConsumerGroup {
         builder.assignment_epoch(epoch, now_ms);
         own
     }
-
-    /// Finds a static member by both of its ids.
-    pub(super) fn static_member(
-        &self,
-        instance_id: &str,
-        member_id: &str,
-    ) -> Result<&ConsumerMember, GroupError> {
-        let holder = self.static_members.get(instance_id).and_then(|id| self.members.get(id));
-        let Some(holder) = holder else {
-            let message = format!("Instance id {instance_id} is unknown.");
-            return Err(GroupError::new(ErrorCode::UnknownMemberId, message));
-        };
-        if holder.id != *member_id {
-            let message = format!(
-                "Static member {member_id} with instance id {instance_id} was fenced by member {}.",
-                holder.id
-            );
-            return Err(GroupError::new(ErrorCode::FencedInstanceId, message));
-        }
-        Ok(holder)
-    }
-
-    pub(crate) fn unknown_member(&self, member_id: &str) -> GroupError {
-        let message = format!("Member {member_id} is not a member of group {}.", self.id);
-        GroupError::new(ErrorCode::UnknownMemberId, message)
-    }
 }
 
-impl<'a> RequestMember<'a> {
-    pub(super) fn new(id: &KafkaString) -> Self {
-        let member = ConsumerMember {
-            id: id.detached(),
-            rebalance_timeout_ms: -1,
-            ..ConsumerMember::default()
-        };
-        Self { member, stored: None, replaced: None, is_behind: false }
-    }
-
-    pub(super) fn existing(stored: &'a ConsumerMember) -> Self {
-        let member = stored.clone();
-        Self { member, stored: Some(stored), replaced: None, is_behind: false }
-    }
-
-    /// A static member that joins in place of `holder`, which may be itself under the same id.
-    pub(super) fn in_place_of(holder: &'a ConsumerMember, id: &KafkaString) -> Self {
-        let is_same = holder.id == *id;
-        let id = id.detached();
-        let member = ConsumerMember { id, epoch: 0, previous_epoch: 0, ..holder.clone() };
-        let stored = is_same.then_some(holder);
-        let replaced = (!is_same).then_some(holder);
-        Self { member, stored, replaced, is_behind: false }
-    }
-
+impl FoundConsumer<'_> {
     /// Cancels the timers of the replaced member.
     pub(super) fn timers_of_replaced(&self) -> Vec<TimerChange<ConsumerTimer>> {
         let replaced = self.replaced.iter();
@@ -431,14 +292,9 @@ fn with_request(
         })?;
         updated.topic_regex = regex.detached();
     }
-    let set = |field: &mut Option<KafkaString>, value: &Option<KafkaString>| {
-        if value.is_some() && field != value {
-            *field = value.as_ref().map(KafkaString::detached);
-        }
-    };
-    set(&mut updated.instance_id, &request.instance_id);
-    set(&mut updated.rack_id, &request.rack_id);
-    set(&mut updated.assignor, &request.server_assignor);
+    update(&mut updated.instance_id, request.instance_id.as_ref());
+    update(&mut updated.rack_id, request.rack_id.as_ref());
+    update(&mut updated.assignor, request.server_assignor.as_ref());
     if request.rebalance_timeout_ms != -1 {
         updated.rebalance_timeout_ms = request.rebalance_timeout_ms;
     }
@@ -455,8 +311,8 @@ fn with_request(
 fn owned_partitions(request: &ConsumerGroupHeartbeatRequest) -> Option<Assignment> {
     let topics = request.topic_partitions.as_ref()?;
     let mut owned = Assignment::new();
-    for topic in topics.iter().filter(|topic| !topic.partitions.is_empty()) {
-        owned.entry(topic.topic_id).or_default().extend(&topic.partitions);
+    for topic in topics {
+        add_partitions(&mut owned, topic.topic_id, &topic.partitions);
     }
     Some(owned)
 }
@@ -471,7 +327,7 @@ fn is_full(request: &ConsumerGroupHeartbeatRequest) -> bool {
 /// Starts the session timeout again, and the rebalance timeout if the member has to revoke
 /// partitions.
 fn timers(
-    found: &RequestMember<'_>,
+    found: &FoundConsumer<'_>,
     next: &ConsumerMember,
     context: &ConsumerContext<'_>,
 ) -> Vec<TimerChange<ConsumerTimer>> {
@@ -484,10 +340,10 @@ fn timers(
     let session = ConsumerTimer::Session(next.id.clone());
     timers.push(TimerChange::Set(session, context.deadline(context.settings.session_timeout_ms)));
     let rebalance = ConsumerTimer::Rebalance(next.id.clone());
-    let is_same = found.member.has_same_progress(next);
-    if next.state == MemberState::UnrevokedPartitions && !is_same {
+    let is_same = found.member.progress == next.progress;
+    if next.progress.is_revoking() && !is_same {
         timers.push(TimerChange::Set(rebalance, context.deadline(next.rebalance_timeout_ms)));
-    } else if found.member.state == MemberState::UnrevokedPartitions && !is_same {
+    } else if found.member.progress.is_revoking() && !is_same {
         timers.push(TimerChange::Cancel(rebalance));
     }
     timers

@@ -6,18 +6,15 @@ use ottla_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRe
 use ottla_protocol::wire::KafkaString;
 
 use super::heartbeat::HeartbeatResult;
-use super::member::{
-    ConsumerMember, LEAVE_GROUP_MEMBER_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH, MemberState,
-    OwnedPartitions,
-};
+use super::member::ConsumerMember;
 use super::overlay::Overlay;
 use super::records::RecordBuilder;
-use super::subscription::metadata_hash;
 use super::target::all_names;
-use super::{
-    ConsumerContext, ConsumerDecision, ConsumerGroup, ConsumerTimer, GroupError, member_timers,
-};
+use super::{ConsumerContext, ConsumerDecision, ConsumerGroup, ConsumerTimer, member_timers};
+use crate::decision::GroupError;
 use crate::machine::TimerChange;
+use crate::membership::epochs::metadata_hash;
+use crate::membership::progress::LEAVE_GROUP_STATIC_MEMBER_EPOCH;
 
 impl ConsumerGroup {
     /// Handles a heartbeat with an epoch of -1 (the member leaves) or -2 (a static member leaves,
@@ -30,11 +27,7 @@ impl ConsumerGroup {
         request: &ConsumerGroupHeartbeatRequest,
         context: &ConsumerContext<'_>,
     ) -> Result<ConsumerDecision<HeartbeatResult>, GroupError> {
-        let member_id = &request.member_id;
-        let member = match &request.instance_id {
-            Some(instance_id) => self.static_member(instance_id, member_id)?,
-            None => self.members.get(member_id).ok_or_else(|| self.unknown_member(member_id))?,
-        };
+        let member = self.members.known(self.sender(request))?;
         let response = HeartbeatResult {
             member_id: member.id.clone(),
             member_epoch: request.member_epoch,
@@ -57,7 +50,7 @@ impl ConsumerGroup {
             }
             ConsumerTimer::Rebalance(id) => {
                 let member = self.members.get(id);
-                member.filter(|member| member.state == MemberState::UnrevokedPartitions)
+                member.filter(|member| member.progress.is_revoking())
             }
         }?;
         Some(&member.id)
@@ -81,19 +74,7 @@ impl ConsumerGroup {
 
     /// Keeps the partitions of a static member for its return, until its session expires.
     fn pause(&self, member: &ConsumerMember) -> ConsumerDecision {
-        let mut assigned = member.assigned.clone();
-        // The member returns with epoch 0, and may commit only partitions assigned at or before the
-        // epoch that it sends.
-        for since in assigned.values_mut().flat_map(|partitions| partitions.values_mut()) {
-            *since = 0;
-        }
-        let paused = ConsumerMember {
-            epoch: LEAVE_GROUP_STATIC_MEMBER_EPOCH,
-            state: MemberState::Stable,
-            assigned,
-            revoking: OwnedPartitions::new(),
-            ..member.clone()
-        };
+        let paused = ConsumerMember { progress: member.progress.paused(), ..member.clone() };
         let mut builder = RecordBuilder::new(&self.id);
         builder.progress(&paused);
         let timers = vec![TimerChange::Cancel(ConsumerTimer::Rebalance(member.id.clone()))];
@@ -111,7 +92,7 @@ impl ConsumerGroup {
         let overlay = Overlay { group: self, member: None, gone: Some(&member.id) };
         let resolved = self.resolve_regexes(overlay, context, &mut builder);
         let regexes = resolved.as_ref().unwrap_or(&self.regexes);
-        let epoch = self.epoch.saturating_add(1);
+        let epoch = self.epochs.next();
         if overlay.is_empty() {
             builder.epoch(epoch, 0);
             // A timestamp of 0: the next member need not wait for the assignment interval.
@@ -122,9 +103,4 @@ impl ConsumerGroup {
         let timers = member_timers(&member.id).map(TimerChange::Cancel).to_vec();
         ConsumerDecision::new((), builder.records, timers)
     }
-}
-
-/// Whether a heartbeat with this epoch means that the member leaves.
-pub fn is_leaving(member_epoch: i32) -> bool {
-    member_epoch == LEAVE_GROUP_MEMBER_EPOCH || member_epoch == LEAVE_GROUP_STATIC_MEMBER_EPOCH
 }

@@ -15,40 +15,8 @@ use ottla_protocol::messages::records::consumer_group_member_metadata::{
 use ottla_protocol::wire::KafkaString;
 
 use crate::assignors::Assignment;
-
-/// The epoch of a static member that has left and will return before its session timeout.
-pub(crate) const LEAVE_GROUP_STATIC_MEMBER_EPOCH: i32 = -2;
-
-/// The epoch in the heartbeat of a member that leaves permanently.
-pub(crate) const LEAVE_GROUP_MEMBER_EPOCH: i32 = -1;
-
-/// Partitions by topic, each with the epoch in which it was assigned. An offset commit with an
-/// older epoch is refused for that partition.
-pub type OwnedPartitions = BTreeMap<TopicId, BTreeMap<i32, i32>>;
-
-/// How far a member is on its way to its target. The numbers are those of the record.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum MemberState {
-    /// It owns the target of its epoch.
-    #[default]
-    Stable = 0,
-    /// It has to revoke partitions first.
-    UnrevokedPartitions = 1,
-    /// It waits for partitions that other members have not released yet.
-    UnreleasedPartitions = 2,
-}
-
-impl MemberState {
-    /// The state in a record. An unknown one becomes `UnreleasedPartitions`, which makes the next
-    /// heartbeat compute the state again.
-    pub(crate) fn from_number(number: i8) -> Self {
-        match number {
-            0 => Self::Stable,
-            1 => Self::UnrevokedPartitions,
-            _ => Self::UnreleasedPartitions,
-        }
-    }
-}
+use crate::membership::progress::{MemberState, OwnedPartitions, Progress, add_owned};
+use crate::membership::roster::GroupMember;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ConsumerMember {
@@ -71,34 +39,61 @@ pub struct ConsumerMember {
     pub assignor: Option<KafkaString>,
     /// The content of its JoinGroup, if it uses the classic protocol.
     pub classic: Option<ClassicMemberMetadata>,
+    pub progress: Progress<TopicId>,
+}
 
-    /// 0 at first; [`LEAVE_GROUP_STATIC_MEMBER_EPOCH`] while a static member is away.
-    pub epoch: i32,
-    /// The epoch that it may still send if it has missed the last response.
-    pub previous_epoch: i32,
-    pub state: MemberState,
-    pub assigned: OwnedPartitions,
-    /// Partitions that the member must revoke.
-    pub revoking: OwnedPartitions,
+impl GroupMember for ConsumerMember {
+    type Key = TopicId;
+
+    const KIND: &'static str = "consumer";
+
+    fn new(id: KafkaString) -> Self {
+        Self { id, rebalance_timeout_ms: -1, ..Self::default() }
+    }
+
+    fn renamed(&self, id: KafkaString) -> Self {
+        Self { id, ..self.clone() }
+    }
+
+    fn id(&self) -> &KafkaString {
+        &self.id
+    }
+
+    fn instance_id(&self) -> Option<&KafkaString> {
+        self.instance_id.as_ref()
+    }
+
+    /// Static members of the classic protocol do not say that they leave.
+    fn yields_instance_id(&self) -> bool {
+        self.classic.is_some()
+    }
+
+    fn client(&self) -> (&str, &str) {
+        (&self.client_id, &self.client_host)
+    }
+
+    fn rebalance_timeout_ms(&self) -> i32 {
+        self.rebalance_timeout_ms
+    }
+
+    fn progress(&self) -> &Progress<TopicId> {
+        &self.progress
+    }
+
+    fn progress_mut(&mut self) -> &mut Progress<TopicId> {
+        &mut self.progress
+    }
 }
 
 impl ConsumerMember {
-    /// Whether it owns its part of the target assignment of this epoch.
-    pub(crate) fn is_reconciled_to(&self, epoch: i32) -> bool {
-        self.state == MemberState::Stable && self.epoch == epoch
-    }
-
     /// All partitions that no other member may get.
     pub fn held(&self) -> impl Iterator<Item = (TopicId, i32)> {
-        let all = self.assigned.iter().chain(&self.revoking);
-        all.flat_map(|(topic, partitions)| partitions.keys().map(|p| (*topic, *p)))
+        self.progress.held().map(|(topic, partition)| (*topic, partition))
     }
 
     /// The partitions that it owns, without epochs.
     pub fn assignment(&self) -> Assignment {
-        let plain =
-            |(topic, all): (&TopicId, &BTreeMap<i32, i32>)| (*topic, all.keys().copied().collect());
-        self.assigned.iter().map(plain).collect()
+        self.progress.assignment()
     }
 
     pub(crate) fn has_same_metadata(&self, other: &Self) -> bool {
@@ -110,12 +105,6 @@ impl ConsumerMember {
             && self.rebalance_timeout_ms == other.rebalance_timeout_ms
             && self.assignor == other.assignor
             && self.classic == other.classic
-    }
-
-    pub(crate) fn has_same_progress(&self, other: &Self) -> bool {
-        (self.epoch, self.previous_epoch, self.state)
-            == (other.epoch, other.previous_epoch, other.state)
-            && (&self.assigned, &self.revoking) == (&other.assigned, &other.revoking)
     }
 
     pub(crate) fn metadata_value(&self) -> ConsumerGroupMemberMetadataValue {
@@ -150,32 +139,26 @@ impl ConsumerMember {
 
     pub(crate) fn progress_value(&self) -> ConsumerGroupCurrentMemberAssignmentValue {
         ConsumerGroupCurrentMemberAssignmentValue {
-            member_epoch: self.epoch,
-            previous_member_epoch: self.previous_epoch,
-            state: self.state as i8,
-            assigned_partitions: to_record(&self.assigned),
-            partitions_pending_revocation: to_record(&self.revoking),
+            member_epoch: self.progress.epoch,
+            previous_member_epoch: self.progress.previous_epoch,
+            state: self.progress.state as i8,
+            assigned_partitions: to_record(&self.progress.assigned),
+            partitions_pending_revocation: to_record(&self.progress.revoking),
             unknown_tagged_fields: Vec::new(),
         }
     }
 
     pub fn set_progress(&mut self, value: &ConsumerGroupCurrentMemberAssignmentValue) {
-        self.epoch = value.member_epoch;
-        self.previous_epoch = value.previous_member_epoch;
-        self.state = MemberState::from_number(value.state);
-        self.assigned = from_record(&value.assigned_partitions, value.member_epoch);
-        self.revoking = from_record(&value.partitions_pending_revocation, value.member_epoch);
-    }
-
-    /// Applies the tombstone of its progress.
-    pub(crate) fn forget_progress(&mut self) {
-        (self.epoch, self.previous_epoch, self.state) = (0, 0, MemberState::Stable);
-        self.assigned.clear();
-        self.revoking.clear();
+        self.progress.epoch = value.member_epoch;
+        self.progress.previous_epoch = value.previous_member_epoch;
+        self.progress.state = MemberState::from_number(value.state);
+        self.progress.assigned = from_record(&value.assigned_partitions, value.member_epoch);
+        self.progress.revoking =
+            from_record(&value.partitions_pending_revocation, value.member_epoch);
     }
 }
 
-fn to_record(owned: &OwnedPartitions) -> Vec<TopicPartitions> {
+fn to_record(owned: &OwnedPartitions<TopicId>) -> Vec<TopicPartitions> {
     let topic = |(topic_id, partitions): (&TopicId, &BTreeMap<i32, i32>)| TopicPartitions {
         topic_id: *topic_id,
         partitions: partitions.keys().copied().collect(),
@@ -185,14 +168,11 @@ fn to_record(owned: &OwnedPartitions) -> Vec<TopicPartitions> {
     owned.iter().map(topic).collect()
 }
 
-/// Old records lack assignment epochs. The member's epoch replaces them: it is their upper bound.
-fn from_record(topics: &[TopicPartitions], member_epoch: i32) -> OwnedPartitions {
+fn from_record(topics: &[TopicPartitions], member_epoch: i32) -> OwnedPartitions<TopicId> {
     let mut owned = OwnedPartitions::new();
-    for topic in topics.iter().filter(|topic| !topic.partitions.is_empty()) {
-        let epochs = topic.assignment_epochs.as_deref().unwrap_or_default();
-        let epochs = epochs.iter().copied().chain(std::iter::repeat(member_epoch));
-        let partitions = topic.partitions.iter().copied().zip(epochs);
-        owned.entry(topic.topic_id).or_default().extend(partitions);
+    for topic in topics {
+        let epochs = topic.assignment_epochs.as_deref();
+        add_owned(&mut owned, topic.topic_id, &topic.partitions, epochs, member_epoch);
     }
     owned
 }

@@ -10,7 +10,7 @@ use ottla_protocol::messages::records::consumer_group_member_metadata::{
 use ottla_protocol::messages::records::group_metadata::{GroupMetadataValue, MemberMetadata};
 use ottla_protocol::wire::{KafkaString, WireError};
 
-use super::member::{ConsumerMember, OwnedPartitions};
+use super::member::ConsumerMember;
 use super::records::{ConsumerGroupRecord, RecordBuilder};
 use super::{ConsumerDecision, ConsumerGroup, ConsumerGroupSettings, member_timers};
 use crate::assignors::Assignment;
@@ -19,6 +19,7 @@ use crate::consumer_protocol::{
     CONSUMER_PROTOCOL, read_assignment, read_subscription, write_assignment,
 };
 use crate::machine::TimerChange;
+use crate::membership::progress::{OwnedPartitions, Progress};
 
 /// Whether a classic group with members may become a consumer group.
 pub(crate) fn may_upgrade(group: &ClassicGroup, settings: &ConsumerGroupSettings) -> bool {
@@ -81,9 +82,7 @@ fn upgraded(
         topic_names: subscription.topics.iter().map(KafkaString::detached).collect(),
         rebalance_timeout_ms: member.rebalance_timeout_ms,
         classic: Some(classic),
-        epoch,
-        previous_epoch: epoch,
-        assigned,
+        progress: Progress { epoch, previous_epoch: epoch, assigned, ..Progress::default() },
         ..ConsumerMember::default()
     })
 }
@@ -123,7 +122,7 @@ impl ConsumerGroup {
         }
         let value = GroupMetadataValue {
             protocol_type: CONSUMER_PROTOCOL.into(),
-            generation: self.epoch,
+            generation: self.epochs.group,
             // Without a leader, the next broker that loads the group starts a rebalance, too: the
             // partitions of the leaving members have to be assigned again.
             leader: None,
@@ -148,7 +147,7 @@ impl ConsumerGroup {
         let subscription = metadata(member, protocol);
         let version = read_subscription(&subscription).map_or(0, |(version, _)| version);
         let nothing = Assignment::new();
-        let target = self.targets.get(&member.id).unwrap_or(&nothing);
+        let target = self.members.target(&member.id).unwrap_or(&nothing);
         Ok(MemberMetadata {
             member_id: member.id.clone(),
             group_instance_id: member.instance_id.clone(),

@@ -24,14 +24,7 @@ pub(crate) struct Overlay<'a> {
 impl<'a> Overlay<'a> {
     /// The members in the order of their ids, except that a new one is last.
     pub(crate) fn members(self) -> impl Iterator<Item = &'a ConsumerMember> {
-        let (gone, member) = (self.gone, self.member);
-        let changed = move |stored: &'a ConsumerMember| match member {
-            Some(member) if member.id == stored.id => member,
-            _ => stored,
-        };
-        let new = member.filter(|member| !self.group.members.contains_key(&member.id));
-        let stored = self.group.members.values().filter(move |stored| Some(&stored.id) != gone);
-        stored.map(changed).chain(new)
+        self.group.members.with(self.member, self.gone)
     }
 
     pub(crate) fn is_empty(self) -> bool {
@@ -81,8 +74,9 @@ impl<'a> Overlay<'a> {
 
     /// The last target assignment of a member.
     pub(crate) fn target(self, member_id: &KafkaString) -> Option<&'a Assignment> {
-        let stored = self.group.targets.get(member_id);
+        let stored = self.group.members.target(member_id);
         let is_heir = self.member.is_some_and(|member| member.id == *member_id);
-        stored.or_else(|| self.gone.filter(|_| is_heir).and_then(|id| self.group.targets.get(id)))
+        stored
+            .or_else(|| self.gone.filter(|_| is_heir).and_then(|id| self.group.members.target(id)))
     }
 }

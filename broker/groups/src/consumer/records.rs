@@ -28,7 +28,7 @@ use ottla_protocol::messages::records::consumer_group_target_assignment_metadata
     ConsumerGroupTargetAssignmentMetadataKey as AssignmentKey,
     ConsumerGroupTargetAssignmentMetadataValue as AssignmentValue,
 };
-use ottla_protocol::wire::{Decode, Encode, KafkaString, Reader, WireError};
+use ottla_protocol::wire::{Decode, KafkaString, Reader, WireError};
 use partition_metadata::ConsumerGroupPartitionMetadataKey as PartitionsKey;
 
 use super::ConsumerGroup;
@@ -36,9 +36,8 @@ use super::member::ConsumerMember;
 use super::subscription::ResolvedRegex;
 use crate::assignors::Assignment;
 use crate::machine::Record;
-
-/// The version in which all values are written.
-const VERSION: i16 = 0;
+use crate::membership::progress::{Progress, add_partitions};
+use crate::record_set::{read, write};
 
 /// A decoded record. Without a value it is a tombstone.
 #[derive(Clone, Debug, PartialEq)]
@@ -119,20 +118,6 @@ impl ConsumerGroupRecord {
             Self::Assignment(_, value) => value.is_none(),
             Self::Progress(_, value) => value.is_none(),
         }
-    }
-}
-
-fn read<V: Decode>(value: Option<&bytes::Bytes>) -> Result<Option<V>, WireError> {
-    let Some(value) = value else { return Ok(None) };
-    let mut reader = Reader::new(value.clone());
-    let version = reader.i16()?;
-    V::decode(&mut reader, version).map(Some)
-}
-
-fn write(kind: i16, key: &impl Encode, value: Option<&impl Encode>) -> Result<Record, WireError> {
-    match value {
-        Some(value) => Record::new(kind, key, VERSION, value),
-        None => Record::tombstone(kind, key),
     }
 }
 
@@ -219,7 +204,7 @@ impl ConsumerGroup {
     pub(crate) fn replay_written(&mut self, record: &ConsumerGroupRecord, timestamp_ms: i64) {
         self.replay(record);
         if let ConsumerGroupRecord::Group(_, Some(_)) = record {
-            self.epoch_since_ms = timestamp_ms;
+            self.epochs.since_ms = timestamp_ms;
         }
     }
 
@@ -242,28 +227,27 @@ impl ConsumerGroup {
             ConsumerGroupRecord::Progress(key, None) => {
                 // The tombstone of its metadata removes the member itself.
                 if self.members.contains_key(&key.member_id) {
-                    self.change(&key.member_id, ConsumerMember::forget_progress);
+                    self.change(&key.member_id, |member| member.progress = Progress::default());
                 }
             }
             ConsumerGroupRecord::Group(_, Some(value)) => {
-                self.epoch = value.epoch;
-                self.metadata_hash = value.metadata_hash;
+                self.epochs.group = value.epoch;
+                self.epochs.metadata_hash = value.metadata_hash;
                 self.has_stale_topics = false;
             }
             ConsumerGroupRecord::Assignment(_, Some(value)) => {
-                self.assignment_epoch = value.assignment_epoch;
-                self.assigned_at_ms = value.assignment_timestamp;
+                self.epochs.assignment = value.assignment_epoch;
+                self.epochs.assigned_at_ms = value.assignment_timestamp;
             }
             ConsumerGroupRecord::Target(key, Some(value)) => {
                 let mut target = Assignment::new();
-                for topic in value.topic_partitions.iter().filter(|t| !t.partitions.is_empty()) {
-                    let partitions = target.entry(topic.topic_id).or_default();
-                    partitions.extend(&topic.partitions);
+                for topic in &value.topic_partitions {
+                    add_partitions(&mut target, topic.topic_id, &topic.partitions);
                 }
-                self.targets.insert(key.member_id.detached(), target);
+                self.members.set_target(&key.member_id, Some(target));
             }
             ConsumerGroupRecord::Target(key, None) => {
-                self.targets.remove(&key.member_id);
+                self.members.set_target(&key.member_id, None);
             }
             ConsumerGroupRecord::Regex(key, Some(value)) => {
                 let resolved = ResolvedRegex {
@@ -289,13 +273,10 @@ impl ConsumerGroup {
         let new = || ConsumerMember { id: id.detached(), ..ConsumerMember::default() };
         let mut member = known.unwrap_or_else(new);
         change(&mut member);
-        if let Some(instance_id) = &member.instance_id {
-            self.static_members.insert(instance_id.clone(), member.id.clone());
-        }
         for partition in member.held() {
             self.holders.insert(partition, member.id.clone());
         }
-        self.members.insert(member.id.clone(), member);
+        self.members.insert(member);
     }
 
     fn forget(&mut self, id: &KafkaString) {
@@ -308,16 +289,11 @@ impl ConsumerGroup {
     /// Removes a member from the map and the indexes, except for entries that another member has
     /// taken over.
     fn take(&mut self, id: &KafkaString) -> Option<ConsumerMember> {
-        let member = self.members.remove(id)?;
+        let member = self.members.take(id)?;
         for partition in member.held() {
             if self.holders.get(&partition) == Some(id) {
                 self.holders.remove(&partition);
             }
-        }
-        if let Some(instance_id) = &member.instance_id
-            && self.static_members.get(instance_id) == Some(id)
-        {
-            self.static_members.remove(instance_id);
         }
         Some(member)
     }

@@ -10,15 +10,13 @@ use ottla_protocol::messages::consumer_group_describe::response;
 use ottla_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use ottla_protocol::wire::KafkaString;
 
-use super::leave::is_leaving;
-use super::member::{ConsumerMember, LEAVE_GROUP_STATIC_MEMBER_EPOCH};
 use super::overlay::Overlay;
 use super::target::preferred_assignor;
-use super::{ConsumerGroup, ConsumerGroupSettings, GroupError};
+use super::{ConsumerGroup, ConsumerGroupSettings};
 use crate::assignors::{Assignment, Assignor};
-
-/// The first version of OffsetCommit that members of the consumer protocol may use.
-pub(crate) const MEMBER_EPOCH_VERSION: i16 = 9;
+use crate::decision::GroupError;
+use crate::membership::commits::{Committable, Committer};
+use crate::membership::progress::{LEAVE_GROUP_STATIC_MEMBER_EPOCH, is_leaving};
 
 /// Validates the fields of a heartbeat, without the group.
 ///
@@ -80,62 +78,19 @@ fn is_offered(name: &str, settings: &ConsumerGroupSettings) -> bool {
     Assignor::from_name(name).is_some_and(|assignor| settings.assignors.contains(&assignor))
 }
 
-/// The sender of an OffsetCommit.
-#[derive(Clone, Copy, Debug)]
-pub struct Committer<'a> {
-    /// Empty if the client is not a member.
-    pub member_id: &'a str,
-    /// Negative if the client is not a member.
-    pub member_epoch: i32,
-    pub api_version: i16,
-}
-
-/// The partitions that a client may commit offsets of.
-#[derive(Clone, Copy, Debug)]
-pub enum Committable<'a> {
-    All,
-    /// The member has sent this older epoch: only partitions that it has owned since then or
-    /// longer.
-    Since(&'a ConsumerMember, i32),
-}
-
-impl Committable<'_> {
-    /// Whether an offset of this partition may be committed.
-    ///
-    /// # Errors
-    /// STALE_MEMBER_EPOCH: another member may have got the partition since.
-    pub fn check(&self, topic: TopicId, partition: i32) -> Result<(), ErrorCode> {
-        let Self::Since(member, epoch) = self else { return Ok(()) };
-        let mut owned = [&member.assigned, &member.revoking].into_iter();
-        match owned.find_map(|owned| owned.get(&topic)?.get(&partition)) {
-            Some(since) if since <= epoch => Ok(()),
-            _ => Err(ErrorCode::StaleMemberEpoch),
-        }
-    }
-}
-
 impl ConsumerGroup {
     /// Checks whether a client may commit offsets, and of which partitions.
     ///
     /// # Errors
     /// The error for all partitions.
-    pub fn check_commit(&self, committer: &Committer<'_>) -> Result<Committable<'_>, ErrorCode> {
-        // Clients that are not members, such as admin tools, may set the offsets of an empty group.
-        if committer.member_epoch < 0 && self.members.is_empty() {
-            return Ok(Committable::All);
-        }
-        let member = self.members.get(committer.member_id).ok_or(ErrorCode::UnknownMemberId)?;
-        if member.classic.is_some() {
-            let is_current = committer.member_epoch == member.epoch;
-            return is_current.then_some(Committable::All).ok_or(ErrorCode::IllegalGeneration);
-        }
-        if committer.api_version < MEMBER_EPOCH_VERSION {
-            return Err(ErrorCode::UnsupportedVersion);
-        }
-        match committer.member_epoch {
-            sent if sent == member.epoch => Ok(Committable::All),
-            sent if sent < 0 || sent > member.epoch => Err(ErrorCode::StaleMemberEpoch),
-            sent => Ok(Committable::Since(member, sent)),
+    pub fn check_commit(
+        &self,
+        committer: &Committer<'_>,
+    ) -> Result<Committable<'_, TopicId>, ErrorCode> {
+        match self.members.get(committer.member_id).filter(|member| member.classic.is_some()) {
+            Some(member) if committer.member_epoch == member.progress.epoch => Ok(Committable::All),
+            Some(_) => Err(ErrorCode::IllegalGeneration),
+            None => self.members.check_commit(committer),
         }
     }
 
@@ -144,10 +99,7 @@ impl ConsumerGroup {
     /// # Errors
     /// UNKNOWN_MEMBER_ID, or STALE_MEMBER_EPOCH.
     pub fn check_fetch(&self, member_id: Option<&str>, epoch: i32) -> Result<(), ErrorCode> {
-        // Clients that are not members, such as admin tools, may always fetch.
-        let Some(member_id) = member_id.filter(|_| epoch >= 0) else { return Ok(()) };
-        let member = self.members.get(member_id).ok_or(ErrorCode::UnknownMemberId)?;
-        if member.epoch == epoch { Ok(()) } else { Err(ErrorCode::StaleMemberEpoch) }
+        self.members.check_fetch(member_id, epoch)
     }
 
     /// Describes the group for ConsumerGroupDescribe.
@@ -164,7 +116,7 @@ impl ConsumerGroup {
             member_id: member.id.clone(),
             instance_id: member.instance_id.clone(),
             rack_id: member.rack_id.clone(),
-            member_epoch: member.epoch,
+            member_epoch: member.progress.epoch,
             client_id: member.client_id.clone(),
             client_host: member.client_host.clone(),
             subscribed_topic_names: member.topic_names.iter().cloned().collect(),
@@ -178,8 +130,8 @@ impl ConsumerGroup {
         response::DescribedGroup {
             group_id: self.id.clone(),
             group_state: self.state().name().into(),
-            group_epoch: self.epoch,
-            assignment_epoch: self.assignment_epoch,
+            group_epoch: self.epochs.group,
+            assignment_epoch: self.epochs.assignment,
             assignor_name: assignor.name().into(),
             members: members.collect(),
             ..response::DescribedGroup::default()

@@ -14,8 +14,9 @@ use ottla_protocol::wire::KafkaString;
 use super::ConsumerGroup;
 use super::member::ConsumerMember;
 use super::overlay::Overlay;
-use super::subscription::{ResolvedRegex, existing};
+use super::subscription::ResolvedRegex;
 use crate::assignors::{Assignment, Assignor, PartitionCounts, Subscriber};
+use crate::membership::epochs::existing;
 
 /// Regular expressions with the topics that they match.
 pub(crate) type Regexes = BTreeMap<KafkaString, ResolvedRegex>;
@@ -102,6 +103,6 @@ pub(crate) fn assign(
 impl ConsumerGroup {
     /// The last target of a member.
     pub fn target(&self, member_id: &str) -> Option<&Assignment> {
-        self.targets.get(member_id)
+        self.members.target(member_id)
     }
 }

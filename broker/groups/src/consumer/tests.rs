@@ -3,19 +3,22 @@
 
 #![allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, clippy::indexing_slicing)]
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_metadata::image::{MetadataImage, PartitionImage, TopicImage};
+use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest as Request;
 use ottla_protocol::messages::consumer_group_heartbeat::request::TopicPartitions;
 
 use super::heartbeat::HeartbeatResult;
-use super::member::LEAVE_GROUP_STATIC_MEMBER_EPOCH;
 use super::overlay::Overlay;
 use super::records::ConsumerGroupRecord;
 use super::*;
-use crate::decision::GroupClient;
+use crate::assignors::Assignment;
+use crate::decision::{GroupClient, GroupError};
 use crate::machine::Now;
+use crate::membership::progress::LEAVE_GROUP_STATIC_MEMBER_EPOCH;
 
 const TOPICS: [&str; 3] = ["bar", "foo", "qux"];
 

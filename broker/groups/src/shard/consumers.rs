@@ -8,23 +8,20 @@ use std::sync::Arc;
 
 use ottla_history::report::GroupChange;
 use ottla_metadata::image::MetadataImage;
-use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::consumer_group_describe::response::DescribedGroup;
 use ottla_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use ottla_protocol::wire::KafkaString;
 
 use super::decisions::carry_out;
+use super::group::not_found;
 use super::history::NotedMember;
 use super::{Group, GroupShard, GroupTurn};
 use crate::consumer::heartbeat::HeartbeatResult;
-use crate::consumer::leave::is_leaving;
-use crate::consumer::member::LEAVE_GROUP_MEMBER_EPOCH;
 use crate::consumer::records::ConsumerGroupRecord;
 use crate::consumer::requests::validate;
-use crate::consumer::{
-    ConsumerContext, ConsumerGroup, ConsumerGroupSettings, ConsumerTimer, GroupError,
-};
-use crate::decision::GroupClient;
+use crate::consumer::{ConsumerContext, ConsumerGroup, ConsumerGroupSettings, ConsumerTimer};
+use crate::decision::{GroupClient, GroupError};
+use crate::membership::progress::{LEAVE_GROUP_MEMBER_EPOCH, is_leaving};
 
 impl GroupShard {
     /// Handles a ConsumerGroupHeartbeat.
@@ -39,17 +36,10 @@ impl GroupShard {
         turn: &mut GroupTurn,
     ) -> Result<HeartbeatResult, GroupError> {
         let ConsumerGroupHeartbeatRequest { group_id, member_id, member_epoch, .. } = request;
-        let noted = if is_leaving(*member_epoch) {
-            self.noted_member(group_id, member_id).map(|member| (GroupChange::Left, member))
-        } else {
-            let member =
-                || NotedMember::new(&client.id, &client.host, request.rebalance_timeout_ms);
-            (*member_epoch == 0).then(|| (GroupChange::Joined, member()))
-        };
+        let joining = || NotedMember::new(&client.id, &client.host, request.rebalance_timeout_ms);
+        let noted = self.change_by_heartbeat(group_id, member_id, *member_epoch, joining);
         let result = self.decide_heartbeat(request, api_version, client, turn)?;
-        if let Some((change, member)) = noted {
-            self.history.note(group_id, change, member, None, turn.now().wall_time_ms);
-        }
+        self.note_change(group_id, noted, turn);
         Ok(result)
     }
 
@@ -115,11 +105,7 @@ impl GroupShard {
     fn consumer_group(&self, group_id: &KafkaString) -> Result<&ConsumerGroup, GroupError> {
         match self.groups.get(group_id.as_str()) {
             Some(Group::Consumer(group)) => Ok(group),
-            Some(Group::Classic(_)) => Err(not_a_consumer_group(group_id)),
-            None => {
-                let message = format!("Group {group_id} not found.");
-                Err(GroupError::new(ErrorCode::GroupIdNotFound, message))
-            }
+            found => Err(not_found(group_id, "consumer", found)),
         }
     }
 
@@ -189,9 +175,4 @@ impl GroupShard {
             self.remove_members(id, &expired, turn);
         }
     }
-}
-
-pub(super) fn not_a_consumer_group(group_id: &str) -> GroupError {
-    let message = format!("Group {group_id} is not a consumer group.");
-    GroupError::new(ErrorCode::GroupIdNotFound, message)
 }

@@ -10,6 +10,7 @@ use crate::classic::ClassicTimer;
 use crate::consumer::ConsumerTimer;
 use crate::decision::GroupDecision;
 use crate::machine::TimerChange;
+use crate::membership::timers::MemberTimer;
 use crate::records::GroupRecord;
 
 /// The timers of one kind of group.
@@ -27,6 +28,12 @@ impl KindTimer for ClassicTimer {
 impl KindTimer for ConsumerTimer {
     fn of_group(self, id: Arc<str>) -> GroupTimer {
         GroupTimer::Consumer(id, self)
+    }
+}
+
+impl KindTimer for MemberTimer {
+    fn of_group(self, id: Arc<str>) -> GroupTimer {
+        GroupTimer::Member(id, self)
     }
 }
 

@@ -48,13 +48,8 @@ impl GroupShard {
             if turn.records().len() > written {
                 self.history.note_loss(id, GroupChange::OffsetsExpired, now_ms);
             }
-            if has_no_offsets && group.is_empty() {
-                match group {
-                    // A client may still join with the id that it was given.
-                    Group::Classic(group) if group.has_pending_joins() => {}
-                    Group::Classic(group) => carry_out(id, group.remove_group(), turn),
-                    Group::Consumer(group) => carry_out(id, group.remove_group(), turn),
-                }
+            if has_no_offsets && group.is_empty() && group.expires() {
+                group.remove(id, turn);
             }
             if turn.records().len() >= RECORDS_PER_ROUND_MAX {
                 return turn.set_timer_in(GroupTimer::Expiry, NEXT_ROUND_MS);
@@ -71,10 +66,8 @@ impl GroupShard {
         let Some(topics) = self.offsets.of_group(id) else { return !is_open };
         let since = match group {
             Group::Classic(group) => retained_since(group),
-            Group::Consumer(group) if group.is_empty() => {
-                Some(RetainedSince::Empty(group.epoch_since_ms()))
-            }
-            Group::Consumer(_) => Some(RetainedSince::Commit),
+            _ if group.is_empty() => group.since_ms().map(RetainedSince::Empty),
+            _ => Some(RetainedSince::Commit),
         };
         let Some(since) = since else { return false };
         let now_ms = turn.now().wall_time_ms;
@@ -113,7 +106,10 @@ impl GroupShard {
     pub(super) fn delete_offsets_of_deleted_topics(&mut self, turn: &mut GroupTurn) {
         let image = turn.image().clone();
         let mut has_to_wait = false;
-        for id in self.groups.keys() {
+        for (id, group) in &self.groups {
+            if let Group::Share(group) = group {
+                carry_out(id, group.forget_deleted_topics(&image), turn);
+            }
             let written = turn.records().len();
             for (topic, partition) in self.offsets.partitions(id) {
                 let known = self.offsets.get_all(id, &topic, partition);

@@ -14,9 +14,10 @@ use ottla_history::series::Series;
 use ottla_history::{age_ms, clipped};
 use ottla_protocol::messages::records::offset_commit::OffsetCommitKey;
 
-use super::{Group, GroupShard};
+use super::{Group, GroupShard, GroupTurn};
 use crate::classic::{ClassicMember, State};
-use crate::consumer::member::{ConsumerMember, MemberState};
+use crate::membership::progress::is_leaving;
+use crate::membership::roster::{GroupMember, Roster};
 
 /// How many awaited members a report names.
 const AWAITED_MAX: usize = 5;
@@ -41,8 +42,9 @@ impl NotedMember {
         Self::new(&member.client.id, &member.client.host, member.rebalance_timeout_ms)
     }
 
-    fn of_consumer(member: &ConsumerMember) -> Self {
-        Self::new(&member.client_id, &member.client_host, member.rebalance_timeout_ms)
+    pub(super) fn of(member: &impl GroupMember) -> Self {
+        let (client_id, host) = member.client();
+        Self::new(client_id, host, member.rebalance_timeout_ms())
     }
 }
 
@@ -121,7 +123,9 @@ impl Group {
     pub(super) fn noted_member(&self, id: &str) -> Option<NotedMember> {
         match self {
             Self::Classic(group) => group.member(id).map(NotedMember::of_classic),
-            Self::Consumer(group) => group.member(id).map(NotedMember::of_consumer),
+            Self::Consumer(group) => group.member(id).map(NotedMember::of),
+            Self::Share(group) => group.roster().get(id).map(NotedMember::of),
+            Self::Streams(group) => group.roster().get(id).map(NotedMember::of),
         }
     }
 
@@ -136,17 +140,45 @@ impl Group {
                 });
                 late.take(AWAITED_MAX).map(NotedMember::of_classic).collect()
             }
-            Self::Consumer(group) => {
-                let late =
-                    group.members().filter(|it| it.state == MemberState::UnrevokedPartitions);
-                late.take(AWAITED_MAX).map(NotedMember::of_consumer).collect()
-            }
+            Self::Consumer(group) => revoking(group.roster()),
+            Self::Share(_) => Vec::new(),
+            Self::Streams(group) => revoking(group.roster()),
         };
         members.into_iter().map(|member| member.client).collect()
     }
 }
 
+fn revoking<M: GroupMember>(members: &Roster<M>) -> Vec<NotedMember> {
+    let late = members.values().filter(|member| member.progress().is_revoking());
+    late.take(AWAITED_MAX).map(NotedMember::of).collect()
+}
+
 impl GroupShard {
+    /// What a heartbeat with this epoch changes if it succeeds: its member may join or leave.
+    pub(super) fn change_by_heartbeat(
+        &self,
+        group_id: &str,
+        member_id: &str,
+        epoch: i32,
+        joining: impl FnOnce() -> NotedMember,
+    ) -> Option<(GroupChange, NotedMember)> {
+        if is_leaving(epoch) {
+            return self.noted_member(group_id, member_id).map(|it| (GroupChange::Left, it));
+        }
+        (epoch == 0).then(|| (GroupChange::Joined, joining()))
+    }
+
+    pub(super) fn note_change(
+        &mut self,
+        group_id: &str,
+        noted: Option<(GroupChange, NotedMember)>,
+        turn: &GroupTurn,
+    ) {
+        if let Some((change, member)) = noted {
+            self.history.note(group_id, change, member, None, turn.now().wall_time_ms);
+        }
+    }
+
     pub(super) fn noted_member(&self, group_id: &str, member_id: &str) -> Option<NotedMember> {
         self.groups.get(group_id)?.noted_member(member_id)
     }
@@ -176,10 +208,7 @@ impl GroupShard {
     /// The history of a group, which need not exist any more. `now_ms` is wall time.
     pub fn history_of(&self, id: &str, now_ms: i64) -> GroupReport {
         let (group, history) = (self.groups.get(id), self.history.groups.get(id));
-        let since_ms = group.and_then(|group| match group {
-            Group::Classic(group) => group.state_since_ms(),
-            Group::Consumer(group) => Some(group.epoch_since_ms()),
-        });
+        let since_ms = group.and_then(Group::since_ms);
         let events = history.iter().flat_map(|history| &history.events).map(|noted| GroupEvent {
             ago_ms: age_ms(noted.at_ms, now_ms),
             change: noted.change,

@@ -17,8 +17,8 @@ use ottla_protocol::messages::leave_group::response::MemberResponse;
 use ottla_protocol::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
 use ottla_protocol::wire::KafkaString;
 
-use super::consumers::not_a_consumer_group;
 use super::decisions::{carry_out, write};
+use super::group::not_found;
 use super::{Group, GroupShard, GroupTimer, GroupTurn};
 use crate::classic::{
     ClassicContext, ClassicGroupRecord, ClassicTimer, JoinRequest, MEMBER_ID_REQUIRED_FROM,
@@ -27,10 +27,11 @@ use crate::classic::{
 use crate::consumer::classic_members::{JoinResult, SyncResult};
 use crate::consumer::heartbeat::HeartbeatResult;
 use crate::consumer::migration::{Downgrade, may_upgrade, upgrade};
-use crate::consumer::{ConsumerContext, ConsumerDecision, ConsumerGroup, GroupError};
+use crate::consumer::{ConsumerContext, ConsumerDecision, ConsumerGroup};
 use crate::consumer_protocol::CONSUMER_PROTOCOL;
-use crate::decision::{GroupClient, GroupResponse};
+use crate::decision::{GroupClient, GroupError, GroupResponse};
 use crate::machine::Ticket;
+use crate::membership::sender::unknown_member;
 
 impl GroupShard {
     /// Creates a consumer group with the first heartbeat of its first member. If there is a classic
@@ -46,16 +47,20 @@ impl GroupShard {
         // A scratch copy to decide on. Replaying the records creates the group in the shard.
         let mut group = ConsumerGroup::new(id);
         let mut upgraded = Vec::new();
+        let found = self.groups.get(id.as_str());
+        if matches!(found, Some(Group::Share(_) | Group::Streams(_))) {
+            return Err(not_found(id, "consumer", found));
+        }
         if request.member_epoch != 0 {
             // The group was removed, or became a classic one, between two heartbeats. Kafka answers
             // GROUP_ID_NOT_FOUND, which makes clients fail; after UNKNOWN_MEMBER_ID they join
             // again.
-            return Err(group.unknown_member(&request.member_id));
+            return Err(unknown_member(id, &request.member_id));
         }
-        match self.groups.get(id.as_str()) {
+        match found {
             Some(Group::Classic(classic)) if !classic.is_empty() => {
                 if !may_upgrade(classic, context.settings) {
-                    return Err(not_a_consumer_group(id));
+                    return Err(not_found(id, "consumer", found));
                 }
                 upgraded = upgrade(classic, context.image).map_err(|error| {
                     let message = format!("Cannot upgrade classic group {id}: {error}.");

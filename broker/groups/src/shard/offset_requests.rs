@@ -13,8 +13,8 @@ use super::decisions::{carry_out, write};
 use super::{Group, GroupShard, GroupTurn};
 use crate::classic::{ClassicContext, ClassicGroup, State};
 use crate::consumer::ConsumerGroup;
-use crate::consumer::requests::{Committer, MEMBER_EPOCH_VERSION};
 use crate::machine::Producer;
+use crate::membership::commits::{Committer, MEMBER_EPOCH_VERSION};
 use crate::records::GroupRecord;
 
 /// The first version of OffsetCommit whose clients know GROUP_ID_NOT_FOUND.
@@ -39,6 +39,18 @@ impl Commit<'_> {
     /// Whether the client says nothing about a member.
     fn is_anonymous(&self) -> bool {
         self.generation < 0 && self.member_id.is_empty() && self.instance_id.is_none()
+    }
+
+    fn committer(&self, kind: CommitKind) -> Committer<'_> {
+        Committer {
+            member_id: self.member_id,
+            member_epoch: self.generation,
+            api_version: match kind {
+                CommitKind::OffsetCommit => self.api_version,
+                // Each version of TxnOffsetCommit with members can tell their epochs.
+                CommitKind::TxnOffsetCommit => MEMBER_EPOCH_VERSION,
+            },
+        }
     }
 }
 
@@ -149,12 +161,17 @@ impl GroupShard {
         let is_transactional = kind == CommitKind::TxnOffsetCommit;
         let knows_missing_groups = is_transactional || commit.api_version >= GROUP_NOT_FOUND_FROM;
         match self.groups.get(commit.group_id) {
+            Some(Group::Share(_)) => Err(ErrorCode::GroupIdNotFound),
             // A producer need not say for which member it commits. Fencing its transactional id
             // keeps former members out then.
             Some(_) if is_transactional && commit.is_anonymous() => Ok(None),
             Some(Group::Classic(group)) => check_classic_commit(group, commit, kind).map(|()| None),
             Some(Group::Consumer(group)) => {
                 check_consumer_commit(group, commit, kind, image).map(Some)
+            }
+            Some(Group::Streams(group)) => {
+                let partitions = commit.offsets.iter().map(|it| (it.topic, it.partition));
+                group.check_commit(&commit.committer(kind), partitions).map(Some)
             }
             // Clients that are not members may commit offsets of a group that does not exist.
             None if commit.generation >= 0 && knows_missing_groups => {
@@ -179,7 +196,8 @@ impl GroupShard {
         partitions: &[(&str, i32)],
         turn: &mut GroupTurn,
     ) -> Result<Vec<ErrorCode>, ErrorCode> {
-        let group = self.groups.get(group_id).ok_or(ErrorCode::GroupIdNotFound)?;
+        let group = self.groups.get(group_id).filter(|group| !matches!(group, Group::Share(_)));
+        let group = group.ok_or(ErrorCode::GroupIdNotFound)?;
         if let Group::Classic(group) = group
             && !group.is_empty()
             && !group.is_of_consumers()
@@ -203,19 +221,20 @@ impl GroupShard {
     /// Deletes a group without members, and its offsets.
     ///
     /// # Errors
-    /// GROUP_ID_NOT_FOUND, or NON_EMPTY_GROUP.
+    /// GROUP_ID_NOT_FOUND, or NON_EMPTY_GROUP. The state of a share group has to be deleted first;
+    /// if some is left, the error is one on which the client tries again.
     pub fn delete_group(&mut self, group_id: &str, turn: &mut GroupTurn) -> Result<(), ErrorCode> {
         let group = self.groups.get(group_id).ok_or(ErrorCode::GroupIdNotFound)?;
         if !group.is_empty() {
             return Err(ErrorCode::NonEmptyGroup);
         }
+        if matches!(group, Group::Share(group) if group.topics_with_state().next().is_some()) {
+            return Err(ErrorCode::CoordinatorLoadInProgress);
+        }
         for (topic, partition) in self.offsets.partitions(group_id) {
             write(&offset_tombstone(group_id, &topic, partition), turn);
         }
-        match group {
-            Group::Classic(group) => carry_out(group_id, group.remove_group(), turn),
-            Group::Consumer(group) => carry_out(group_id, group.remove_group(), turn),
-        }
+        group.remove(group_id, turn);
         Ok(())
     }
 }
@@ -230,23 +249,14 @@ fn check_consumer_commit(
     kind: CommitKind,
     image: &MetadataImage,
 ) -> Result<Vec<Result<(), ErrorCode>>, ErrorCode> {
-    let committer = Committer {
-        member_id: commit.member_id,
-        member_epoch: commit.generation,
-        api_version: match kind {
-            CommitKind::OffsetCommit => commit.api_version,
-            // Each version of TxnOffsetCommit with members can tell their epochs.
-            CommitKind::TxnOffsetCommit => MEMBER_EPOCH_VERSION,
-        },
-    };
-    let committable = group.check_commit(&committer)?;
+    let committable = group.check_commit(&commit.committer(kind))?;
     let check = commit.offsets.iter().map(|offset| {
         let id = if offset.topic_id.is_zero() {
             image.topic(offset.topic).map_or(offset.topic_id, |topic| topic.id)
         } else {
             offset.topic_id
         };
-        committable.check(id, offset.partition)
+        committable.check(Some(&id), offset.partition)
     });
     Ok(check.collect())
 }

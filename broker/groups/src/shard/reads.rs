@@ -21,8 +21,10 @@ pub struct ListedGroup {
     /// For example `consumer` or `connect`; empty for a group that only has offsets.
     pub protocol_type: String,
     pub state: &'static str,
-    /// Kafka's group type: `classic` or `consumer`.
+    /// Kafka's group type: `classic`, `consumer`, `share` or `streams`.
     pub kind: &'static str,
+    /// The number of members.
+    pub size: usize,
 }
 
 /// A classic group as DescribeGroups shows it.
@@ -60,7 +62,8 @@ impl GroupShard {
     /// are not members.
     ///
     /// # Errors
-    /// UNKNOWN_MEMBER_ID or STALE_MEMBER_EPOCH.
+    /// UNKNOWN_MEMBER_ID or STALE_MEMBER_EPOCH; GROUP_ID_NOT_FOUND for a share group, which has
+    /// no committed offsets.
     pub fn check_fetch(
         &self,
         group_id: &str,
@@ -69,24 +72,19 @@ impl GroupShard {
     ) -> Result<(), ErrorCode> {
         match self.groups.get(group_id) {
             Some(Group::Consumer(group)) => group.check_fetch(member_id, member_epoch),
+            Some(Group::Streams(group)) => group.roster().check_fetch(member_id, member_epoch),
+            Some(Group::Share(_)) => Err(ErrorCode::GroupIdNotFound),
             Some(Group::Classic(_)) | None => Ok(()),
         }
     }
 
     pub fn list(&self) -> Vec<ListedGroup> {
-        let listed = self.groups.iter().map(|(id, group)| match group {
-            Group::Classic(group) => ListedGroup {
-                id: id.clone(),
-                protocol_type: group.protocol_type().unwrap_or_default().to_owned(),
-                state: group.state().name(),
-                kind: "classic",
-            },
-            Group::Consumer(group) => ListedGroup {
-                id: id.clone(),
-                protocol_type: "consumer".to_owned(),
-                state: group.state().name(),
-                kind: "consumer",
-            },
+        let listed = self.groups.iter().map(|(id, group)| ListedGroup {
+            id: id.clone(),
+            protocol_type: group.protocol_type().to_owned(),
+            state: group.state_name(),
+            kind: group.kind(),
+            size: group.size(),
         });
         listed.collect()
     }
