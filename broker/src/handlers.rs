@@ -19,6 +19,7 @@ mod alter_client_quotas;
 mod alter_configs;
 mod alter_partition_reassignments;
 mod alter_replica_log_dirs;
+mod alter_share_group_offsets;
 mod alter_user_scram_credentials;
 mod api_versions;
 mod consumer_group_describe;
@@ -30,6 +31,7 @@ mod create_topics;
 mod delete_acls;
 mod delete_groups;
 mod delete_records;
+mod delete_share_group_offsets;
 mod delete_share_group_state;
 mod delete_topics;
 mod describe_acls;
@@ -41,6 +43,7 @@ mod describe_groups;
 mod describe_log_dirs;
 mod describe_producers;
 mod describe_quorum;
+mod describe_share_group_offsets;
 mod describe_topic_partitions;
 mod describe_transactions;
 mod describe_user_scram_credentials;
@@ -76,6 +79,10 @@ mod sasl_authenticate;
 mod sasl_handshake;
 mod share_acknowledge;
 mod share_fetch;
+mod share_group_describe;
+mod share_group_heartbeat;
+mod streams_group_describe;
+mod streams_group_heartbeat;
 mod sync_group;
 mod txn_offset_commit;
 mod unregister_broker;
@@ -224,6 +231,8 @@ pub const APIS: &[Api] = &[
     api(ApiKey::DescribeTopicPartitions, 0..=0, |c, b| {
         plain(c, b, describe_topic_partitions::handle)
     }),
+    api(ApiKey::ShareGroupHeartbeat, 1..=1, |c, b| staged(c, b, share_group_heartbeat::handle)),
+    api(ApiKey::ShareGroupDescribe, 1..=1, |c, b| staged(c, b, share_group_describe::handle)),
     api(ApiKey::ShareFetch, 1..=2, |c, b| staged(c, b, share_fetch::handle)),
     api(ApiKey::ShareAcknowledge, 1..=2, |c, b| staged(c, b, share_acknowledge::handle)),
     api(ApiKey::InitializeShareGroupState, 0..=0, |c, b| {
@@ -236,6 +245,17 @@ pub const APIS: &[Api] = &[
     }),
     api(ApiKey::ReadShareGroupStateSummary, 0..=1, |c, b| {
         staged(c, b, read_share_group_state_summary::handle)
+    }),
+    api(ApiKey::StreamsGroupHeartbeat, 0..=1, |c, b| staged(c, b, streams_group_heartbeat::handle)),
+    api(ApiKey::StreamsGroupDescribe, 0..=1, |c, b| staged(c, b, streams_group_describe::handle)),
+    api(ApiKey::DescribeShareGroupOffsets, 0..=1, |c, b| {
+        later(c, b, describe_share_group_offsets::handle)
+    }),
+    api(ApiKey::AlterShareGroupOffsets, 0..=0, |c, b| {
+        later(c, b, alter_share_group_offsets::handle)
+    }),
+    api(ApiKey::DeleteShareGroupOffsets, 0..=0, |c, b| {
+        later(c, b, delete_share_group_offsets::handle)
     }),
 ];
 

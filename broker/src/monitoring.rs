@@ -8,6 +8,7 @@
 //! module adds the metrics that clients push.
 
 mod clients;
+mod groups;
 mod server;
 mod share;
 mod transactions;
@@ -37,6 +38,7 @@ use crate::handlers::APIS;
 use crate::handlers::shared::context::Parts;
 use crate::network::unread_replies::UnreadReplies;
 use crate::telemetry::clients::TelemetryFigures;
+use groups::GroupFigures;
 pub(crate) use server::start;
 use usage::UsageFigures;
 
@@ -170,6 +172,7 @@ struct Figures {
     transaction_verifications: Durations,
     partitions: Vec<PartitionFigures>,
     lags: Vec<Lag>,
+    groups: GroupFigures,
     usage: UsageFigures,
     telemetry: TelemetryFigures,
 }
@@ -250,6 +253,7 @@ impl Figures {
             transaction_verifications: parts.verifier.took.get(),
             partitions,
             lags,
+            groups: GroupFigures::of(parts),
             usage: UsageFigures::of(parts),
             telemetry: parts.telemetry.figures(),
         };
@@ -392,6 +396,7 @@ impl Collector for Figures {
         encode_durations(verifications, &self.transaction_verifications)?;
         self.encode_partitions(&mut encoder)?;
         self.encode_lags(&mut encoder)?;
+        self.groups.encode(&mut encoder)?;
         self.usage.encode(&mut encoder)?;
         clients::encode(&self.telemetry, &mut encoder)
     }

@@ -74,11 +74,12 @@ async fn the_consumer_protocol_can_be_disabled_and_enabled() {
     let before = features(&mut client, 4).await;
     let replicas = ("eligible.leader.replicas.version", 1);
     let transactions = ("transaction.version", 2);
-    assert_eq!(finalized(&before), [replicas, ("group.version", 1), transactions]);
-    assert_eq!(before.supported_features.len(), 3);
+    let (share, streams) = (("share.version", 2), ("streams.version", 1));
+    assert_eq!(finalized(&before), [replicas, ("group.version", 1), share, streams, transactions]);
+    assert_eq!(before.supported_features.len(), 5);
     // Versions below 4 leave out supported features whose minimum is 0.
     let old = features(&mut client, 3).await;
-    assert_eq!((old.supported_features.len(), finalized(&old).len()), (1, 3), "KAFKA-17011");
+    assert_eq!((old.supported_features.len(), finalized(&old).len()), (1, 5), "KAFKA-17011");
     assert_eq!(heartbeat(&mut client).await, ErrorCode::None);
 
     let (code, message) = update(&mut client, 0, 1).await;
@@ -86,14 +87,18 @@ async fn the_consumer_protocol_can_be_disabled_and_enabled() {
     assert!(message.contains("Invalid update version 0 for feature group.version."), "{message}");
     assert_eq!(update(&mut client, 0, 2).await, (ErrorCode::None, String::new()));
     let off = features(&mut client, 4).await;
-    assert_eq!(finalized(&off), [replicas, transactions]);
+    assert_eq!(finalized(&off), [replicas, share, streams, transactions]);
     assert!(off.finalized_features_epoch > before.finalized_features_epoch);
     assert_eq!(heartbeat(&mut client).await, ErrorCode::UnsupportedVersion);
 
     let node = node.restart().await.unwrap();
     let mut client = node.client().await.unwrap();
     let kept = features(&mut client, 4).await;
-    assert_eq!(finalized(&kept), [replicas, transactions], "kept after the restart");
+    assert_eq!(
+        finalized(&kept),
+        [replicas, share, streams, transactions],
+        "kept after the restart"
+    );
     assert_eq!(update(&mut client, 1, 1).await.0, ErrorCode::None);
     assert_eq!(heartbeat(&mut client).await, ErrorCode::None);
     node.stop().await;

@@ -32,16 +32,16 @@ use std::sync::Arc;
 use ottla_common::types::{TopicId, Zxid};
 use ottla_groups::assignors::{Assignment, Assignor};
 use ottla_groups::consumer::heartbeat::HeartbeatResult;
-use ottla_groups::consumer::leave::is_leaving;
 use ottla_groups::consumer::member::ConsumerMember;
 use ottla_groups::consumer::records::ConsumerGroupRecord;
-use ottla_groups::consumer::requests::{Committer, validate};
+use ottla_groups::consumer::requests::validate;
 use ottla_groups::consumer::{
     ConsumerContext, ConsumerDecision, ConsumerGroup, ConsumerGroupSettings, ConsumerTimer,
-    GroupError,
 };
-use ottla_groups::decision::GroupClient;
+use ottla_groups::decision::{GroupClient, GroupError};
 use ottla_groups::machine::{Now, TimerChange};
+use ottla_groups::membership::commits::Committer;
+use ottla_groups::membership::progress::{Progress, is_leaving};
 use ottla_metadata::image::{MetadataImage, PartitionImage, TopicImage};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::consumer_group_describe::response;
@@ -305,7 +305,7 @@ impl World {
         let mut lines = Vec::new();
         for (topic, all) in &partitions {
             for partition in all {
-                let result = committable.check(*topic, *partition);
+                let result = committable.check(Some(topic), *partition);
                 let code = result.err().unwrap_or(ErrorCode::None);
                 lines.push(format!("{}-{partition}: {code}", self.name(*topic)));
             }
@@ -423,11 +423,10 @@ impl World {
                 let mut member = ConsumerMember::default();
                 member.set_progress(value);
                 let owns = self.show(&member.assignment());
-                let (state, epoch) = (member.state, member.epoch);
-                let previous = member.previous_epoch;
+                let (state, epoch) = (member.progress.state, member.progress.epoch);
+                let previous = member.progress.previous_epoch;
                 let id = &key.member_id;
-                let gone =
-                    ConsumerMember { assigned: member.revoking, ..ConsumerMember::default() };
+                let gone = Progress { assigned: member.progress.revoking, ..Progress::default() };
                 let mut text = format!("{id} in epoch {epoch} after {previous} owns {owns}");
                 if !gone.assigned.is_empty() {
                     write!(text, " and gives up {}", self.show(&gone.assignment())).unwrap();

@@ -484,6 +484,7 @@ impl World {
                 let members: Vec<&str> = found.members().map(|member| member.id.as_str()).collect();
                 return self.say(&format!("{} consumes [{}]", group, members.join(" ")));
             }
+            Some(other) => return self.say(&format!("a {} group", other.kind())),
             None => return self.say("there is no such group"),
         };
         let mut text = format!("{} in generation {}", found.state().name(), found.generation());
@@ -552,7 +553,7 @@ fn record_text(record: &Record) -> String {
             true => format!("that something of consumer group {} is gone", record.group_id()),
             false => format!("news of consumer group {}", record.group_id()),
         },
-        other @ GroupRecord::Other { .. } => format!("{other:?}"),
+        other => format!("{other:?}"),
     }
 }
 

@@ -123,6 +123,7 @@ pub(crate) async fn build(
         peers: BrokerPeers::new(dialler.for_purpose("schemas"), image.clone()),
         peer_images: PeerImages::new(dialler.for_purpose("schemas")),
     });
+    let peers = BrokerPeers::new(dialler.for_purpose("handlers"), image.clone());
     let parts = Parts::new(
         dynamic,
         image.clone(),
@@ -139,6 +140,8 @@ pub(crate) async fn build(
             audit: audit::start(config)?,
             quotas,
             problems,
+            peers,
+            background: background.clone(),
         },
     );
     let parts = Arc::new(parts);

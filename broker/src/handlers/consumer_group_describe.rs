@@ -10,7 +10,7 @@
 //!
 //! Missing: nothing.
 
-use ottla_groups::consumer::GroupError;
+use ottla_groups::decision::GroupError;
 use ottla_metadata::features::GROUP_VERSION;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::consumer_group_describe::response::DescribedGroup;
@@ -22,7 +22,7 @@ use ottla_protocol::wire::KafkaString;
 use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
 use super::shared::dedup::keep_first;
-use super::shared::groups::{Pending, reply_when_all};
+use super::shared::groups::{Pending, hidden_topics, reply_when_all};
 use crate::network::{Close, Reply};
 
 pub(crate) fn handle(
@@ -44,7 +44,7 @@ pub(crate) fn handle(
         } else {
             context.read_group(id, |shard| {
                 let described = shard.describe_consumers(id, &context.image)?;
-                if may_see(&context, &described) { Ok(described) } else { Err(hidden()) }
+                if may_see(&context, &described) { Ok(described) } else { Err(hidden_topics()) }
             })
         };
         (id.detached(), pending)
@@ -77,9 +77,4 @@ fn may_see(context: &Context, group: &DescribedGroup) -> bool {
     let subscribed = group.members.iter().flat_map(|member| &member.subscribed_topic_names);
     let mut topics = assigned.chain(subscribed);
     topics.all(|topic| context.is_authorized(Operation::Describe, Resource::Topic(topic)))
-}
-
-fn hidden() -> GroupError {
-    let text = "The group has described topic(s) that the client is not authorized to describe.";
-    GroupError::new(ErrorCode::TopicAuthorizationFailed, text)
 }

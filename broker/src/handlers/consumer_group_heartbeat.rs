@@ -12,9 +12,8 @@
 //! Missing: nothing.
 
 use ottla_groups::assignors::Assignment;
-use ottla_groups::consumer::GroupError;
 use ottla_groups::consumer::heartbeat::HeartbeatResult;
-use ottla_groups::decision::GroupClient;
+use ottla_groups::decision::{GroupClient, GroupError};
 use ottla_metadata::features::GROUP_VERSION;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::consumer_group_heartbeat::response::{

@@ -254,7 +254,7 @@ impl ShareGroup {
             StateWork::Initialize(offsets) => offsets.iter().map(|(id, ..)| *id).collect(),
             StateWork::Delete(partitions) => partitions.iter().map(|(id, _)| *id).collect(),
         };
-        let mut failed = BTreeSet::new();
+        let mut failed: BTreeSet<&TopicId> = BTreeSet::new();
         failed.extend(topics.iter().enumerate().filter(|(at, _)| !is_done(*at)).map(|(_, id)| id));
         let mut next = self.partitions.clone();
         if let StateWork::Initialize(offsets) = &change.work {

@@ -10,6 +10,7 @@ use ottla_common::audit::AuditLog;
 use ottla_common::clock::Clock;
 use ottla_common::cluster_tree::Endpoint;
 use ottla_common::problems::Problems;
+use ottla_common::shutdown::Shutdown;
 use ottla_common::types::BrokerId;
 use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::dynamic_config::DynamicConfig;
@@ -18,8 +19,10 @@ use ottla_metadata::watcher::ImageHandle;
 use ottla_protocol::frame::EncodedFrame;
 use ottla_protocol::request::RequestHeader;
 use ottla_protocol::response::{ApiResponse, encode_with_errors};
+use tokio::task::JoinHandle;
 
 use super::charging::QuotaUsage;
+use super::streams_topics::StreamsTopics;
 use crate::controller::admin::{AdminError, ClusterAdmin};
 use crate::controller::internal_topics::InternalTopic;
 use crate::controller::producer_ids::ProducerIds;
@@ -39,6 +42,7 @@ use crate::share::Shares;
 use crate::telemetry::ClientTelemetry;
 use crate::transactions::Transactions;
 use crate::transactions::marker_sender::LocalMarkers;
+use crate::transactions::peers::BrokerPeers;
 use crate::transactions::verification::Verifier;
 
 /// How long a reply waits for the creation of an internal topic.
@@ -76,6 +80,10 @@ pub struct Parts {
     /// `None` if every client may do everything.
     pub authorizer: Option<Authorizer>,
     pub audit: Option<AuditLog>,
+    pub(crate) streams_topics: StreamsTopics,
+    /// For handlers that have a question for another broker.
+    pub(crate) peers: Arc<BrokerPeers>,
+    background: Shutdown,
 }
 
 /// The parts that communicate with other processes, or that are in use before the others exist.
@@ -91,9 +99,25 @@ pub struct Services {
     pub peer_images: PeerImages,
     pub quotas: Arc<Quotas>,
     pub problems: Problems,
+    pub peers: Arc<BrokerPeers>,
+    pub background: Shutdown,
 }
 
 impl Parts {
+    /// Runs work that outlives its request. The result is `None` if the broker stops first.
+    pub(crate) fn in_background<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> JoinHandle<Option<T>> {
+        let shutdown = self.background.clone();
+        self.background.spawn(async move {
+            tokio::select! {
+                () = shutdown.stopped() => None,
+                result = work => Some(result),
+            }
+        })
+    }
+
     pub fn new(
         dynamic: DynamicConfig,
         image: ImageHandle,
@@ -139,6 +163,9 @@ impl Parts {
             metrics,
             problems: services.problems,
             telemetry: ClientTelemetry::new(Clock::system(), telemetry_size_max),
+            streams_topics: StreamsTopics::default(),
+            peers: services.peers,
+            background: services.background,
         }
     }
 }

@@ -4,7 +4,7 @@
 //! Closures run on the shard synchronously, under its lock; a `GroupTurn` collects the records that
 //! they write. A `Ticket` identifies a request that the group may answer later.
 
-use ottla_groups::decision::{GroupClient, GroupResponse};
+use ottla_groups::decision::{GroupClient, GroupError, GroupResponse};
 use ottla_groups::machine::Ticket;
 use ottla_groups::shard::{GroupShard, GroupTurn};
 use ottla_protocol::ErrorCode;
@@ -53,6 +53,17 @@ impl Context {
         let id = self.header.client_id.as_deref().unwrap_or_default().to_owned();
         GroupClient::new(id, java_address(self.connection.peer.ip()))
     }
+}
+
+/// Waits for the commit of a decision that may be a refusal.
+pub(crate) async fn committed<T>(pending: Pending<Result<T, GroupError>>) -> Result<T, GroupError> {
+    pending?.wait().await?
+}
+
+/// The error for a client that may not describe all topics of a group.
+pub(crate) fn hidden_topics() -> GroupError {
+    let text = "The group has described topic(s) that the client is not authorized to describe.";
+    GroupError::new(ErrorCode::TopicAuthorizationFailed, text)
 }
 
 /// Replies once all records on which the response depends are committed.
