@@ -4,6 +4,7 @@
 pub(crate) mod acls;
 mod audit;
 mod search;
+mod streams;
 mod table;
 mod visibility;
 

@@ -16,6 +16,7 @@ mod produce;
 mod quotas;
 mod sasl;
 mod schemas;
+mod share_and_streams;
 mod telemetry;
 mod transactions;
 mod versions;

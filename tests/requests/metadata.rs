@@ -11,7 +11,7 @@ use ottla_protocol::messages::describe_topic_partitions::DescribeTopicPartitions
 use ottla_protocol::messages::describe_topic_partitions::request::{Cursor, TopicRequest};
 use ottla_protocol::messages::metadata::MetadataRequest;
 use ottla_protocol::messages::metadata::request::MetadataRequestTopic;
-use ottla_protocol::messages::streams_group_describe::StreamsGroupDescribeRequest;
+use ottla_protocol::messages::remove_raft_voter::RemoveRaftVoterRequest;
 use ottla_protocol::wire::{Decode, Reader};
 use ottla_protocol::{ApiKey, ErrorCode};
 use ottla_tests::node::Node;
@@ -70,7 +70,7 @@ async fn api_versions_answers_every_version_including_future_ones() {
 async fn unsupported_requests_close_the_connection() {
     let node = Node::start(&[]).await.unwrap();
     let mut client = node.client().await.unwrap();
-    client.send(0, &StreamsGroupDescribeRequest::default()).await.unwrap();
+    client.send(0, &RemoveRaftVoterRequest::default()).await.unwrap();
     assert_eq!(client.receive_bytes().await.unwrap(), None);
     // ApiVersions lists version 2 of Produce, but the broker refuses it, as Kafka does.
     let mut client = node.client().await.unwrap();

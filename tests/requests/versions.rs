@@ -61,6 +61,7 @@ async fn every_advertised_version_gets_a_response() {
     configs(&mut versions).await;
     cluster(&mut versions).await;
     groups(&mut versions).await;
+    share_and_streams_groups(&mut versions).await;
     transactions(&mut versions).await;
     quotas(&mut versions).await;
     acls(&mut versions).await;
@@ -141,6 +142,23 @@ async fn groups(versions: &mut Versions) {
             OffsetCommitRequest { topics: vec![topic], ..Default::default() }
         })
         .await;
+}
+
+async fn share_and_streams_groups(versions: &mut Versions) {
+    use api::alter_share_group_offsets::AlterShareGroupOffsetsRequest;
+    use api::delete_share_group_offsets::DeleteShareGroupOffsetsRequest;
+    use api::describe_share_group_offsets::DescribeShareGroupOffsetsRequest;
+    use api::share_group_describe::ShareGroupDescribeRequest;
+    use api::share_group_heartbeat::ShareGroupHeartbeatRequest;
+    use api::streams_group_describe::StreamsGroupDescribeRequest;
+    use api::streams_group_heartbeat::StreamsGroupHeartbeatRequest;
+    versions.check(|_, _| ShareGroupHeartbeatRequest::default()).await;
+    versions.check(|_, _| ShareGroupDescribeRequest::default()).await;
+    versions.check(|_, _| DescribeShareGroupOffsetsRequest::default()).await;
+    versions.check(|_, _| AlterShareGroupOffsetsRequest::default()).await;
+    versions.check(|_, _| DeleteShareGroupOffsetsRequest::default()).await;
+    versions.check(|_, _| StreamsGroupHeartbeatRequest::default()).await;
+    versions.check(|_, _| StreamsGroupDescribeRequest::default()).await;
 }
 
 async fn transactions(versions: &mut Versions) {

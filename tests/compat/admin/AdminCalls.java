@@ -6,6 +6,9 @@
 // The cluster must be new and have one broker with ID 1 and two log directories. IDs, times, addresses and
 // folders are omitted from the results.
 
+import java.io.DataInputStream;
+import java.net.Socket;
+import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -22,7 +25,18 @@ import org.apache.kafka.common.*;
 import org.apache.kafka.common.acl.*;
 import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.config.ConfigResource.Type;
+import org.apache.kafka.common.message.StreamsGroupHeartbeatRequestData;
+import org.apache.kafka.common.message.StreamsGroupHeartbeatRequestData.KeyValue;
+import org.apache.kafka.common.message.StreamsGroupHeartbeatRequestData.Subtopology;
+import org.apache.kafka.common.message.StreamsGroupHeartbeatRequestData.TaskIds;
+import org.apache.kafka.common.message.StreamsGroupHeartbeatRequestData.TopicInfo;
+import org.apache.kafka.common.message.StreamsGroupHeartbeatRequestData.Topology;
+import org.apache.kafka.common.message.StreamsGroupHeartbeatResponseData;
+import org.apache.kafka.common.protocol.ApiKeys;
 import org.apache.kafka.common.quota.*;
+import org.apache.kafka.common.requests.AbstractResponse;
+import org.apache.kafka.common.requests.RequestHeader;
+import org.apache.kafka.common.requests.StreamsGroupHeartbeatRequest;
 import org.apache.kafka.common.resource.*;
 import org.apache.kafka.common.serialization.*;
 
@@ -47,6 +61,8 @@ public class AdminCalls {
                 groups();
                 transactions();
                 notForEveryone();
+                shareGroups();
+                streamsGroups();
                 end();
             }
         } else if (args.length == 4 && args[0].equals("compare")) {
@@ -567,6 +583,162 @@ public class AdminCalls {
         tell("describeStreamsGroups", () -> each(admin.describeStreamsGroups(List.of("x")).describedGroups()));
         tell("addRaftVoter", () -> get(admin.addRaftVoter(9, Uuid.ZERO_UUID, Set.of(new RaftVoterEndpoint("X", "localhost", 1))).all()));
         tell("removeRaftVoter", () -> get(admin.removeRaftVoter(9, Uuid.ZERO_UUID).all()));
+    }
+
+    static String listed(GroupType type) throws Exception {
+        return get(admin.listGroups(new ListGroupsOptions().withTypes(Set.of(type))).all()).stream()
+            .map(group -> group.groupId() + " " + group.type() + " " + group.protocol() + " " + group.groupState()).sorted().toList().toString();
+    }
+
+    static String shareGroup(String id) throws Exception {
+        ShareGroupDescription group = get(admin.describeShareGroups(List.of(id),
+            new DescribeShareGroupsOptions().includeAuthorizedOperations(true)).all()).get(id);
+        return group.groupState() + " operations=" + sorted(group.authorizedOperations()) + " " + group.members().stream()
+            .map(member -> member.clientId() + " " + member.host() + " " + sorted(member.assignment().topicPartitions())).toList();
+    }
+
+    static String shareOffsets(String group, TopicPartition... partitions) throws Exception {
+        var spec = new ListShareGroupOffsetsSpec().topicPartitions(partitions.length == 0 ? null : List.of(partitions));
+        return get(admin.listShareGroupOffsets(Map.of(group, spec)).partitionsToOffsetInfo(group)).entrySet().stream()
+            .map(entry -> entry.getKey() + "=" + (entry.getValue() == null ? null
+                : entry.getValue().startOffset() + " lag=" + entry.getValue().lag())).sorted().toList().toString();
+    }
+
+    static void shareGroups() throws Exception {
+        TopicPartition first = new TopicPartition("jobs", 0), beyond = new TopicPartition("jobs", 9);
+        ConfigResource configs = new ConfigResource(Type.GROUP, "queue");
+        get(admin.createTopics(List.of(new NewTopic("jobs", 1, (short) 1))).all());
+        try (Producer<String, String> producer = new KafkaProducer<>(Map.<String, Object>of("bootstrap.servers", bootstrap),
+                new StringSerializer(), new StringSerializer())) {
+            for (int job = 0; job < 5; job++) {
+                producer.send(new ProducerRecord<>("jobs", "job " + job));
+            }
+        }
+        for (String setting : List.of("share.auto.offset.reset=earliest", "share.auto.offset.reset=soon", "share.delivery.count.limit=11",
+                "share.record.lock.duration.ms=20000", "share.isolation.level=all", "streams.num.standby.replicas=3",
+                "streams.task.offset.interval.ms=1", "errors.deadletterqueue.topic.name=__dead")) {
+            tell("alter group, " + setting, () -> alter(configs, OpType.SET, setting.split("=")[0], setting.split("=")[1]));
+        }
+        waitFor("the configs", () -> configsOf(configs, "share.record.lock.duration.ms").contains("20000"));
+        for (ConfigEntry entry : get(admin.describeConfigs(List.of(configs)).all()).get(configs).entries()) {
+            tell("group config " + entry.name(), () -> entry.value() + "@" + entry.source() + ":" + entry.type());
+        }
+        try (ShareConsumer<String, String> consumer = new KafkaShareConsumer<>(Map.<String, Object>of("bootstrap.servers", bootstrap,
+                "group.id", "queue", "client.id", "member"), new StringDeserializer(), new StringDeserializer())) {
+            consumer.subscribe(List.of("jobs"));
+            int[] seen = {0};
+            waitFor("the jobs", () -> (seen[0] += consumer.poll(Duration.ofMillis(200)).count()) >= 5);
+            consumer.commitSync();
+            tell("share: describeShareGroups", () -> shareGroup("queue"));
+            tell("share: listGroups", () -> listed(GroupType.SHARE));
+            // Kafka's start offset may still be the one before the acknowledgement; its lag is not affected.
+            tell("share: listShareGroupOffsets", () -> shareOffsets("queue").replaceAll("=\\d+ lag", " lag"));
+            tell("share: alterShareGroupOffsets, in use", () -> get(admin.alterShareGroupOffsets("queue", Map.of(first, 1L)).all()));
+            tell("share: deleteShareGroupOffsets, in use", () -> get(admin.deleteShareGroupOffsets("queue", Set.of("jobs")).all()));
+            tell("share: deleteShareGroups, in use", () -> each(admin.deleteShareGroups(List.of("queue")).deletedGroups()));
+        }
+        waitFor("the share group to be empty", () -> shareGroup("queue").startsWith("Empty"));
+        tell("share: describeConsumerGroups", () -> each(admin.describeConsumerGroups(List.of("queue")).describedGroups()));
+        tell("share: describeStreamsGroups", () -> each(admin.describeStreamsGroups(List.of("queue")).describedGroups()));
+        tell("share: listConsumerGroupOffsets", () -> get(admin.listConsumerGroupOffsets("queue").partitionsToOffsetAndMetadata()));
+        tell("share: alterConsumerGroupOffsets", () -> get(admin.alterConsumerGroupOffsets("queue", Map.of(first, new OffsetAndMetadata(1))).all()));
+        tell("share: alterShareGroupOffsets", () -> get(admin.alterShareGroupOffsets("queue", Map.of(first, 2L)).all()));
+        tell("share: listShareGroupOffsets after it", () -> shareOffsets("queue", first, NOWHERE));
+        for (TopicPartition missing : List.of(NOWHERE, beyond)) {
+            tell("share: alterShareGroupOffsets, " + missing, () -> get(admin.alterShareGroupOffsets("queue",
+                Map.of(first, 2L, missing, 1L)).partitionResult(missing)));
+        }
+        tell("share: alterShareGroupOffsets, new group", () -> get(admin.alterShareGroupOffsets("queue-new", Map.of(first, 1L)).all()));
+        tell("share: the new group", () -> shareGroup("queue-new") + shareOffsets("queue-new"));
+        tell("share: alterShareGroupOffsets, another type", () -> get(admin.alterShareGroupOffsets("transaction-group", Map.of(first, 1L)).all()));
+        for (String topic : List.of("nowhere", T, "jobs")) {
+            tell("share: deleteShareGroupOffsets, " + topic, () -> get(admin.deleteShareGroupOffsets("queue", Set.of(topic)).topicResult(topic)));
+        }
+        tell("share: listShareGroupOffsets, deleted", () -> shareOffsets("queue") + shareOffsets("queue", first));
+        tell("share: deleteShareGroupOffsets, no group", () -> get(admin.deleteShareGroupOffsets("no-group", Set.of("jobs")).all()));
+        tell("share: listShareGroupOffsets, no group", () -> shareOffsets("no-group"));
+        tell("share: deleteShareGroups", () -> each(admin.deleteShareGroups(List.of("queue", "queue-new", "no-group")).deletedGroups()));
+        tell("share: after the deletion", () -> listed(GroupType.SHARE) + shareOffsets("queue-new", first));
+    }
+
+    // Kafka Streams is not among the tools' libraries, so this program sends a member's heartbeats itself.
+    static StreamsGroupHeartbeatResponseData send(StreamsGroupHeartbeatRequestData request) throws Exception {
+        RequestHeader header = new RequestHeader(ApiKeys.STREAMS_GROUP_HEARTBEAT, (short) 1, "member", 1);
+        ByteBuffer body = new StreamsGroupHeartbeatRequest.Builder(request).build((short) 1).serializeWithHeader(header);
+        try (Socket socket = new Socket(bootstrap.split(":")[0], Integer.parseInt(bootstrap.split(":")[1]))) {
+            socket.getOutputStream().write(ByteBuffer.allocate(4 + body.remaining()).putInt(body.remaining()).put(body).array());
+            DataInputStream in = new DataInputStream(socket.getInputStream());
+            return (StreamsGroupHeartbeatResponseData) AbstractResponse.parseResponse(ByteBuffer.wrap(in.readNBytes(in.readInt())), header).data();
+        }
+    }
+
+    static String answer(StreamsGroupHeartbeatRequestData request) throws Exception {
+        StreamsGroupHeartbeatResponseData response = send(request);
+        return response.errorCode() != 0 ? response.errorCode() + " " + response.errorMessage()
+            : response.setMemberEpoch(Integer.signum(response.memberEpoch())).setEndpointInformationEpoch(0).setPartitionsByUserEndpoint(null).toString();
+    }
+
+    // A word count: the words of `source` are repartitioned, and counted in a store.
+    static StreamsGroupHeartbeatRequestData joining(String group, String source) {
+        TopicInfo counts = new TopicInfo().setName(group + "-changelog").setReplicationFactor((short) 1)
+            .setTopicConfigs(List.of(new KeyValue().setKey("cleanup.policy").setValue("compact")));
+        Topology topology = new Topology().setSubtopologies(List.of(
+            new Subtopology().setSubtopologyId("0").setSourceTopics(List.of(source)).setRepartitionSinkTopics(List.of(group + "-words")),
+            new Subtopology().setSubtopologyId("1").setRepartitionSourceTopics(List.of(new TopicInfo().setName(group + "-words")))
+                .setStateChangelogTopics(List.of(counts))));
+        return new StreamsGroupHeartbeatRequestData().setGroupId(group).setMemberId("m").setRebalanceTimeoutMs(60000).setTopology(topology)
+            .setProcessId("p").setUserEndpoint(new StreamsGroupHeartbeatRequestData.Endpoint().setHost("here").setPort(80))
+            .setClientTags(List.of(new KeyValue().setKey("zone").setValue("a")))
+            .setActiveTasks(List.of()).setStandbyTasks(List.of()).setWarmupTasks(List.of());
+    }
+
+    static StreamsGroupHeartbeatRequestData staying(String group, int epoch) {
+        return new StreamsGroupHeartbeatRequestData().setGroupId(group).setMemberId("m").setMemberEpoch(epoch);
+    }
+
+    static String streamsGroup(String id) throws Exception {
+        StreamsGroupDescription group = get(admin.describeStreamsGroups(List.of(id),
+            new DescribeStreamsGroupsOptions().includeAuthorizedOperations(true)).all()).get(id);
+        return group.groupState() + " operations=" + sorted(group.authorizedOperations()) + " " + group.subtopologies() + " "
+            + group.members().toString().replaceAll("memberEpoch=\\d+", "");
+    }
+
+    static void streamsGroups() throws Exception {
+        for (String group : List.of("counter", "waiting")) {
+            ConfigResource configs = new ConfigResource(Type.GROUP, group);
+            alter(configs, OpType.SET, "streams.initial.rebalance.delay.ms", "0");
+            alter(configs, OpType.SET, "streams.assignment.interval.ms", "0");
+            waitFor("the configs", () -> configsOf(configs, "streams.assignment.interval.ms").contains("=0@"));
+        }
+        // With an endpoint, Kafka answers UNKNOWN_SERVER_ERROR here.
+        tell("streams: join, no source topic", () -> answer(joining("waiting", "nowhere").setUserEndpoint(null)));
+        tell("streams: describeStreamsGroups, not ready", () -> streamsGroup("waiting"));
+        tell("streams: join, internal topic", () -> answer(joining("refused", "__consumer_offsets")));
+        tell("streams: join, no topology", () -> answer(joining("refused", T).setTopology(null)));
+        tell("streams: heartbeat, no group", () -> answer(staying("refused", 1)));
+        tell("streams: join", () -> answer(joining("counter", T)));
+        int[] epoch = {send(joining("counter", T)).memberEpoch()};
+        waitFor("the tasks", () -> (epoch[0] = send(staying("counter", epoch[0])).memberEpoch()) > 0 && streamsGroup("counter").startsWith("Stable"));
+        tell("streams: join again", () -> answer(joining("counter", T)));
+        tell("streams: endpoints", () -> send(staying("counter", epoch[0]).setEndpointInformationEpoch(-1)).partitionsByUserEndpoint());
+        tell("streams: describeStreamsGroups", () -> streamsGroup("counter"));
+        tell("streams: the changelog", () -> described(get(admin.describeTopics(List.of("counter-changelog")).allTopicNames())
+            .get("counter-changelog")) + configsOf(new ConfigResource(Type.TOPIC, "counter-changelog"), "cleanup.policy"));
+        tell("streams: listGroups", () -> listed(GroupType.STREAMS));
+        tell("streams: join, another topology", () -> answer(joining("counter", "jobs").setMemberId("n")));
+        tell("streams: heartbeat, unknown member", () -> answer(staying("counter", 1).setMemberId("n")));
+        tell("streams: heartbeat, unknown task", () -> answer(staying("counter", epoch[0]).setStandbyTasks(List.of()).setWarmupTasks(List.of())
+            .setActiveTasks(List.of(new TaskIds().setSubtopologyId("1").setPartitions(List.of(7))))));
+        tell("streams: deleteStreamsGroups, in use", () -> each(admin.deleteStreamsGroups(List.of("counter")).deletedGroups()));
+        tell("streams: alterStreamsGroupOffsets, in use", () -> get(admin.alterStreamsGroupOffsets("counter", Map.of(P0, new OffsetAndMetadata(3))).all()));
+        tell("streams: deleteStreamsGroupOffsets, in use", () -> get(admin.deleteStreamsGroupOffsets("counter", Set.of(P0)).partitionResult(P0)));
+        tell("streams: describeShareGroups", () -> each(admin.describeShareGroups(List.of("counter")).describedGroups()));
+        tell("streams: leave", () -> answer(staying("counter", -1)));
+        tell("streams: alterStreamsGroupOffsets", () -> get(admin.alterStreamsGroupOffsets("counter", Map.of(P0, new OffsetAndMetadata(3))).all()));
+        tell("streams: listStreamsGroupOffsets", () -> get(admin.listStreamsGroupOffsets(Map.of("counter", new ListStreamsGroupOffsetsSpec())).all()));
+        tell("streams: deleteStreamsGroupOffsets", () -> get(admin.deleteStreamsGroupOffsets("counter", Set.of(P0)).partitionResult(P0)));
+        tell("streams: describeStreamsGroups, empty", () -> streamsGroup("counter"));
+        tell("streams: deleteStreamsGroups", () -> each(admin.deleteStreamsGroups(List.of("counter")).deletedGroups()) + listed(GroupType.STREAMS));
     }
 
     static void end() {

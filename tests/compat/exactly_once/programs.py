@@ -15,16 +15,19 @@ HERE = os.path.dirname(os.path.abspath(__file__))
 # How long a Java program may take for one step. On a busy machine its start alone takes a minute.
 STEP_TIMEOUT_S = 300
 LOG4J = os.path.join(HERE, "../java/log4j2-tools.properties")
+# Broker configs with which a killed application leaves its streams group soon.
+STREAMS_GROUPS = {"group.streams.min.session.timeout.ms": 10000, "group.streams.session.timeout.ms": 10000,
+                  "group.streams.min.heartbeat.interval.ms": 1000, "group.streams.heartbeat.interval.ms": 1000}
 
 
 @contextlib.contextmanager
-def three_brokers(binaries):
+def three_brokers(binaries, settings=None):
     """Starts a cluster in a temporary folder, and stops it at the end. Keeps the folder if the test fails."""
     base = tempfile.mkdtemp(prefix="exactly-once-")
     # The program `timeout` ends a test with SIGTERM. Its servers must end too.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("ended by SIGTERM"))
     net = network.Loopback()
-    cluster = Cluster(os.path.abspath(binaries), base, net, {})
+    cluster = Cluster(os.path.abspath(binaries), base, net, {}, more_settings=settings)
     try:
         cluster.start()
         until(lambda: cluster.are_registered(3), "all brokers are registered")

@@ -9,7 +9,7 @@ import re
 import sys
 import time
 
-from programs import HERE, STEP_TIMEOUT_S, Failed, JavaProgram, three_brokers, until
+from programs import HERE, STEP_TIMEOUT_S, STREAMS_GROUPS, Failed, JavaProgram, three_brokers, until
 
 TOPICS = ["data", "echo", "max", "min", "min-suppressed", "min-raw", "dif", "sum", "sws-raw", "sws-suppressed",
           "cnt", "avg", "tagg", "fk"]
@@ -23,13 +23,14 @@ def options():
     parser.add_argument("--seconds", type=int, default=600, help="how long the driver writes")
     parser.add_argument("--every", type=float, default=20, help="seconds between two kills")
     parser.add_argument("--partitions", type=int, default=3, help="partitions of each topic")
+    parser.add_argument("--protocol", choices=["classic", "streams"], default="classic", help="the group.protocol")
     parser.add_argument("--keys", type=int, default=20)
     parser.add_argument("--records", type=int, default=1000, help="records for each key")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32))
     return parser.parse_args()
 
 
-def application(cluster, base, class_path, number):
+def application(cluster, base, class_path, number, protocol):
     folder = os.path.join(base, f"application-{number}")
     os.mkdir(folder)
     properties = os.path.join(folder, "streams.properties")
@@ -37,8 +38,11 @@ def application(cluster, base, class_path, number):
         # A killed application leaves its group after the session timeout. On a busy machine a transaction takes
         # longer than the 10 s that are the default of Kafka Streams.
         file.write(f"bootstrap.servers={cluster.bootstrap()}\nprocessing.guarantee=exactly_once_v2\n"
-                   f"state.dir={folder}/state\nreplication.factor=3\nsession.timeout.ms=6000\n"
-                   "heartbeat.interval.ms=1000\nprobing.rebalance.interval.ms=60000\ntransaction.timeout.ms=60000\n")
+                   f"state.dir={folder}/state\nreplication.factor=3\ntransaction.timeout.ms=60000\n"
+                   f"group.protocol={protocol}\n")
+        # In a streams group, the brokers' configs decide these.
+        if protocol == "classic":
+            file.write("session.timeout.ms=6000\nheartbeat.interval.ms=1000\nprobing.rebalance.interval.ms=60000\n")
     return JavaProgram(f"application {number}", folder, class_path, f"{PACKAGE}.StreamsSmokeTest", properties,
                        "process")
 
@@ -92,9 +96,9 @@ def main():
     given = options()
     random.seed(given.seed)
     print(f"streams: seed {given.seed}", flush=True)
-    with three_brokers(given.binaries) as (cluster, base):
+    with three_brokers(given.binaries, STREAMS_GROUPS) as (cluster, base):
         cluster.retry("topics", "create", *TOPICS, "-p", str(given.partitions), "-r", "3", "--if-not-exists")
-        applications = [application(cluster, base, given.class_path, number) for number in (1, 2)]
+        applications = [application(cluster, base, given.class_path, number, given.protocol) for number in (1, 2)]
         driver = JavaProgram("driver", base, given.class_path, os.path.join(HERE, "SmokeTest.java"),
                              cluster.bootstrap(), str(given.keys), str(given.records), str(given.seconds))
         try:
@@ -109,7 +113,7 @@ def main():
             for program in [driver, *applications]:
                 if program.runs():
                     program.kill()
-    print(f"streams: {given.keys * given.records} records verified, {killed} kills")
+    print(f"streams: {given.keys * given.records} records verified, {killed} kills, group.protocol={given.protocol}")
 
 
 if __name__ == "__main__":

@@ -17,7 +17,8 @@ CLIENT_PORT, PEER_PORT, BROKER_PORT = 2181, 2881, 9092
 
 
 class Cluster:
-    def __init__(self, binaries, base, network, disks, is_secure=False):
+    def __init__(self, binaries, base, network, disks, is_secure=False, more_settings=None):
+        """`more_settings` are configs of the brokers."""
         self.binaries, self.network, self.disks = binaries, network, disks
         self.log_path = os.path.join(base, "servers.log")
         self.log = open(self.log_path, "ab")
@@ -35,7 +36,8 @@ class Cluster:
         self.login = ["--command-config", self.security.client_file] if is_secure else []
         for node in NODES:
             self.members[node] = self.server("coordinator", node, base, self.member_settings(node))
-            self.brokers[node] = self.server("broker", node, base, self.broker_settings(node))
+            settings = {**self.broker_settings(node), **(more_settings or {})}
+            self.brokers[node] = self.server("broker", node, base, settings)
 
     def member_settings(self, node):
         listen = self.network.address("coordinator", node, CLIENT_PORT)

@@ -259,6 +259,47 @@ fn groups(id: TopicId) -> Vec<Row> {
     ]
 }
 
+fn share_and_streams_groups() -> Vec<Row> {
+    // `g` is a classic group. The first of these requests to be accepted creates `q`.
+    let (g, q) = (|| "g".into(), || "q".into());
+    vec![
+        row(&[READ_G, DESCRIBE_T], |r: &mut share_group_heartbeat::ShareGroupHeartbeatRequest| {
+            (r.group_id, r.member_id, r.subscribed_topic_names) =
+                (g(), g(), Some(vec!["t".into()]));
+        }),
+        row(&[DESCRIBE_G], |r: &mut share_group_describe::ShareGroupDescribeRequest| {
+            r.group_ids = vec![g()];
+        }),
+        row::<streams_group_heartbeat::StreamsGroupHeartbeatRequest>(&[READ_G, DESCRIBE_T], |r| {
+            let part = add(&mut r.topology.insert(Default::default()).subtopologies);
+            (r.group_id, part.source_topics) = (g(), vec!["t".into()]);
+        }),
+        row(&[DESCRIBE_G], |r: &mut streams_group_describe::StreamsGroupDescribeRequest| {
+            r.group_ids = vec![g()];
+        }),
+        row::<describe_share_group_offsets::DescribeShareGroupOffsetsRequest>(
+            &[DESCRIBE_G, DESCRIBE_T],
+            |r| {
+                let group = add(&mut r.groups);
+                let topic = add(group.topics.insert(Vec::new()));
+                (group.group_id, topic.topic_name, topic.partitions) = (g(), "t".into(), vec![0]);
+            },
+        ),
+        row::<alter_share_group_offsets::AlterShareGroupOffsetsRequest>(
+            &[("Read Group q", 30), READ_T],
+            |r| {
+                let topic = add(&mut r.topics);
+                (r.group_id, topic.topic_name) = (q(), "t".into());
+                add(&mut topic.partitions);
+            },
+        ),
+        row::<delete_share_group_offsets::DeleteShareGroupOffsetsRequest>(
+            &[("Delete Group q", 30), READ_T],
+            |r| (r.group_id, add(&mut r.topics).topic_name) = (q(), "t".into()),
+        ),
+    ]
+}
+
 fn transactions(id: TopicId) -> Vec<Row> {
     let x = || "x".into();
     let flagged = BatchOptions {
@@ -369,6 +410,7 @@ async fn the_apis_of_topics_and_configs_need_their_rights() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_apis_of_groups_need_their_rights() {
     check(groups).await;
+    check(|_| share_and_streams_groups()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -391,7 +433,8 @@ fn no_api_is_served_without_a_row() {
     let with_logins = [38, 39, 40, 41];
     let id = TopicId::ZERO;
     let rows = [records(id), topics(), groups(id), transactions(id), cluster()];
-    let tested = rows.iter().flatten().map(|row| row.key.code());
+    let rows = rows.into_iter().flatten().chain(share_and_streams_groups());
+    let tested = rows.map(|row| row.key.code());
     let known: BTreeSet<i16> = tested.chain(open).chain(listings).chain(with_logins).collect();
     let missing = APIS.iter().map(|api| api.key).filter(|key| !known.contains(&key.code()));
     assert_eq!(missing.collect::<Vec<_>>(), []);
