@@ -1,6 +1,6 @@
-//! The records of a real Kafka. `kafka-4.4.0.tsv` has those that it wrote to `__consumer_offsets` for
-//! the share and streams groups of `tests/compat/admin`: key and value in hexadecimal, with `-` for
-//! a tombstone.
+//! The records of a real Kafka. `kafka-4.4.0.tsv` has those that it wrote to `__consumer_offsets`
+//! for the share and streams groups of `tests/compat/admin`: key and value in hexadecimal, with `-`
+//! for a tombstone.
 
 use bytes::Bytes;
 use ottla_common::types::Uuid;

@@ -6,7 +6,7 @@
 //! leave NAME
 //! alter TOPIC-PARTITION=OFFSET ...
 //! delete-state [TOPIC ...]      of these topics, or of all
-//! finish [fail=INDEX]           the share coordinators answer the oldest change; one partition fails
+//! finish [fail=INDEX]           the oldest change is answered; one partition may fail
 //! ```
 
 use std::collections::{BTreeMap, VecDeque};

@@ -1,7 +1,7 @@
 //! The commands of scenarios of streams groups.
 //!
 //! ```text
-//! topology [epoch=N]            what members send from now on; a line for each subtopology follows:
+//! topology [epoch=N]            what members send from now on, with a line for each subtopology:
 //!   [reads=TOPIC,...] [repartitioned=TOPIC[:PARTITIONS],...] [writes=TOPIC,...] [stores=TOPIC,...]
 //!   [joins=all]                 all that it reads is one copartition group
 //! join NAME [process=P] [instance=I] [endpoint=PORT] [tag=KEY:VALUE] [state=TASK,...]
@@ -10,8 +10,8 @@
 //! create                        creates the internal topics that the last response has asked for
 //! ```
 //!
-//! Subtopologies are numbered from 0, and `1_2` is partition 2 of subtopology 1. By default a member
-//! is alone in its process, and a heartbeat has the epoch and the tasks of its last response.
+//! Subtopologies are numbered from 0, and `1_2` is partition 2 of subtopology 1. By default a
+//! member is alone in its process, and a heartbeat has the epoch and tasks of its last response.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -62,8 +62,7 @@ impl GroupShard {
     /// are not members.
     ///
     /// # Errors
-    /// UNKNOWN_MEMBER_ID or STALE_MEMBER_EPOCH; GROUP_ID_NOT_FOUND for a share group, which has
-    /// no committed offsets.
+    /// UNKNOWN_MEMBER_ID or STALE_MEMBER_EPOCH.
     pub fn check_fetch(
         &self,
         group_id: &str,
@@ -73,8 +72,7 @@ impl GroupShard {
         match self.groups.get(group_id) {
             Some(Group::Consumer(group)) => group.check_fetch(member_id, member_epoch),
             Some(Group::Streams(group)) => group.roster().check_fetch(member_id, member_epoch),
-            Some(Group::Share(_)) => Err(ErrorCode::GroupIdNotFound),
-            Some(Group::Classic(_)) | None => Ok(()),
+            Some(Group::Classic(_) | Group::Share(_)) | None => Ok(()),
         }
     }
 

@@ -144,8 +144,8 @@ fn place_active(tasks: &mut [Task<'_>], loads: &mut Loads<'_>) {
 fn place_standby(tasks: &mut [Task<'_>], loads: &mut Loads<'_>, standbys: usize, tags: &[String]) {
     let stateful = tasks.iter().filter(|task| task.group.is_stateful).count();
     let mut quota = Quota::new(tasks.len() + stateful * standbys, loads.members.len());
-    for member in 0..loads.members.len() {
-        (0..loads.counts[member]).for_each(|count| quota.take(count));
+    for active in loads.counts.iter().copied() {
+        (0..active).for_each(|count| quota.take(count));
     }
     for task in tasks.iter_mut().filter(|task| task.group.is_stateful) {
         while task.placed.len() <= standbys {

@@ -21,7 +21,7 @@ const NAMED_MAX: usize = 3;
 
 /// The topics that this broker is creating, or has just failed to create.
 #[derive(Default)]
-pub struct StreamsTopics(Mutex<HashMap<String, Creation>>);
+pub(crate) struct StreamsTopics(Mutex<HashMap<String, Creation>>);
 
 enum Creation {
     Running,
@@ -94,7 +94,7 @@ impl Context {
                 }
                 Err(error) if error.code == ErrorCode::TopicAlreadyExists => None,
                 Err(error) => {
-                    tracing::warn!(topic = name, %error, "cannot create a topic of a streams group");
+                    tracing::warn!(topic = name, %error, "cannot create a streams group's topic");
                     let reason = shortened(&error.message).to_owned();
                     Some(Creation::Failed { reason, retry_at: Instant::now() + retry_after })
                 }

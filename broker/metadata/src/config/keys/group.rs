@@ -37,7 +37,7 @@ config_keys! {
         "A member of the share group that is silent for this long is removed.";
     Int "streams.assignment.interval.ms" = "1000", AtLeast(0), ClusterWide, Works:
         "Shortest time between two assignments of the streams group.";
-    String "streams.assignor.name" = null, OneOf(&["sticky"]), ClusterWide, Works:
+    String "streams.assignor.name" = "sticky", OneOf(&["sticky"]), ClusterWide, Works:
         "The assignor of the streams group; sticky is the only one.";
     Int "streams.heartbeat.interval.ms" = "5000", AtLeast(1), ClusterWide, Works:
         "Heartbeat interval that the streams group's members are given.";
