@@ -4,3 +4,4 @@ mod bootstrap;
 mod coordination_client;
 mod kafka_client;
 mod search;
+mod share_fetch;

@@ -49,7 +49,7 @@ async fn api_versions_answers_every_version_including_future_ones() {
         assert_eq!(range(ApiKey::Produce), Some((0, 13)));
         assert_eq!(range(ApiKey::ApiVersions), Some((0, 5)));
         assert_eq!(range(ApiKey::InitProducerId), Some((0, 5)));
-        assert_eq!(range(ApiKey::ShareFetch), None);
+        assert_eq!(range(ApiKey::Vote), None);
     }
     let nameless = client.call(3, &ApiVersionsRequest::default()).await.unwrap();
     assert_eq!(nameless.error_code, ErrorCode::InvalidRequest.code());

@@ -11,6 +11,7 @@ use ottla_protocol::{ApiKey, ErrorCode};
 use ottla_tests::node::Node;
 use ottla_tests::raw::RawClient;
 
+use crate::authorization::add;
 use crate::helpers::{all_topics, batch, create, fetch, produce, put};
 
 /// The client, and the APIs that have been tested.
@@ -62,6 +63,7 @@ async fn every_advertised_version_gets_a_response() {
     cluster(&mut versions).await;
     groups(&mut versions).await;
     share_and_streams_groups(&mut versions).await;
+    share_partitions(&mut versions).await;
     transactions(&mut versions).await;
     quotas(&mut versions).await;
     acls(&mut versions).await;
@@ -502,6 +504,32 @@ async fn cluster(versions: &mut Versions) {
     replicas(versions).await;
     let metadata = versions.client.call(12, &all_topics()).await.unwrap();
     assert_eq!(ErrorCode::from_code(metadata.error_code), ErrorCode::None);
+}
+
+async fn share_partitions(versions: &mut Versions) {
+    use api::delete_share_group_state::DeleteShareGroupStateRequest;
+    use api::initialize_share_group_state::InitializeShareGroupStateRequest;
+    use api::read_share_group_state::ReadShareGroupStateRequest;
+    use api::read_share_group_state_summary::ReadShareGroupStateSummaryRequest;
+    use api::share_acknowledge::ShareAcknowledgeRequest;
+    use api::share_fetch::ShareFetchRequest;
+    use api::write_share_group_state::WriteShareGroupStateRequest;
+    versions
+        .check(|_, target| {
+            let mut request = ShareFetchRequest { max_records: 1, ..Default::default() };
+            (request.group_id, request.member_id) = (Some("q".into()), Some("m".into()));
+            let topic = add(&mut request.topics);
+            topic.topic_id = target.id;
+            add(&mut topic.partitions).partition_index = target.partition;
+            request
+        })
+        .await;
+    versions.check(|_, _| ShareAcknowledgeRequest::default()).await;
+    versions.check(|_, _| InitializeShareGroupStateRequest::default()).await;
+    versions.check(|_, _| ReadShareGroupStateRequest::default()).await;
+    versions.check(|_, _| WriteShareGroupStateRequest::default()).await;
+    versions.check(|_, _| DeleteShareGroupStateRequest::default()).await;
+    versions.check(|_, _| ReadShareGroupStateSummaryRequest::default()).await;
 }
 
 async fn replicas(versions: &mut Versions) {

@@ -300,6 +300,39 @@ fn share_and_streams_groups() -> Vec<Row> {
     ]
 }
 
+fn share_partitions(id: TopicId) -> Vec<Row> {
+    /// Each request to the share coordinator, for one partition.
+    macro_rules! state_row {
+        ($request:ty) => {
+            row(&[("ClusterAction Cluster", 31)], |r: &mut $request| {
+                add(&mut add(&mut r.topics).partitions);
+            })
+        };
+    }
+    let ids = || (Some("g".into()), Some("m".into()));
+    vec![
+        row(&[READ_G, READ_T], |r: &mut share_fetch::ShareFetchRequest| {
+            ((r.group_id, r.member_id), r.max_records) = (ids(), 1);
+            let topic = add(&mut r.topics);
+            topic.topic_id = id;
+            add(&mut topic.partitions);
+        }),
+        // Its topics are checked by the same function, but only within a session.
+        row(&[READ_G], |r: &mut share_acknowledge::ShareAcknowledgeRequest| {
+            (r.group_id, r.member_id) = ids();
+        }),
+        row::<find_coordinator::FindCoordinatorRequest>(&[("ClusterAction Cluster", 31)], |r| {
+            (r.key_type, r.coordinator_keys) = (2, vec![format!("g:{id}:0").into()]);
+        })
+        .since(6),
+        state_row!(initialize_share_group_state::InitializeShareGroupStateRequest),
+        state_row!(read_share_group_state::ReadShareGroupStateRequest),
+        state_row!(write_share_group_state::WriteShareGroupStateRequest),
+        state_row!(delete_share_group_state::DeleteShareGroupStateRequest),
+        state_row!(read_share_group_state_summary::ReadShareGroupStateSummaryRequest),
+    ]
+}
+
 fn transactions(id: TopicId) -> Vec<Row> {
     let x = || "x".into();
     let flagged = BatchOptions {
@@ -414,6 +447,11 @@ async fn the_apis_of_groups_need_their_rights() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_apis_of_share_partitions_need_their_rights() {
+    check(share_partitions).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn cve_2023_50976_each_transaction_api_needs_its_rights() {
     check(transactions).await;
 }
@@ -432,7 +470,8 @@ fn no_api_is_served_without_a_row() {
     // Delegation tokens need a login; see `sasl::rights`.
     let with_logins = [38, 39, 40, 41];
     let id = TopicId::ZERO;
-    let rows = [records(id), topics(), groups(id), transactions(id), cluster()];
+    let rows =
+        [records(id), topics(), groups(id), transactions(id), cluster(), share_partitions(id)];
     let rows = rows.into_iter().flatten().chain(share_and_streams_groups());
     let tested = rows.map(|row| row.key.code());
     let known: BTreeSet<i16> = tested.chain(open).chain(listings).chain(with_logins).collect();

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use ottla_groups::machine::{Ids, Now};
 use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::image::{MetadataImage, PartitionImage, TopicImage};
+use ottla_protocol::record_batch::batches;
+use ottla_protocol::records::RecordLimits;
 
 use super::calls::{Delete, Summarize};
 use super::*;
@@ -211,4 +213,54 @@ fn keys_are_those_of_find_coordinator() {
     for wrong in ["g", "g:topic:1", ":BwcHBwcHBwcHBwcHBwcHBw:1", "g:BwcHBwcHBwcHBwcHBwcHBw:x"] {
         assert_eq!(ShareKey::parse(wrong), None, "{wrong}");
     }
+}
+
+/// Replays a segment of `tests/released/share/`, and returns the progress of each group.
+fn released(name: &str) -> BTreeMap<String, Progress> {
+    let path = format!("{}/../../tests/released/share/{name}", env!("CARGO_MANIFEST_DIR"));
+    let mut it = Coordinator::new();
+    for batch in batches(std::fs::read(path).unwrap().into()) {
+        for record in batch.unwrap().records(RecordLimits::default()) {
+            let record = record.unwrap();
+            it.append(Record { key: record.key.unwrap(), value: record.value });
+        }
+    }
+    assert!(it.shard.unknown_offset.is_none());
+    let entries = it.shard.entries.into_iter().inspect(|(_, entry)| assert!(!entry.is_unreadable));
+    entries.map(|(key, entry)| (key.group_id.to_string(), entry.snapshot.progress)).collect()
+}
+
+/// Both segments are from `tests/compat/share/ShareChecks.java`.
+#[test]
+fn the_state_that_kafka_has_written_is_continued() {
+    let groups = released("kafka-4.4.0.log");
+    assert_eq!(groups.len(), 7);
+    let archived = |offset, delivery_count| StateBatch {
+        delivery_count,
+        ..batch(offset, offset, DeliveryState::Archived)
+    };
+    assert_eq!(groups["share-explicit"].batches, [archived(1, 3), archived(2, 1)]);
+    assert_eq!(groups["share-dead-letters"].batches, [archived(1, 2)]);
+    let Progress { start_offset, delivery_complete_count, batches, .. } = &groups["share-reset"];
+    assert_eq!((*start_offset, *delivery_complete_count), (1, 1));
+    let expected =
+        [batch(1, 1, DeliveryState::Available), batch(2, 2, DeliveryState::Acknowledged)];
+    assert_eq!(*batches, expected);
+}
+
+#[test]
+fn the_first_version_of_the_tagged_fields_can_be_read() {
+    let groups = released("tags-0.log");
+    let Progress { start_offset, batches, extension, .. } = &groups["share-delay"];
+    let [backing_off] = batches[..] else { panic!("{batches:?}") };
+    let Extension { frontier, zones, .. } = extension.as_ref().unwrap();
+    let [zone] = &zones[..] else { panic!("{zones:?}") };
+    assert_eq!((*start_offset, frontier.offset, backing_off.first_offset), (0, 4, 3));
+    assert_eq!(
+        (zone.first_offset, zone.next.offset, zone.count, &*zone.rule.header),
+        (0, 0, 1, "due")
+    );
+    // An hour's delay, and a backoff of ten minutes.
+    let minutes = |time_ms: i64| (time_ms - frontier.horizon_ms + 30_000) / 60_000;
+    assert_eq!((minutes(zone.next.time_ms), minutes(backing_off.not_before_ms)), (60, 10));
 }
