@@ -1,8 +1,8 @@
 #!/usr/bin/env -S sh -c 'exec "${0%/*}/../harness/python" "$0" "$@"'
 """Three share groups read one topic while members and brokers are killed and the power is cut.
 
-usage: share_crashes.py kill  --binaries FOLDER [--rounds 5] [--seed N]
-       share_crashes.py power --binaries FOLDER [--rounds 5] [--seed N]
+usage: share_crashes.py kill  --binaries FOLDER [--rounds 5] [--seed N] [--keep FOLDER]
+       share_crashes.py power --binaries FOLDER [--rounds 5] [--seed N] [--keep FOLDER]
 
 One group is plain, one has delayed delivery, and one order by key. Their members are processes with librdkafka's share
 consumer; they release some records and accept the others. A round of `kill` kills a member of each group, then a broker, then
@@ -17,6 +17,7 @@ import collections
 import contextlib
 import os
 import random
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -165,6 +166,7 @@ def inject(cluster, groups, with_power):
         for group in groups:
             group.replace_member()
         time.sleep(random.random())
+        print(f"{'cutting the power of' if with_power else 'killing'} {len(places)} of the servers", flush=True)
         if with_power:
             disks.cut(cluster, places)
         for place in places:
@@ -177,6 +179,8 @@ def inject(cluster, groups, with_power):
 
 def run(arguments, stack):
     base, own_disks = stack.enter_context(tempfile.TemporaryDirectory(prefix="faults-share-")), {}
+    if arguments.keep:
+        stack.callback(shutil.copytree, base, arguments.keep, ignore=shutil.ignore_patterns("disk-*"), dirs_exist_ok=True)
     for kind, node in PLACES if arguments.fault == "power" else []:
         folder = os.path.join(base, f"disk-{kind}-{node}")
         os.mkdir(folder)
@@ -222,6 +226,7 @@ def main():
     parser.add_argument("--binaries", required=True, type=os.path.abspath)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32))
+    parser.add_argument("--keep", metavar="FOLDER", help="keeps the servers' log and the members' histories")
     arguments = parser.parse_args()
     if arguments.fault == "power":
         power_cut.skip_unless_possible()

@@ -230,7 +230,7 @@ fn released(name: &str) -> BTreeMap<String, Progress> {
     entries.map(|(key, entry)| (key.group_id.to_string(), entry.snapshot.progress)).collect()
 }
 
-/// Both segments are from `tests/compat/share/ShareChecks.java`.
+/// The segment is from `tests/compat/share/ShareChecks.java`.
 #[test]
 fn the_state_that_kafka_has_written_is_continued() {
     let groups = released("kafka-4.4.0.log");
@@ -248,6 +248,7 @@ fn the_state_that_kafka_has_written_is_continued() {
     assert_eq!(*batches, expected);
 }
 
+/// One record waits for its time, two are accepted, and one is released.
 #[test]
 fn the_first_version_of_the_tagged_fields_can_be_read() {
     let groups = released("tags-0.log");

@@ -26,7 +26,9 @@ impl SharePartition {
     pub fn new(stored: &Progress, config: ShareDeliveryConfig) -> Self {
         let start_offset = stored.start_offset.max(0);
         let extension = stored.extension.clone().unwrap_or_default();
-        let frontier = extension.frontier.offset;
+        // A zone beyond the frontier would make records enter twice.
+        let zone_ends = extension.zones.iter().map(|zone| zone.last_offset + 1);
+        let frontier = zone_ends.fold(extension.frontier.offset, i64::max);
         let mut spans = Spans::default();
         let mut next = start_offset.max(frontier);
         for batch in stored.batches.iter().filter(|batch| batch.last_offset >= start_offset) {
