@@ -33,7 +33,8 @@ pub struct Member {
 pub struct SessionView {
     /// Tells the session from a later one of the same member.
     pub id: u64,
-    /// In the order in which to fetch them. Another one comes first each time, so that none starves.
+    /// In the order in which to fetch them. Another one comes first each time, so that none
+    /// starves.
     pub partitions: Vec<PartitionId>,
 }
 

@@ -1,7 +1,8 @@
 //! DeleteShareGroupState (key 86), version 0.
 //!
 //! Behaviour:
-//! - Deletes the state of share partitions. One without state is no error, even if its topic is gone.
+//! - Deletes the state of share partitions. One without state is no error, even if its topic is
+//!   gone.
 
 use ottla_protocol::messages::delete_share_group_state::DeleteShareGroupStateRequest;
 use ottla_share::coordinator::calls::Delete;

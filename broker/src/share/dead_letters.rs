@@ -83,7 +83,7 @@ async fn write(leader: &ShareLeader, records: &[Undeliverable]) -> Vec<RangeIncl
         }
     };
     let sentence = format!(
-        "share group {group:?} has archived records without dead letters in topic {name:?}: {reason}"
+        "share group {group:?} has archived records without dead letters in {name:?}: {reason}"
     );
     if problems.set(&problem, sentence.as_str()) {
         warn!("{sentence}");

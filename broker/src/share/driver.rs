@@ -156,7 +156,7 @@ fn for_clients(leader: &ShareLeader, refusal: Refusal) -> Refusal {
             "The share partition is not initialized. Fetch only partitions that the group assigns.",
         ),
         _ => {
-            warn!(?group, %partition, %code, reason = message, "cannot use the state of a share partition");
+            warn!(?group, %partition, %code, reason = message, "cannot use the share state");
             Refusal { code: ErrorCode::UnknownServerError, message }
         }
     }

@@ -30,7 +30,8 @@ impl RecordSource for LogSource<'_> {
             // The log was moved to another directory, or deleted.
             Err(LogReadError::Storage(_)) if log.is_closed() => Err(ErrorCode::NotLeaderOrFollower),
             Err(LogReadError::Storage(error)) => {
-                tracing::error!(partition = %self.0.topic_partition(), %error, "cannot read the log");
+                let partition = self.0.topic_partition();
+                tracing::error!(%partition, %error, "cannot read the log");
                 Err(ErrorCode::KafkaStorageError)
             }
         }

@@ -1,4 +1,4 @@
-//! The coordinator's epochs and its log. `tests/scenarios/shares.rs` runs it with partition leaders.
+//! The coordinator's epochs and its log. `tests/scenarios/shares.rs` runs it with leaders.
 
 use std::sync::Arc;
 

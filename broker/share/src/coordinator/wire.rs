@@ -157,7 +157,7 @@ state_call! {
         start_offset: call.start_offset,
         ..Default::default()
     },
-    from_request: |data| Ok(Self { state_epoch: data.state_epoch, start_offset: data.start_offset }),
+    from_request: |it| Ok(Self { state_epoch: it.state_epoch, start_offset: it.start_offset }),
     to_response: |()| Default::default(),
     from_response: |_| Ok(()),
 }

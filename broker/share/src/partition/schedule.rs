@@ -1,9 +1,9 @@
 //! The delayed records of a share partition that wait for their time, in bounded memory.
 //!
-//! The times are in the log, so they are not stored again. A [`Zone`] is a range of offsets with one
-//! threshold: its records from that [`Due`] on still wait, and all others have left it. A zone keeps
-//! its earliest records in memory, and is read again when those are used up. Many zones are merged
-//! into fewer, so more records cost more reading, but no more memory.
+//! The times are in the log, so they are not stored again. A [`Zone`] is a range of offsets with
+//! one threshold: its records from that [`Due`] on still wait, and all others have left it. A zone
+//! keeps its earliest records in memory, and is read again when those are used up. Many zones are
+//! merged into fewer, so more records cost more reading, but no more memory.
 //!
 //! A zone may only grow over offsets where no record that has left lies beyond its threshold. Two
 //! things make sure of that: only records up to the horizon leave, and the frontier stands still

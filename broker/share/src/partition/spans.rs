@@ -34,7 +34,8 @@ pub(super) struct Span {
     pub delivery_count: i16,
     /// How many records were first delivered together with these; 0 before that.
     pub first_delivery_size: i64,
-    /// Whether the records were read and checked for their keys and times. Others are not delivered.
+    /// Whether the records were read and checked for their keys and times. Others are not
+    /// delivered.
     pub is_inspected: bool,
     /// The hash of the key, with order by key. Such a span has one offset. Two keys with one hash
     /// are merely ordered more than they need to be.
