@@ -1,6 +1,7 @@
 //! `ottla dev` and the command line, as processes.
 
 mod dev;
+mod group_kinds;
 mod import;
 mod operators;
 mod readme;

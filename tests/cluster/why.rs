@@ -4,4 +4,5 @@ mod access;
 mod brokers;
 mod demo;
 mod groups;
+mod queues;
 mod rig;

@@ -45,6 +45,7 @@ const CLIENT: Order = &[
     ("cluster", &["fake_cluster"]),
     ("membership", &["cluster"]),
     ("consumer", &["membership"]),
+    ("share_consumer", &["cluster"]),
     ("producer", &["consumer"]),
     ("admin", &["producer"]),
     ("registry", &["cluster"]),

@@ -11,6 +11,8 @@ mod groups;
 mod partitions;
 mod quotas;
 mod replicas;
+mod share_groups;
+mod streams_groups;
 mod tokens;
 mod topics;
 mod transactions;
@@ -32,6 +34,8 @@ pub use configs::{
 pub use groups::{CommittedOffset, GroupDescription, GroupMember, ListedGroup};
 pub use quotas::{ClientQuotaEntity, ClientQuotas, QuotaMatch, QuotaPart};
 pub use replicas::{ElectionType, OngoingReassignment};
+pub use share_groups::ShareOffset;
+pub use streams_groups::{MemberTasks, StreamsMember, Subtopology, TaskIds, Topology};
 pub use tokens::{DelegationToken, NewToken};
 pub use topics::{CreatedTopic, NewPartitions, NewTopic};
 pub use transactions::{

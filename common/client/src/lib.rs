@@ -3,7 +3,7 @@
 //! [`cluster`] knows the brokers and the leaders of partitions, and keeps a connection to each
 //! broker. [`producer`], [`consumer`], [`membership`] and [`admin`] build on it; [`partitioner`]
 //! maps keys to partitions. [`operations`] has the tasks of operators that take several requests.
-//! [`registry`] is a client of schema registries.
+//! [`share_consumer`] reads a topic as a queue. [`registry`] is a client of schema registries.
 
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
@@ -17,4 +17,5 @@ pub mod operations;
 mod partitioner;
 pub mod producer;
 pub mod registry;
+pub mod share_consumer;
 pub mod units;

@@ -88,10 +88,10 @@ pub(crate) enum Command {
     /// Create, list, renew and expire delegation tokens.
     #[command(subcommand)]
     Tokens(tokens::TokensCommand),
-    /// Show consumer groups, reset and delete their offsets.
+    /// Show consumer, share and streams groups, reset and delete their offsets.
     #[command(subcommand)]
     Groups(groups::GroupsCommand),
-    /// Show the lag of consumer groups.
+    /// Show the lag of consumer, share and streams groups.
     Lag(groups::LagArguments),
     /// Say why a group lags, or what holds up a topic, a client or the cluster.
     Why(why::WhyArguments),

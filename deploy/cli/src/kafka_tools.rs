@@ -13,6 +13,7 @@ mod delegation_tokens;
 mod delete_records;
 mod features;
 mod get_offsets;
+mod group_tools;
 mod groups;
 mod inspection;
 mod leader_election;
@@ -21,7 +22,9 @@ mod quotas;
 mod reassign_partitions;
 mod server_start;
 mod server_stop;
+mod share_groups;
 mod storage;
+mod streams_groups;
 mod topics;
 mod transactions;
 
@@ -106,6 +109,12 @@ async fn run_client(tool: &'static str, arguments: Vec<OsString>) -> anyhow::Res
         }
         "kafka-reassign-partitions" => {
             with(arguments, async |flags| reassign_partitions::run(&flags).await).await
+        }
+        "kafka-share-groups" => {
+            with(arguments, async |flags| share_groups::run(&flags).await).await
+        }
+        "kafka-streams-groups" => {
+            with(arguments, async |flags| streams_groups::run(&flags).await).await
         }
         "kafka-topics" => with(arguments, async |flags| topics::run(&flags).await).await,
         "kafka-transactions" => {
@@ -233,7 +242,9 @@ mod tests {
             reassign_partitions::ReassignPartitions::command(),
             server_stop::BrokerStop::command(),
             server_stop::CoordinatorStop::command(),
+            share_groups::ShareGroups::command(),
             storage::Storage::command(),
+            streams_groups::StreamsGroups::command(),
             topics::Topics::command(),
             transactions::Transactions::command(),
         ] {

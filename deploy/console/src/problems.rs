@@ -100,6 +100,10 @@ fn of_group(group: &GroupRow, snapshot: &Snapshot) -> Option<Problem> {
         let sentence = |age| format!("Group {id} has been rebalancing for {age}.");
         return suspect(group.state_since_ms, "Rebalancing", &sentence);
     }
+    if group.is_not_ready() {
+        let sentence = |age| format!("Group {id} has had no tasks for {age}.");
+        return suspect(group.state_since_ms, "Not ready", &sentence);
+    }
     let lag = group.lag.filter(|lag| *lag > 0)?;
     let oldest = group.positions.iter().min_by_key(|at| at.moved_at_ms)?;
     if group.members == Some(0) {
@@ -109,11 +113,13 @@ fn of_group(group: &GroupRow, snapshot: &Snapshot) -> Option<Problem> {
         return suspect(oldest.moved_at_ms, "Nobody consumes", &sentence);
     }
     let stuck = |age| format!("Group {id} has not advanced in {} for {age}.", oldest.partition);
-    suspect(oldest.moved_at_ms, "Stuck", &stuck).or_else(|| {
+    let found = suspect(oldest.moved_at_ms, "Stuck", &stuck).or_else(|| {
         group.behind_ms.filter(|behind_ms| *behind_ms >= 2 * SUSPECT_AFTER_MS)?;
         let sentence = |age| format!("The lag of group {id} has grown to {} in {age}.", count(lag));
         suspect(group.rising_since_ms, "Falling behind", &sentence)
-    })
+    })?;
+    // The records of a share group may be waiting for their time, which only `why` can tell.
+    Some(Problem { is_certain: found.is_certain && !group.is_share_group(), ..found })
 }
 
 /// The problems among the suspects, given what `why` has answered about some of them.
@@ -173,6 +179,14 @@ mod tests {
         assert!(sentences(&waiting_for(30_000, 1)).is_empty());
         let expected = ["Group billing has not advanced in orders-3 for 2 min."];
         assert_eq!(sentences(&waiting_for(120_000, 1)), expected);
+    }
+
+    #[test]
+    fn a_share_group_that_stands_still_is_only_a_suspect() {
+        let mut snapshot = waiting_for(120_000, 1);
+        snapshot.groups[0].kind = "share".to_owned();
+        assert_eq!(suspects(&snapshot).len(), 1);
+        assert!(sentences(&snapshot).is_empty());
     }
 
     #[test]

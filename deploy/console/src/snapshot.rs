@@ -128,6 +128,7 @@ pub(crate) struct GroupRow {
 
 pub(crate) struct Position {
     pub partition: TopicPartition,
+    /// In a share group, the offset of the first unfinished record.
     pub committed: i64,
     pub log: LogRange,
     pub lag: Option<i64>,
@@ -203,6 +204,15 @@ impl GroupRow {
         let mut names: Vec<&str> = self.positions.iter().map(|at| &*at.partition.topic).collect();
         names.dedup();
         names
+    }
+
+    pub(crate) fn is_share_group(&self) -> bool {
+        self.kind == "share"
+    }
+
+    /// Whether it is a streams group whose topology does not fit the topics.
+    pub(crate) fn is_not_ready(&self) -> bool {
+        self.state == "NotReady"
     }
 
     pub(crate) fn is_rebalancing(&self) -> bool {

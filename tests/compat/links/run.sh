@@ -228,6 +228,65 @@ transactions() { # One transaction is committed, another stays open until the cl
     ordered "transactions forceTerminate, new" transactions "${at[@]}" forceTerminateTransaction --transactionalId links-new
 }
 
+queues() { # After the parts that list all topics: share groups create an internal one.
+    link topics "${at[@]}" --create --topic links-jobs --partitions 1 >/dev/null
+    seq 4 | link console-producer "${at[@]}" --topic links-jobs >/dev/null
+    local tool=(share-groups "${at[@]}") group flags
+    for group in idle-queue live-queue peek; do
+        link "${tool[@]}" --reset-offsets --group $group --topic links-jobs --to-earliest --execute >/dev/null
+    done
+    "$work/links/kafka-console-share-consumer.sh" "${at[@]}" --topic links-jobs --group live-queue >/dev/null 2>&1 &
+    pids+=($!)
+    until_shown ' 0$' "${tool[@]}" --describe --group live-queue
+    # Both tools release what they print, so both get the same records.
+    ordered "console-share-consumer" console-share-consumer "${at[@]}" --topic links-jobs --group peek --release --max-messages 2 \
+        --formatter-property print.offset=true
+    until_shown Empty "${tool[@]}" --describe --group peek --state
+    unordered "share-groups list" "${tool[@]}" --list
+    unordered "share-groups list, state" "${tool[@]}" --list --state
+    unordered "share-groups list, stable" "${tool[@]}" --list --state stable
+    for group in idle-queue live-queue; do
+        for flags in "" --verbose "--members --verbose" "--state --verbose"; do
+            # shellcheck disable=SC2086
+            ordered "share-groups describe $group $flags" "${tool[@]}" --describe --group $group $flags
+        done
+    done
+    ordered "share-groups describe nowhere" "${tool[@]}" --describe --group nowhere
+    for flags in "--all-topics --to-latest" "--topic links-jobs:0 --to-offset 2 --export"; do
+        # shellcheck disable=SC2086
+        ordered "share-groups reset $flags" "${tool[@]}" --reset-offsets --group idle-queue $flags --dry-run
+    done
+    ordered "share-groups reset, in use" "${tool[@]}" --reset-offsets --group live-queue --all-topics --to-latest --dry-run
+    ordered "share-groups delete, in use" "${tool[@]}" --delete --group live-queue
+    ordered "share-groups delete, another kind" "${tool[@]}" --delete --group empty
+    ordered "share-groups delete-offsets, in use" "${tool[@]}" --delete-offsets --group live-queue --topic links-jobs
+    unordered "groups list, share" groups "${at[@]}" --list --share
+}
+
+streams() {
+    local tool=(streams-groups "${at[@]}") flags
+    "$kafka" source "$here/StreamsMember.java" "${at[1]}" links.b >"$work/streams-member.log" 2>&1 &
+    pids+=($!)
+    until_shown ACTIVE "${tool[@]}" --describe --group live-streams --members
+    "$ottla" groups reset empty-streams -b "${at[1]}" --topic links.b --to latest --execute >/dev/null
+    unordered "streams-groups list" "${tool[@]}" --list
+    unordered "streams-groups list, state" "${tool[@]}" --list --state
+    for flags in "" --verbose --members "--members --verbose" --state "--state --verbose"; do
+        # shellcheck disable=SC2086
+        ordered "streams-groups describe $flags" "${tool[@]}" --describe --group live-streams $flags
+    done
+    ordered "streams-groups describe, empty" "${tool[@]}" --describe --group empty-streams --state
+    ordered "streams-groups describe nowhere" "${tool[@]}" --describe --group nowhere
+    for flags in "--all-input-topics --to-earliest" "--input-topic links.b:0 --shift-by -1 --export"; do
+        # shellcheck disable=SC2086
+        ordered "streams-groups reset $flags" "${tool[@]}" --reset-offsets --group empty-streams $flags --dry-run
+    done
+    ordered "streams-groups reset, in use" "${tool[@]}" --reset-offsets --group live-streams --all-input-topics --to-latest --dry-run
+    ordered "streams-groups delete, in use" "${tool[@]}" --delete --group live-streams
+    ordered "streams-groups delete, another kind" "${tool[@]}" --delete --group empty
+    unordered "groups list, streams" groups "${at[@]}" --list --streams
+}
+
 security() { # On a cluster of its own, with TLS and SCRAM. Each change is made by one tool and undone by the other.
     local dir=$work/secure-$brokers
     local address
@@ -254,7 +313,7 @@ security() { # On a cluster of its own, with TLS and SCRAM. Each change is made 
 
 for brokers in ${BROKERS:-1 3}; do
     begin
-    for part in ${PARTS:-groups partitions cluster transactions security}; do "$part"; done
+    for part in ${PARTS:-groups partitions cluster transactions queues streams security}; do "$part"; done
     stop
 done
 echo "$equal calls equal, $explained allowed differences, $refused not allowed"

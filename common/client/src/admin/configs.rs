@@ -67,6 +67,10 @@ impl ConfigResource {
         Self { kind: ConfigResourceType::Broker, name: id.to_string() }
     }
 
+    pub fn group(id: impl Into<String>) -> Self {
+        Self { kind: ConfigResourceType::Group, name: id.into() }
+    }
+
     /// The defaults of all brokers.
     pub fn all_brokers() -> Self {
         Self { kind: ConfigResourceType::Broker, name: String::new() }

@@ -1,4 +1,4 @@
-//! Consumer groups: lists, descriptions, committed offsets and deletion.
+//! Groups of all kinds: lists, descriptions, committed offsets and deletion.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,8 @@ use ottla_protocol::messages::offset_fetch::request::OffsetFetchRequestGroup;
 use ottla_protocol::messages::records::consumer_protocol_assignment as assignment;
 use ottla_protocol::wire::{Decode, KafkaString, Reader};
 
-use super::{Admin, Results, check};
+use super::streams_groups::{self, StreamsMember, Topology};
+use super::{Admin, Results, check, share_groups};
 use crate::cluster::CoordinatorKind;
 
 /// The last version of OffsetFetch and OffsetCommit with topic names.
@@ -33,7 +34,7 @@ const TOPIC_NAMES_UNTIL: i16 = 9;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ListedGroup {
     pub id: String,
-    /// `classic`, `consumer`, or empty if the broker is too old to report it.
+    /// `classic`, `consumer`, `share`, `streams`, or empty if the broker is too old to report it.
     pub kind: String,
     /// `consumer` for consumer groups; Kafka Connect and others have their own.
     pub protocol_type: String,
@@ -44,17 +45,25 @@ pub struct ListedGroup {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupDescription {
     pub id: String,
-    /// `classic` or `consumer`.
+    /// `classic`, `consumer`, `share` or `streams`.
     pub kind: &'static str,
     /// The broker's name of the state, such as `Stable`.
     pub state: String,
     pub assignor: String,
     pub coordinator: BrokerId,
-    /// The group epoch (consumer protocol).
+    /// The group epoch; a classic group has none.
     pub epoch: Option<i32>,
-    /// The epoch of the target assignment (consumer protocol).
+    /// The epoch of the target assignment; a classic group has none.
     pub assignment_epoch: Option<i32>,
     pub members: Vec<GroupMember>,
+    /// Of a streams group.
+    pub topology: Option<Topology>,
+}
+
+impl GroupDescription {
+    pub fn is_share_group(&self) -> bool {
+        self.kind == "share"
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -64,14 +73,17 @@ pub struct GroupMember {
     pub instance_id: Option<String>,
     pub client_id: String,
     pub host: String,
+    /// In a streams group, the partitions of its active tasks. In a share group, other members may
+    /// have them too.
     pub assignment: Vec<TopicPartition>,
-    /// The assignment that the member is moving to (consumer protocol).
+    /// The assignment that the member is moving to (consumer and streams groups).
     pub target: Vec<TopicPartition>,
-    /// The member epoch (consumer protocol).
+    /// The member epoch; a classic group has none.
     pub epoch: Option<i32>,
     /// Whether the member itself uses the consumer protocol, in a group of that protocol. `None` if
     /// the broker does not report it.
     pub is_upgraded: Option<bool>,
+    pub streams: Option<StreamsMember>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -114,7 +126,7 @@ impl Admin {
 
     /// Runs `attempt` with the group coordinator, with retries after transient errors.
     // Not an `AsyncFn`, whose futures the compiler cannot prove to be `Send`.
-    async fn with_coordinator<T, A: Future<Output = Result<T, ClientError>>>(
+    pub(super) async fn with_coordinator<T, A: Future<Output = Result<T, ClientError>>>(
         &self,
         group: &str,
         attempt: impl Fn(Connection, BrokerId) -> A,
@@ -127,14 +139,23 @@ impl Admin {
             .await
     }
 
-    /// Describes a group of either protocol. Fails if it does not exist.
+    /// Describes a group of any kind. Fails if it does not exist.
     pub async fn describe_group(&self, group: &str) -> Result<GroupDescription, ClientError> {
+        let described = self.with_coordinator(group, |connection, coordinator| async move {
+            let described = describe_any_kind(&connection, group).await?;
+            Ok(GroupDescription { id: group.to_owned(), coordinator, ..described })
+        });
+        self.with_existing_partitions(described.await?).await
+    }
+
+    /// Describes a group of the classic or the consumer protocol. Fails if it does not exist or is
+    /// of another kind.
+    pub async fn describe_consumer_group(
+        &self,
+        group: &str,
+    ) -> Result<GroupDescription, ClientError> {
         self.with_coordinator(group, |connection, coordinator| async move {
-            let described = describe_consumer_group(&connection, group).await?;
-            let described = match described {
-                Some(described) => described,
-                None => describe_classic_group(&connection, group).await?,
-            };
+            let described = describe_either_protocol(&connection, group).await?;
             Ok(GroupDescription { id: group.to_owned(), coordinator, ..described })
         })
         .await
@@ -296,6 +317,47 @@ fn committed(
     })
 }
 
+pub(super) fn not_found(group: &str) -> ClientError {
+    let subject = format!("group {group}");
+    ClientError::Refused { subject, code: ErrorCode::GroupIdNotFound, message: None }
+}
+
+/// Whether a request for one kind of group failed because the broker has no such group of that
+/// kind, or does not offer the kind.
+pub(super) fn is_of_other_kind(error: &ClientError) -> bool {
+    matches!(error, ClientError::UnsupportedVersion { .. })
+        || matches!(error.code(), Some(ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion))
+}
+
+/// Each kind has a request of its own, and only ListGroups, which returns all groups, names a kind.
+async fn describe_any_kind(
+    connection: &Connection,
+    group: &str,
+) -> Result<GroupDescription, ClientError> {
+    let missing = match describe_either_protocol(connection, group).await {
+        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => error,
+        result => return result,
+    };
+    match share_groups::describe(connection, group).await {
+        Err(error) if is_of_other_kind(&error) => {}
+        result => return result,
+    }
+    match streams_groups::describe(connection, group).await {
+        Err(error) if is_of_other_kind(&error) => Err(missing),
+        result => result,
+    }
+}
+
+async fn describe_either_protocol(
+    connection: &Connection,
+    group: &str,
+) -> Result<GroupDescription, ClientError> {
+    match describe_consumer_group(connection, group).await? {
+        Some(described) => Ok(described),
+        None => describe_classic_group(connection, group).await,
+    }
+}
+
 /// Returns `None` if the broker does not know the group as one of the consumer protocol (KIP-848).
 async fn describe_consumer_group(
     connection: &Connection,
@@ -324,6 +386,7 @@ async fn describe_consumer_group(
         epoch: Some(member.member_epoch),
         // -1: unknown, 0: classic, 1: consumer.
         is_upgraded: (member.member_type >= 0).then_some(member.member_type == 1),
+        streams: None,
     });
     Ok(Some(GroupDescription {
         kind: "consumer",

@@ -1,15 +1,17 @@
-//! The lag of consumer groups: how many records follow their committed offsets.
+//! The lag of groups: how many records follow their committed offsets, or in a share group how many
+//! are not finished.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ottla_common::kafka_client::ClientError;
 use ottla_common::types::TopicPartition;
+use ottla_protocol::error_code::ErrorCode;
 use serde::Serialize;
 use tokio::time::timeout;
 
 use super::record_offsets::{self, ANSWER_TIMEOUT};
-use crate::admin::Admin;
+use crate::admin::{Admin, ShareOffset};
 use crate::cluster::{EARLIEST_TIMESTAMP, Isolation, LATEST_TIMESTAMP};
 
 pub type Offsets = BTreeMap<TopicPartition, i64>;
@@ -17,6 +19,7 @@ pub type Offsets = BTreeMap<TopicPartition, i64>;
 /// The committed offsets of a group, and the end offsets of its partitions.
 #[derive(Debug)]
 pub struct Lags {
+    /// Of a share group, its start offsets.
     pub committed: Offsets,
     pub ends: Offsets,
     /// Why some partitions have no end offset. They do not count in the total.
@@ -26,8 +29,28 @@ pub struct Lags {
 }
 
 impl Lags {
+    /// The lags of a group of any kind.
     pub async fn of(admin: &Admin, group: &str) -> Result<Self, ClientError> {
-        Ok(Self::between(admin, committed_offsets(admin, group).await?).await)
+        let committed = match committed_offsets(admin, group).await {
+            // Some versions of Kafka answer so for a share group.
+            Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Offsets::new(),
+            committed => committed?,
+        };
+        if committed.is_empty() && admin.is_share_group(group).await? {
+            return Self::of_share_group(admin, group).await;
+        }
+        Ok(Self::between(admin, committed).await)
+    }
+
+    async fn of_share_group(admin: &Admin, group: &str) -> Result<Self, ClientError> {
+        let progress = admin.share_group_offsets(group).await?;
+        let mut lags = Self::between(admin, start_offsets(&progress)).await;
+        // Both are upper bounds: ours counts finished records, and the broker's deleted ones.
+        for (name, unread) in &mut lags.unread {
+            let reported = progress.get(name).and_then(|offset| offset.lag);
+            *unread = reported.unwrap_or(i64::MAX).min(*unread);
+        }
+        Ok(lags)
     }
 
     /// The lags of these committed offsets. Does not wait for partitions without a leader.
@@ -61,6 +84,11 @@ pub async fn committed_offsets(admin: &Admin, group: &str) -> Result<Offsets, Cl
     Ok(committed.into_iter().map(|(name, committed)| (name, committed.offset)).collect())
 }
 
+/// The start offsets of a share group, in the partitions that have one.
+pub fn start_offsets(progress: &BTreeMap<TopicPartition, ShareOffset>) -> Offsets {
+    progress.iter().filter_map(|(name, offset)| Some((name.clone(), offset.start?))).collect()
+}
+
 /// The end offsets of partitions, and the errors of those that have none.
 pub async fn end_offsets(
     admin: &Admin,
@@ -87,7 +115,8 @@ pub async fn consumer_groups(admin: &Admin) -> Result<Vec<String>, ClientError> 
     let listed = admin.list_groups().await?;
     let readers = listed.into_iter().filter(|group| {
         // A group that only commits offsets, without members, has no protocol type.
-        matches!(group.protocol_type.as_str(), "consumer" | "") || group.kind == "consumer"
+        matches!(group.protocol_type.as_str(), "consumer" | "")
+            || matches!(group.kind.as_str(), "consumer" | "share" | "streams")
     });
     Ok(readers.map(|group| group.id).collect())
 }

@@ -5,7 +5,7 @@ use ottla_common::types::TopicPartition;
 use ottla_protocol::error_code::ErrorCode;
 
 use super::OperationError;
-use super::lag::Offsets;
+use super::lag::{Offsets, committed_offsets, start_offsets};
 use crate::admin::Admin;
 use crate::cluster::{EARLIEST_TIMESTAMP, Isolation, LATEST_TIMESTAMP};
 
@@ -22,6 +22,44 @@ pub enum Target {
     Shift(i64),
     /// The first record at or after this time, in milliseconds since 1970.
     Time(i64),
+}
+
+/// The offsets that a reset moves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OffsetKind {
+    /// Of classic, consumer and streams groups.
+    Committed,
+    /// Of share groups.
+    Start,
+}
+
+impl OffsetKind {
+    /// `Committed` for a group that does not exist.
+    pub async fn of(admin: &Admin, group: &str) -> Result<Self, ClientError> {
+        Ok(if admin.is_share_group(group).await? { Self::Start } else { Self::Committed })
+    }
+
+    pub async fn read(self, admin: &Admin, group: &str) -> Result<Offsets, ClientError> {
+        match self {
+            Self::Committed => committed_offsets(admin, group).await,
+            Self::Start => Ok(start_offsets(&admin.share_group_offsets(group).await?)),
+        }
+    }
+
+    /// Sets the offsets of a group, and creates it if it does not exist. Fails with the first that
+    /// is refused.
+    pub async fn set(
+        self,
+        admin: &Admin,
+        group: &str,
+        offsets: &Offsets,
+    ) -> Result<(), ClientError> {
+        let results = match self {
+            Self::Committed => admin.set_group_offsets(group, offsets).await?,
+            Self::Start => admin.set_share_group_offsets(group, offsets).await?,
+        };
+        results.into_iter().try_for_each(|(_, set)| set)
+    }
 }
 
 /// The state of a group; `Dead` if it does not exist. Its offsets can be set nevertheless.
@@ -101,9 +139,4 @@ pub async fn clamped(admin: &Admin, offsets: &Offsets) -> Result<Offsets, Client
         }
     }
     Ok(held)
-}
-
-/// Sets the offsets of a group. Fails with the first that is refused.
-pub async fn commit(admin: &Admin, group: &str, offsets: &Offsets) -> Result<(), ClientError> {
-    admin.set_group_offsets(group, offsets).await?.into_iter().try_for_each(|(_, set)| set)
 }

@@ -9,6 +9,7 @@ mod answer;
 mod diagnosis;
 mod evidence;
 mod gather;
+mod group_kinds;
 mod samples;
 mod words;
 
@@ -27,7 +28,7 @@ pub struct WhyOptions {
     /// For how long a record may wait for its group before that counts as lag. A transaction may
     /// stay open for half of it, and a replica may hold a commit back for a sixth.
     pub patience: Duration,
-    /// For how long to watch the offsets if the brokers keep no history.
+    /// For how long to watch the offsets if the brokers keep no history of them.
     pub watch: Duration,
     /// The limit of each request, with its retries.
     pub request_timeout: Duration,

@@ -3,6 +3,7 @@
 pub mod client_options;
 mod console_consumer;
 mod console_producer;
+mod console_share_consumer;
 mod dump_log;
 mod perf;
 
@@ -24,6 +25,9 @@ pub fn run_record_tool(tool: &str, arguments: &[OsString]) -> Option<anyhow::Res
         }
         "kafka-console-producer" => {
             block_on(with(line, async |flags| console_producer::run(&flags).await))
+        }
+        "kafka-console-share-consumer" => {
+            block_on(with(line, async |flags| console_share_consumer::run(&flags).await))
         }
         "kafka-consumer-perf-test" => {
             block_on(with(line, async |flags| perf::consumer(&flags).await))
@@ -109,6 +113,7 @@ mod tests {
         for command in [
             console_consumer::ConsoleConsumer::command(),
             console_producer::ConsoleProducer::command(),
+            console_share_consumer::ConsoleShareConsumer::command(),
             dump_log::DumpLog::command(),
             perf::ConsumerPerf::command(),
             perf::ProducerPerf::command(),

@@ -19,7 +19,7 @@ pub(crate) enum ResourceKind {
     Broker,
     /// The log levels of a broker, by ID. They last until it restarts.
     Logger,
-    /// A consumer group, by name.
+    /// A consumer, share or streams group, by name.
     Group,
     /// A client metrics subscription, by name.
     ClientMetrics,

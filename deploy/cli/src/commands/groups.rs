@@ -9,7 +9,7 @@ use anyhow::bail;
 use clap::{Args, Subcommand};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ottla_cli_base::flag_values::interval_ms;
-use ottla_client::admin::{Admin, GroupDescription};
+use ottla_client::admin::{Admin, GroupDescription, TaskIds};
 use ottla_client::operations::lag::{Lags, consumer_groups};
 use ottla_client::operations::offset_reset::group_state;
 use ottla_common::types::TopicPartition;
@@ -34,12 +34,13 @@ pub(crate) enum GroupsCommand {
         /// Only these groups; all by default.
         groups: Vec<String>,
     },
-    /// Print the members of a group and their partitions.
+    /// Print the members of a group and their partitions, and in a streams group their tasks.
     Members {
         /// The group.
         group: String,
     },
-    /// Print the committed offsets and the lag of a group.
+    /// Print the committed offsets and the lag of a group. The offset of a share group is that of
+    /// its first unfinished record.
     Offsets {
         /// The group.
         group: String,
@@ -52,7 +53,8 @@ pub(crate) enum GroupsCommand {
         /// The groups.
         #[arg(required = true)]
         groups: Vec<String>,
-        /// Delete only the offsets of this topic. No member may subscribe to it.
+        /// Delete only the offsets of this topic. No member may subscribe to it, and a share or
+        /// streams group must have no members.
         #[arg(short, long)]
         topic: Option<String>,
     },
@@ -116,7 +118,7 @@ async fn list(output: Output, admin: &Admin) -> anyhow::Result<()> {
     )
 }
 
-/// The lags of these groups, or of all consumer groups if none are named.
+/// The lags of these groups, or of all that read topics if none are named.
 async fn lags_of(admin: &Admin, groups: Vec<String>) -> anyhow::Result<Vec<(String, Lags)>> {
     let groups = if groups.is_empty() { consumer_groups(admin).await? } else { groups };
     let read = stream::iter(groups).map(|group| async move {
@@ -153,6 +155,9 @@ async fn describe(output: Output, admin: &Admin, groups: Vec<String>) -> anyhow:
 
 async fn members(output: Output, admin: &Admin, group: &str) -> anyhow::Result<()> {
     let described = admin.describe_group(group).await?;
+    if described.topology.is_some() {
+        return streams_members(output, described);
+    }
     output.rows(
         ["member", "instance", "client", "host", "partitions"],
         described.members.into_iter().map(|member| {
@@ -168,13 +173,37 @@ async fn members(output: Output, admin: &Admin, group: &str) -> anyhow::Result<(
     )
 }
 
-/// The client ID of the consumer of each partition.
+fn streams_members(output: Output, described: GroupDescription) -> anyhow::Result<()> {
+    let mut rows: Vec<[Value; 8]> = Vec::new();
+    for member in described.members {
+        let streams = member.streams.unwrap_or_default();
+        let partitions: Vec<String> = member.assignment.iter().map(ToString::to_string).collect();
+        rows.push([
+            member.id.into(),
+            member.instance_id.into(),
+            member.client_id.into(),
+            member.host.into(),
+            partitions.into(),
+            streams.process_id.into(),
+            TaskIds::names(&streams.tasks.active).into(),
+            TaskIds::names(&streams.tasks.standby).into(),
+        ]);
+    }
+    let head =
+        ["member", "instance", "client", "host", "partitions", "process", "active", "standby"];
+    output.rows(head, rows)
+}
+
+/// The client ID of the consumer of each partition. In a share group there may be several, which
+/// are separated by commas.
 fn readers(described: &GroupDescription) -> BTreeMap<TopicPartition, String> {
-    let members = described.members.iter();
-    let owned = members.flat_map(|member| {
-        member.assignment.iter().map(|name| (name.clone(), member.client_id.clone()))
-    });
-    owned.collect()
+    let mut readers: BTreeMap<TopicPartition, BTreeSet<&str>> = BTreeMap::new();
+    for member in &described.members {
+        for name in &member.assignment {
+            readers.entry(name.clone()).or_default().insert(member.client_id.as_str());
+        }
+    }
+    readers.into_iter().map(|(name, ids)| (name, Vec::from_iter(ids).join(","))).collect()
 }
 
 async fn offsets(output: Output, admin: &Admin, group: &str) -> anyhow::Result<()> {
@@ -204,6 +233,12 @@ async fn delete_offsets(
     group: &str,
     topic: &str,
 ) -> anyhow::Result<()> {
+    if admin.is_share_group(group).await? {
+        for (_, deleted) in admin.delete_share_group_offsets(group, &[topic.to_owned()]).await? {
+            deleted?;
+        }
+        return output.done(format_args!("Deleted the offsets of topic {topic} in group {group}"));
+    }
     let committed = admin.group_offsets(group).await?;
     let names: Vec<TopicPartition> =
         committed.into_keys().filter(|name| &*name.topic == topic).collect();

@@ -10,13 +10,14 @@ use clap::Args;
 use crate::output::Output;
 
 /// Called by one of these names, this program takes the flags of that tool.
-pub(crate) const KAFKA_TOOLS: [&str; 26] = [
+pub(crate) const KAFKA_TOOLS: [&str; 29] = [
     "kafka-acls",
     "kafka-broker-api-versions",
     "kafka-cluster",
     "kafka-configs",
     "kafka-console-consumer",
     "kafka-console-producer",
+    "kafka-console-share-consumer",
     "kafka-consumer-groups",
     "kafka-consumer-perf-test",
     "kafka-delegation-tokens",
@@ -32,7 +33,9 @@ pub(crate) const KAFKA_TOOLS: [&str; 26] = [
     "kafka-reassign-partitions",
     "kafka-server-start",
     "kafka-server-stop",
+    "kafka-share-groups",
     "kafka-storage",
+    "kafka-streams-groups",
     "kafka-topics",
     "kafka-transactions",
     "zookeeper-server-start",

@@ -20,7 +20,8 @@ pub(crate) struct WhyArguments {
     #[arg(long, global = true, default_value = "1min", value_parser = duration_ms)]
     #[arg(value_name = "TIME")]
     patience: u64,
-    /// How long to watch the offsets if the brokers keep no history (Apache Kafka keeps none).
+    /// How long to watch the offsets of a share group, or of any group if the brokers keep no
+    /// history (Apache Kafka keeps none).
     #[arg(long, global = true, default_value = "6s", value_parser = duration_ms)]
     #[arg(value_name = "TIME")]
     watch: u64,
@@ -28,7 +29,7 @@ pub(crate) struct WhyArguments {
 
 #[derive(Debug, Subcommand)]
 enum WhySubject {
-    /// Say why a consumer group lags.
+    /// Say why a group lags, or gets no tasks.
     Group {
         /// The group's ID.
         group: String,

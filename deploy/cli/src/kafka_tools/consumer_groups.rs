@@ -1,7 +1,7 @@
 //! `kafka-consumer-groups`, with the flags and the output of Kafka's tool.
 
-mod describe;
-mod reset;
+pub(super) mod describe;
+pub(super) mod reset;
 
 use std::fmt::Display;
 use std::path::PathBuf;
@@ -90,16 +90,16 @@ pub(crate) struct ConsumerGroups {
 
 /// The flags of `--reset-offsets`. Those in the group `scenario` choose the new offsets.
 #[derive(Clone, Debug, clap::Args)]
-struct ResetFlags {
+pub(super) struct ResetFlags {
     /// Only show results without executing changes.
     #[arg(long, conflicts_with = "execute")]
-    dry_run: bool,
+    pub dry_run: bool,
     /// Execute the reset.
     #[arg(long)]
-    execute: bool,
+    pub execute: bool,
     /// Export the results as CSV.
     #[arg(long)]
-    export: bool,
+    pub export: bool,
     /// Reset offsets to earliest offset.
     #[arg(long, group = "scenario")]
     to_earliest: bool,
@@ -123,11 +123,11 @@ struct ResetFlags {
     by_duration: Option<String>,
     /// Reset offsets to values defined in a CSV file.
     #[arg(long, group = "scenario", value_name = "FILE")]
-    from_file: Option<PathBuf>,
+    pub from_file: Option<PathBuf>,
 }
 
 impl ResetFlags {
-    fn has_scenario(&self) -> bool {
+    pub(super) fn has_scenario(&self) -> bool {
         self.to_earliest
             || self.to_latest
             || self.to_current
@@ -144,7 +144,7 @@ fn print(line: impl Display) -> anyhow::Result<()> {
 }
 
 /// Prints an error to standard output. Like Kafka's tool, the command still exits with 0.
-fn print_error(message: impl Display) -> anyhow::Result<()> {
+pub(super) fn print_error(message: impl Display) -> anyhow::Result<()> {
     print(format_args!("\nError: {message}"))
 }
 
@@ -250,7 +250,7 @@ async fn consumer_groups(admin: &Admin) -> anyhow::Result<Vec<ListedGroup>> {
 }
 
 /// Parses a comma-separated list of `valid` values, ignoring case. Returns them in lower case.
-fn parse_list(list: &str, name: &str, valid: &[&str]) -> anyhow::Result<Vec<String>> {
+pub(super) fn parse_list(list: &str, name: &str, valid: &[&str]) -> anyhow::Result<Vec<String>> {
     let values = list.split(',').map(|value| value.trim().to_lowercase());
     let values: Vec<String> = values.filter(|value| !value.is_empty()).collect();
     if values.iter().all(|value| valid.iter().any(|known| known.to_lowercase() == *value)) {
@@ -312,7 +312,11 @@ async fn delete(admin: &Admin, groups: &[String]) -> anyhow::Result<()> {
     print(format_args!("\nThese consumer groups were deleted successfully: {deleted}"))
 }
 
-async fn delete_offsets(admin: &Admin, group: &str, topics: &[String]) -> anyhow::Result<()> {
+pub(super) async fn delete_offsets(
+    admin: &Admin,
+    group: &str,
+    topics: &[String],
+) -> anyhow::Result<()> {
     let mut partitions = Vec::new();
     let mut rows: Vec<(String, String, String)> = Vec::new();
     let failure = |error: &ClientError| format!("Error: {}", exception_of(error));

@@ -1,8 +1,7 @@
 //! Changes of groups and transactions.
 
 use futures_util::FutureExt;
-use ottla_client::operations::lag::committed_offsets;
-use ottla_client::operations::offset_reset::{self, Target};
+use ottla_client::operations::offset_reset::{self, OffsetKind, Target};
 use ottla_client::units::time_ms;
 use ottla_common::clock::wall_time_ms;
 use ottla_common::types::TopicPartition;
@@ -48,6 +47,11 @@ pub(super) async fn reset_offsets(visit: &Visit, form: &mut Form) -> Outcome<Pla
     let id = visit.parameter("group").to_owned();
     let group = visit.snapshot().group(&id).ok_or_else(|| visit.missing("group", &id))?;
     form.begin(&format!("Reset offsets of {id}"), "Reset offsets", &links::group(&id));
+    let offset_kind =
+        if group.is_share_group() { OffsetKind::Start } else { OffsetKind::Committed };
+    if group.is_share_group() {
+        form.note("Records after the new offsets are delivered again, also finished ones.");
+    }
     let mut topics = vec![("", "All with committed offsets")];
     topics.extend(group.topics().into_iter().map(|name| (name, name)));
     let topic = form.choice(field("topic", "Topic"), &topics);
@@ -57,7 +61,7 @@ pub(super) async fn reset_offsets(visit: &Visit, form: &mut Form) -> Outcome<Pla
         "A time such as 2h ago or 2026-01-31T12:00Z, an offset, or a number such as +1 or -100.";
     let value = form.text(field("value", "Value").hint(hint));
     let ((target, to), admin) = (target(&kind, &value)?, visit.admin().await?);
-    let committed = committed_offsets(&admin, &id).await?;
+    let committed = offset_kind.read(&admin, &id).await?;
     let (names, selection): (Vec<TopicPartition>, _) =
         match (topic.as_str(), number("partition", &partition, 0)?) {
             ("", None) => (committed.keys().cloned().collect(), String::new()),
@@ -85,7 +89,7 @@ pub(super) async fn reset_offsets(visit: &Visit, form: &mut Form) -> Outcome<Pla
         if !offset_reset::is_inactive(&offset_reset::group_state(&admin, &id).await?) {
             return Err(Failure::invalid(HAS_MEMBERS));
         }
-        offset_reset::commit(&admin, &id, &offsets).await?;
+        offset_kind.set(&admin, &id, &offsets).await?;
         let message = format!("Reset {} of group {id}", count_of(offsets.len(), "offset"));
         Ok(Done { message, next: links::group(&id) })
     };
@@ -101,9 +105,11 @@ pub(super) async fn delete(visit: &Visit, form: &mut Form) -> Outcome<Plan> {
     let id = visit.parameter("group").to_owned();
     let group = visit.snapshot().group(&id).ok_or_else(|| visit.missing("group", &id))?;
     form.begin(&format!("Delete group {id}"), "Delete group", &links::group(&id));
-    form.note(
-        "Its consumers will start where their auto.offset.reset says. This cannot be undone.",
-    );
+    form.note(if group.is_share_group() {
+        "Its members will start where share.auto.offset.reset says. This cannot be undone."
+    } else {
+        "Its consumers will start where their auto.offset.reset says. This cannot be undone."
+    });
     form.confirm(&id);
     let effects =
         vec![effect(&id, &count_of(group.positions.len(), "committed offset"), "deleted")];

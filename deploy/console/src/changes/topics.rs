@@ -199,8 +199,12 @@ pub(super) async fn purge(visit: &Visit, form: &mut Form) -> Outcome<Plan> {
 }
 
 pub(super) async fn set_config(visit: &Visit, form: &mut Form) -> Outcome<Plan> {
+    let group = visit.parameter("group");
     let (kind, resource, page) = match (visit.parameter("topic"), visit.parameter("broker").parse())
     {
+        ("", _) if !group.is_empty() => {
+            ("group", ConfigResource::group(group), links::group(group))
+        }
         ("", Ok(id)) => ("broker", ConfigResource::broker(BrokerId(id)), links::broker(id)),
         (name, _) => ("topic", ConfigResource::topic(name), links::topic(name)),
     };

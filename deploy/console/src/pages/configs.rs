@@ -1,4 +1,4 @@
-//! The configs of a topic or a broker.
+//! The configs of a topic, a group or a broker.
 
 use maud::{Markup, html};
 use ottla_client::admin::{ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource};
@@ -12,6 +12,7 @@ use crate::{links, text, ui};
 fn source(entry: &ConfigEntry) -> &'static str {
     match entry.source {
         ConfigSource::DynamicTopic => "Topic",
+        ConfigSource::Group => "Group",
         ConfigSource::DynamicBroker => "This broker",
         ConfigSource::DynamicDefaultBroker => "All brokers",
         ConfigSource::StaticBroker => "Broker’s file",
@@ -40,7 +41,11 @@ pub(super) async fn table(visit: &Visit, resource: ConfigResource) -> Outcome<Ma
     if visit.is_refresh() {
         return Ok(Markup::default());
     }
-    let kind = if resource.kind == ConfigResourceType::Topic { "topic" } else { "broker" };
+    let kind = match resource.kind {
+        ConfigResourceType::Topic => "topic",
+        ConfigResourceType::Group => "group",
+        _ => "broker",
+    };
     let name = resource.name.clone();
     let mut entries = configs::describe(&visit.admin().await?, resource).await?;
     entries.sort_by_cached_key(|entry| (entry.source == ConfigSource::Default, entry.name.clone()));

@@ -1,7 +1,7 @@
-//! A group: its lag over time, its offsets, and its members.
+//! A group: its lag over time, its offsets, its members and its configs.
 
 use maud::{Markup, html};
-use ottla_client::admin::GroupMember;
+use ottla_client::admin::{ConfigResource, GroupMember, TaskIds};
 use ottla_client::operations::why::Subject;
 use ottla_common::types::TopicPartition;
 
@@ -17,7 +17,7 @@ use crate::ui::{self, Tone};
 use crate::visit::Visit;
 use crate::{links, text};
 
-const TABS: [(&str, &str); 2] = [("Offsets", ""), ("Members", "members")];
+const TABS: [(&str, &str); 3] = [("Offsets", ""), ("Members", "members"), ("Configs", "configs")];
 /// The plot of incoming records adds up a series for each topic.
 const PLOTTED_TOPICS_MAX: usize = 100;
 /// Shorter waits are the usual time between two commits.
@@ -30,6 +30,11 @@ pub(super) async fn page(visit: &Visit, id: &str, tab: &str) -> Outcome<Page> {
         _ if group.members == Some(0) => Ok(Vec::new()),
         Ok(admin) => admin.describe_group(id).await.map(|it| it.members).map_err(Into::into),
         Err(failure) => Err(failure),
+    };
+    let content = match tab {
+        "members" => ui::part(members.map(|members| member_table(visit, &members))),
+        "configs" => ui::part(super::configs::table(visit, ConfigResource::group(id)).await),
+        _ => offsets(visit, group, members.as_deref().unwrap_or_default()),
     };
     let subject = Subject::Group(id.to_owned());
     let partitions = text::count_of(group.positions.len(), "partition");
@@ -44,11 +49,7 @@ pub(super) async fn page(visit: &Visit, id: &str, tab: &str) -> Outcome<Page> {
         }
         (plots(visit, group))
         (tabs)
-        @if tab.is_empty() {
-            (offsets(visit, group, members.as_deref().unwrap_or_default()))
-        } @else {
-            (ui::part(members.map(|members| member_table(visit, &members))))
-        }
+        (content)
     };
     let change = |kind| links::change(kind, &[("group", id)]);
     let actions = html! {
@@ -57,7 +58,7 @@ pub(super) async fn page(visit: &Visit, id: &str, tab: &str) -> Outcome<Page> {
         (ui::action(visit, "button", "Delete", &change("delete-group")))
         (ui::action(visit, "button primary", "Reset offsets", &change("reset-offsets")))
     };
-    Ok(Page { badges: state(group), actions, ..Page::new(id, body) })
+    Ok(Page { badges: state(group), actions, is_still: tab == "configs", ..Page::new(id, body) })
 }
 
 fn plots(visit: &Visit, group: &GroupRow) -> Markup {
@@ -76,14 +77,20 @@ fn plots(visit: &Visit, group: &GroupRow) -> Markup {
 
 fn offsets(visit: &Visit, group: &GroupRow, members: &[GroupMember]) -> Markup {
     let positions = &group.positions;
+    let is_queue = group.is_share_group();
     if positions.is_empty() {
-        return ui::empty(Icon::Group, "No offsets", "The group has committed none.", None);
+        let hint = if is_queue {
+            "The group has not fetched yet."
+        } else {
+            "The group has committed none."
+        };
+        return ui::empty(Icon::Group, "No offsets", hint, None);
     }
     let mut listing = Listing::new(visit, "name");
     let is_by_lag = listing.sort == "lag";
     let key = |index: usize| Some(if is_by_lag { positions[index].lag.unwrap_or(-1) } else { 0 });
-    let owner =
-        |partition: &TopicPartition| members.iter().find(|it| it.assignment.contains(partition));
+    // A delayed record keeps the start offset of a share group still.
+    let still_tone = if is_queue { Tone::Neutral } else { Tone::Warning };
     let rows = html! {
         @for at in listing.select(positions.len(), &key)
             .into_iter().map(|index| &positions[index]) {
@@ -97,18 +104,13 @@ fn offsets(visit: &Visit, group: &GroupRow, members: &[GroupMember]) -> Markup {
             tr data-key=(at.partition) {
                 td { (ui::link(&links::topic(topic), topic)) }
                 td.num { (number) }
-                td {
-                    @match owner(&at.partition) {
-                        Some(member) => (ui::name(&member.client_id)),
-                        None => (ui::unknown()),
-                    }
-                }
+                td { (owners(members, &at.partition)) }
                 td {
                     @if at.log.start > Some(at.committed) {
                         (ui::status(Tone::Bad, "Overtaken by retention"))
                     } @else if waited_ms >= WAIT_SHOWN_FROM_MS {
                         (ui::status(
-                            Tone::Warning,
+                            still_tone,
                             &format!("Still for {}", text::duration(waited_ms)),
                         ))
                     } @else if at.lag == Some(0) {
@@ -140,12 +142,35 @@ fn offsets(visit: &Visit, group: &GroupRow, members: &[GroupMember]) -> Markup {
         digits("Partition"),
         words("Client"),
         words("Progress"),
-        digits("Committed"),
+        digits(if is_queue { "Start offset" } else { "Committed" }),
         digits("End offset"),
         digits("Lag").by("lag"),
         unlabelled("Share of the lag"),
     ];
     listing.table("Offsets", &columns, rows)
+}
+
+/// The client that reads a partition. In a share group, several members may.
+fn owners(members: &[GroupMember], partition: &TopicPartition) -> Markup {
+    let mut owners = members.iter().filter(|member| member.assignment.contains(partition));
+    let Some(first) = owners.next() else { return ui::unknown() };
+    let more = owners.count();
+    html! {
+        (ui::name(&first.client_id))
+        @if more > 0 { span.faint { " +" (more) } }
+    }
+}
+
+/// `active 0_0, 0_1 · standby 0_2`, for a member of a streams group.
+fn tasks(member: &GroupMember) -> Option<String> {
+    let tasks = &member.streams.as_ref()?.tasks;
+    let roles =
+        [("active", &tasks.active), ("standby", &tasks.standby), ("warm-up", &tasks.warmup)];
+    let texts = roles
+        .into_iter()
+        .filter(|(_, ids)| !ids.is_empty())
+        .map(|(role, ids)| format!("{role} {}", TaskIds::names(ids).join(", ")));
+    Some(texts.collect::<Vec<_>>().join(" · "))
 }
 
 /// `orders 0, 1 · payments 2`.
@@ -174,9 +199,8 @@ fn member_table(visit: &Visit, members: &[GroupMember]) -> Markup {
                 td.data { (ui::name(member.instance_id.as_deref().unwrap_or(&member.id))) }
                 td.num { (member.assignment.len()) }
                 td {
-                    @if !member.assignment.is_empty() {
-                        (ui::name(&assignment(&member.assignment)))
-                    }
+                    @let assigned = tasks(member).unwrap_or_else(|| assignment(&member.assignment));
+                    @if !assigned.is_empty() { (ui::name(&assigned)) }
                 }
             }
         }

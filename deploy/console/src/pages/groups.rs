@@ -19,6 +19,7 @@ const TOPICS_NAMED_MAX: usize = 2;
 pub(super) fn state(group: &GroupRow) -> Markup {
     match group.state.as_str() {
         _ if group.is_rebalancing() => ui::status(Tone::Warning, "Rebalancing"),
+        _ if group.is_not_ready() => ui::status(Tone::Warning, "Not ready"),
         "Stable" => ui::status(Tone::Good, "Stable"),
         "" => ui::unknown(),
         state => ui::status(Tone::Neutral, state),

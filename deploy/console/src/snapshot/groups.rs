@@ -13,9 +13,13 @@ use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::consumer_group_describe::ConsumerGroupDescribeRequest;
 use ottla_protocol::messages::describe_groups::DescribeGroupsRequest;
+use ottla_protocol::messages::describe_share_group_offsets::DescribeShareGroupOffsetsRequest;
+use ottla_protocol::messages::describe_share_group_offsets::request as share_offsets;
 use ottla_protocol::messages::list_groups::ListGroupsRequest;
 use ottla_protocol::messages::offset_fetch::OffsetFetchRequest;
 use ottla_protocol::messages::offset_fetch::request::OffsetFetchRequestGroup;
+use ottla_protocol::messages::share_group_describe::ShareGroupDescribeRequest;
+use ottla_protocol::messages::streams_group_describe::StreamsGroupDescribeRequest;
 
 use super::{GroupRow, LogRange, Position, Snapshot};
 use crate::limits::{COUNTED_LAGS_MAX, GROUPS_PER_REQUEST};
@@ -81,6 +85,7 @@ async fn of_broker(admin: &Admin, broker: BrokerId) -> Result<Vec<GroupRow>, Cli
     for part in groups.chunks_mut(GROUPS_PER_REQUEST) {
         read_members(&connection, part).await?;
         read_offsets(admin, &connection, part).await?;
+        read_start_offsets(&connection, part).await?;
     }
     Ok(groups)
 }
@@ -88,9 +93,15 @@ async fn of_broker(admin: &Admin, broker: BrokerId) -> Result<Vec<GroupRow>, Cli
 async fn read_members(connection: &Connection, groups: &mut [GroupRow]) -> Result<(), ClientError> {
     let mut classic = DescribeGroupsRequest::default();
     let mut consumer = ConsumerGroupDescribeRequest::default();
+    let mut share = ShareGroupDescribeRequest::default();
+    let mut streams = StreamsGroupDescribeRequest::default();
     for group in groups.iter().filter(|group| group.members.is_none()) {
-        let ids =
-            if group.kind == "consumer" { &mut consumer.group_ids } else { &mut classic.groups };
+        let ids = match group.kind.as_str() {
+            "consumer" => &mut consumer.group_ids,
+            "share" => &mut share.group_ids,
+            "streams" => &mut streams.group_ids,
+            _ => &mut classic.groups,
+        };
         ids.push((*group.id).into());
     }
     let mut counts = Vec::new();
@@ -101,6 +112,16 @@ async fn read_members(connection: &Connection, groups: &mut [GroupRow]) -> Resul
     }
     if !consumer.group_ids.is_empty() {
         for group in connection.send(&consumer).await?.groups {
+            counts.push((group.group_id, group.error_code, group.members.len()));
+        }
+    }
+    if !share.group_ids.is_empty() {
+        for group in connection.send(&share).await?.groups {
+            counts.push((group.group_id, group.error_code, group.members.len()));
+        }
+    }
+    if !streams.group_ids.is_empty() {
+        for group in connection.send(&streams).await?.groups {
             counts.push((group.group_id, group.error_code, group.members.len()));
         }
     }
@@ -155,6 +176,43 @@ async fn read_offsets(
     Ok(())
 }
 
+/// The positions of share groups, with the lags that the broker reports.
+async fn read_start_offsets(
+    connection: &Connection,
+    groups: &mut [GroupRow],
+) -> Result<(), ClientError> {
+    let mut request = DescribeShareGroupOffsetsRequest::default();
+    for group in groups.iter().filter(|group| group.is_share_group()) {
+        request.groups.push(share_offsets::DescribeShareGroupOffsetsRequestGroup {
+            group_id: (*group.id).into(),
+            topics: None,
+            ..Default::default()
+        });
+    }
+    if request.groups.is_empty() {
+        return Ok(());
+    }
+    for answer in connection.send(&request).await?.groups {
+        let Some(group) = find(groups, answer.group_id.as_str()) else { continue };
+        for topic in answer.topics {
+            let name: Arc<str> = topic.topic_name.as_str().into();
+            for at in
+                topic.partitions.iter().filter(|at| at.error_code == 0 && at.start_offset >= 0)
+            {
+                group.positions.push(Position {
+                    partition: TopicPartition::new(Arc::clone(&name), at.partition_index),
+                    committed: at.start_offset,
+                    log: LogRange::default(),
+                    lag: (at.lag >= 0).then_some(at.lag),
+                    moved_at_ms: 0,
+                });
+            }
+        }
+        group.positions.sort_by(|a, b| a.partition.cmp(&b.partition));
+    }
+    Ok(())
+}
+
 /// Computes the lags, and what has changed since the previous snapshot.
 pub(super) async fn add_lags(
     admin: &Admin,
@@ -172,7 +230,9 @@ pub(super) async fn add_lags(
             }
             at.log = topic.log_mut(at.partition.partition).map(|log| *log).unwrap_or_default();
             let from = at.committed.max(at.log.start.unwrap_or(0));
-            at.lag = at.log.end.map(|end| (end - from).max(0));
+            // A share group has reported its lag, which leaves out finished records.
+            let reported = at.lag.unwrap_or(i64::MAX);
+            at.lag = at.log.end.map(|end| (end - from).max(0).min(reported));
         }
     }
     count_records(admin, &mut groups, previous, counted).await;
@@ -197,6 +257,9 @@ async fn count_records(
 ) {
     let (mut small, mut wanted) = (Vec::new(), Offsets::new());
     for group in groups {
+        if group.is_share_group() {
+            continue;
+        }
         let before = previous.group(&group.id);
         for at in &mut group.positions {
             let (Some(1..=COUNTED_GAP_MAX), Some(end)) = (at.lag, at.log.end) else { continue };

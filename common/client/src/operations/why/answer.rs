@@ -92,6 +92,8 @@ pub enum Cause {
     Rebalances,
     PoisonRecord,
     HungConsumer,
+    UnfinishedRecord,
+    TopologyNotReady,
     HotPartition,
     PaperLag,
     OpenTransaction,
@@ -104,13 +106,15 @@ pub enum Cause {
 }
 
 impl Cause {
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 17] = [
         Self::NobodyConsumes,
         Self::TooSlow,
         Self::PollInterval,
         Self::Rebalances,
         Self::PoisonRecord,
         Self::HungConsumer,
+        Self::UnfinishedRecord,
+        Self::TopologyNotReady,
         Self::HotPartition,
         Self::PaperLag,
         Self::OpenTransaction,
@@ -140,6 +144,8 @@ impl Cause {
             Self::Rebalances => ("rebalances", "Rebalances"),
             Self::PoisonRecord => ("poison_record", "Poison record"),
             Self::HungConsumer => ("hung_consumer", "Hung consumer"),
+            Self::UnfinishedRecord => ("unfinished_record", "Unfinished record"),
+            Self::TopologyNotReady => ("topology_not_ready", "Topology not ready"),
             Self::HotPartition => ("hot_partition", "Hot key or partition"),
             Self::PaperLag => ("paper_lag", "Lag only on paper"),
             Self::OpenTransaction => ("open_transaction", "Open transaction"),

@@ -8,9 +8,11 @@ mod disks;
 mod members;
 mod position;
 mod progress;
+mod queues;
 mod replicas;
 #[cfg(test)]
 mod tests;
+mod topology;
 mod transactions;
 
 use ottla_history::report::{FlowReport, IncidentKind};
@@ -64,10 +66,20 @@ fn problems(evidence: &Evidence) -> Vec<Finding> {
         clients::throttled,
     ];
     let mut found: Vec<Finding> = in_cluster.iter().filter_map(|rule| rule(evidence)).collect();
-    if evidence.group_name().is_some() && evidence.obstacle.is_none() {
+    if evidence.group.queue.is_some() && evidence.obstacle.is_none() {
+        found.extend(members::nobody(evidence));
+        if found.is_empty() {
+            found.extend(queues::problem(evidence));
+        }
+    } else if evidence.group_name().is_some() && evidence.obstacle.is_none() {
         // Each of these also produces the signs of the later ones.
-        let in_group =
-            [members::poll_interval, progress::poison, members::rebalances, members::nobody];
+        let in_group = [
+            topology::not_ready,
+            members::poll_interval,
+            progress::poison,
+            members::rebalances,
+            members::nobody,
+        ];
         found.extend(in_group.iter().find_map(|rule| rule(evidence)));
         if found.is_empty() {
             found = progress::symptoms(evidence);
@@ -120,7 +132,9 @@ fn doubt(evidence: &Evidence) -> Option<Finding> {
         let finding = because(&format!("the offsets of {} cannot be read", names(&unknown)));
         return Some(finding.advise("A leader may be changing: ask again in a moment.", None));
     }
-    progress::doubt(evidence).map(|(reason, mut finding)| {
+    let is_queue = evidence.group.queue.is_some();
+    let doubt = if is_queue { queues::doubt(evidence) } else { progress::doubt(evidence) };
+    doubt.map(|(reason, mut finding)| {
         finding.sentence = because(&reason).sentence;
         finding
     })
@@ -130,7 +144,9 @@ fn all_is_well(evidence: &Evidence) -> Finding {
     let subject = &evidence.subject;
     let partitions = count(evidence.partitions.len(), "partition");
     let summary = match subject {
-        Subject::Group(_) => return group_is_well(evidence),
+        Subject::Group(_) => {
+            return queues::delayed(evidence).unwrap_or_else(|| group_is_well(evidence));
+        }
         Subject::Topic(_) => format!("it has {partitions}, each with a leader"),
         Subject::Client(_) => "the brokers neither refuse nor throttle it".to_owned(),
         Subject::Cluster => {
@@ -198,7 +214,7 @@ fn group_is_well(evidence: &Evidence) -> Finding {
         count(members, "member"),
         count(partitions, "partition")
     ));
-    if read.iter().any(|it| it.ends.len() > 1) {
+    if evidence.group.queue.is_none() && read.iter().any(|it| it.ends.len() > 1) {
         finding.now(progress::rates(evidence, &read));
     }
     finding

@@ -12,6 +12,7 @@ use ottla_history::series::Growth;
 
 use super::answer::{Fact, RecordAddress, Subject};
 use super::words;
+use crate::admin::Topology;
 
 /// The shortest time over which a rate is measured, if there is that much history.
 const RATE_WINDOW_MIN_MS: u64 = 5000;
@@ -57,6 +58,27 @@ pub(super) struct GroupEvidence {
     pub is_rebalancing: bool,
     /// Without the commits, which the partitions have.
     pub history: GroupReport,
+    /// Of a share group.
+    pub queue: Option<QueueEvidence>,
+    /// Of a streams group in the state NotReady.
+    pub not_ready: Option<TopologyEvidence>,
+}
+
+/// What holds records of a share group back.
+#[derive(Debug, Default)]
+pub(super) struct QueueEvidence {
+    pub delay_header: Option<String>,
+    pub backoff_ms: Option<u64>,
+    pub is_ordered_by_key: bool,
+    /// How far delivery may run ahead of the first unfinished record, if that is limited.
+    pub window: Option<i64>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct TopologyEvidence {
+    pub topology: Topology,
+    /// Of those of its topics that exist.
+    pub partition_counts: BTreeMap<String, usize>,
 }
 
 #[derive(Debug, Default)]
@@ -79,8 +101,10 @@ pub(super) struct PartitionEvidence {
     pub reports: BTreeMap<i32, ReplicaReport>,
     pub transaction: Option<TransactionEvidence>,
 
-    /// The group's committed offset over time.
+    /// The group's committed offset over time, or the start offset of a share group.
     pub commits: Vec<Point>,
+    /// The records from that start offset on that the share group has not finished.
+    pub unfinished: Option<i64>,
     /// For how long an offset of the group has waited in an open transaction.
     pub pending_ms: Option<u64>,
     pub owner: Option<ClientName>,
@@ -105,6 +129,8 @@ pub(super) struct Sample {
     pub count: usize,
     /// By the timestamp of the first record.
     pub age_ms: Option<u64>,
+    /// The time in the first record's delay header, in milliseconds since 1970.
+    pub due_at_ms: Option<i64>,
     /// The most frequent first.
     pub keys: Vec<(String, usize)>,
     /// One of the first records that is unlike the others, and how.
@@ -165,6 +191,7 @@ impl Evidence {
     pub(super) fn lag(&self, partition: &PartitionEvidence) -> i64 {
         let position = self.position(partition).map(|at| at.max(partition.start.unwrap_or(0)));
         let lag = partition.end().zip(position).map_or(0, |(end, at)| end.saturating_sub(at));
+        let lag = lag.min(partition.unfinished.unwrap_or(i64::MAX));
         if partition.has_only_markers { 0 } else { lag.max(0) }
     }
 
@@ -174,8 +201,13 @@ impl Evidence {
         let Some(position) = position else { return 0 };
         // Producers choose timestamps, so they count only where the history ends.
         let sample = partition.sample.as_ref().filter(|it| it.from >= position);
+        let due_at_ms = sample.and_then(|it| it.due_at_ms);
         let sample = sample.filter(|_| !partition.remembers(position));
-        partition.visible_ms(position).max(sample.and_then(|it| it.age_ms).unwrap_or(0))
+        let waited_ms =
+            partition.visible_ms(position).max(sample.and_then(|it| it.age_ms).unwrap_or(0));
+        // A delayed record waits for its group only once it is due.
+        let due_ms = |at_ms: i64| u64::try_from(self.now_ms.saturating_sub(at_ms)).unwrap_or(0);
+        waited_ms.min(due_at_ms.map_or(u64::MAX, due_ms))
     }
 
     /// The partitions in which the group is behind, the worst first.

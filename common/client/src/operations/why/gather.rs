@@ -16,11 +16,11 @@ use ottla_history::{age_ms, clipped};
 use ottla_protocol::ErrorCode;
 
 use super::evidence::{BrokerEvidence, Evidence, PartitionEvidence, TransactionEvidence};
-use super::{CONSOLE_CLIENT_ID, Subject, WhyOptions, samples, words};
-use crate::admin::{Admin, ConfigResource, GroupMember, TransactionFilter};
+use super::{CONSOLE_CLIENT_ID, Subject, WhyOptions, group_kinds, samples, words};
+use crate::admin::{Admin, ConfigResource, GroupDescription, GroupMember, TransactionFilter};
 use crate::cluster::{EARLIEST_TIMESTAMP, Isolation, LATEST_TIMESTAMP, TopicMetadata};
 use crate::operations::history::{self, within};
-use crate::operations::lag::{Lags, Offsets, committed_offsets};
+use crate::operations::lag::{Lags, Offsets, committed_offsets, start_offsets};
 use crate::operations::record_offsets;
 
 /// How many open transactions are looked up.
@@ -159,6 +159,16 @@ impl Gathering<'_> {
             within(self.time_limit, "DescribeGroups", self.admin.describe_group(group)),
             within(self.time_limit, "OffsetFetch", committed_offsets(self.admin, group)),
         );
+        let mut progress = BTreeMap::new();
+        let committed = if described.as_ref().is_ok_and(GroupDescription::is_share_group) {
+            let listing = self.admin.share_group_offsets(group);
+            within(self.time_limit, "DescribeShareGroupOffsets", listing).await.map(|listed| {
+                progress = listed;
+                start_offsets(&progress)
+            })
+        } else {
+            committed
+        };
         let (described, committed) = match (described, committed) {
             (Ok(described), Ok(committed)) => (described, committed),
             (Err(error), _) | (_, Err(error)) => {
@@ -176,14 +186,17 @@ impl Gathering<'_> {
         let topics: BTreeSet<String> =
             committed.keys().chain(assigned).map(|name| name.topic.to_string()).collect();
         self.add_topics(&Vec::from_iter(topics)).await?;
-        let is_rebalancing = !matches!(described.state.as_str(), "Stable" | "Empty");
+        self.look_at_kind(&described).await?;
+        let is_rebalancing = !matches!(described.state.as_str(), "Stable" | "Empty" | "NotReady");
         let known = &mut self.evidence.group;
         known.is_rebalancing = is_rebalancing && (is_first || known.is_rebalancing);
         known.members = described.members.iter().map(member_name).collect();
         self.evidence.partitions.iter_mut().for_each(|partition| partition.owner = None);
         for member in &described.members {
             for name in &member.assignment {
-                if let Some(partition) = self.partition(name) {
+                // A share group that has not fetched yet may begin anywhere.
+                let has_position = !described.is_share_group() || committed.contains_key(name);
+                if let Some(partition) = self.partition(name).filter(|_| has_position) {
                     partition.owner = Some(member_name(member));
                 }
             }
@@ -191,7 +204,22 @@ impl Gathering<'_> {
         for (name, offset) in committed {
             if let Some(partition) = self.partition(&name) {
                 extend(&mut partition.commits, offset);
+                partition.unfinished = progress.get(&name).and_then(|offset| offset.lag);
             }
+        }
+        Ok(())
+    }
+
+    async fn look_at_kind(&mut self, group: &GroupDescription) -> Result<(), ClientError> {
+        let (admin, time_limit) = (self.admin, self.time_limit);
+        self.evidence.group.not_ready = group_kinds::not_ready(admin, group, time_limit).await?;
+        if group.is_share_group() && self.evidence.group.queue.is_none() {
+            let queue = group_kinds::queue(admin, &group.id, time_limit).await;
+            if let Err(error) = &queue {
+                let text = format!("The group's delays and order were not checked ({error}).");
+                self.evidence.blind_spots.push(text);
+            }
+            self.evidence.group.queue = Some(queue.unwrap_or_default());
         }
         Ok(())
     }
@@ -314,7 +342,9 @@ impl Gathering<'_> {
             Subject::Topic(_) => evidence.partitions.len() > 1,
             Subject::Client(_) | Subject::Cluster => false,
         };
-        if !is_worth_it || !evidence.brokers.values().any(forgets) {
+        // No broker keeps a history of start offsets.
+        let is_live_queue = evidence.group.queue.is_some() && !evidence.group.members.is_empty();
+        if !is_worth_it || !(is_live_queue || evidence.brokers.values().any(forgets)) {
             return Ok(());
         }
         tokio::time::sleep(watch).await;

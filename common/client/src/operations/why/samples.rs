@@ -14,6 +14,7 @@ use ottla_protocol::records::{Record, RecordLimits};
 use super::Subject;
 use super::diagnosis::HOT_TOPIC_RECORDS_MIN;
 use super::evidence::{Evidence, Sample};
+use super::group_kinds::due_at_ms;
 use crate::cluster::{Cluster, Isolation};
 use crate::consumer::single_fetch;
 use crate::operations::history::within;
@@ -46,10 +47,14 @@ pub(super) async fn take(cluster: &Cluster, evidence: &mut Evidence, time_limit:
         asked.push(within(time_limit, "Fetch", read(cluster, each)));
     }
     let mut failure = None;
+    let delay_header = evidence.group.queue.as_ref().and_then(|queue| queue.delay_header.clone());
     for (each, records) in wanted.iter().zip(join_all(asked).await) {
         match (records, evidence.partitions.get_mut(each.place)) {
             (Ok(records), Some(partition)) => {
                 let mut sample = summarize(each.from, &records, wall_time_ms());
+                if let (Some(first), Some(header)) = (records.first(), &delay_header) {
+                    sample.due_at_ms = due_at_ms(first, header);
+                }
                 if sample.odd.is_none() && each.stands_still {
                     let decoding = undecodable(cluster, &each.name.topic, &records);
                     sample.odd = tokio::time::timeout(time_limit, decoding).await.ok().flatten();
@@ -124,6 +129,7 @@ fn summarize(from: i64, records: &[Record], now_ms: i64) -> Sample {
         from,
         count: records.len(),
         age_ms: timestamp_ms.map(|at_ms| age_ms(at_ms, now_ms)),
+        due_at_ms: None,
         keys: keys.into_iter().take(KEYS_MAX).map(|(key, count)| (text(key), count)).collect(),
         odd: odd_one(records),
     }

@@ -3,6 +3,7 @@
 mod format;
 mod group;
 mod partitions;
+mod queue;
 mod reading;
 mod subscription;
 
@@ -13,6 +14,7 @@ use clap::Args;
 use ottla_client::cluster::{Cluster, Isolation, LATEST_TIMESTAMP};
 use ottla_client::consumer::{FetchedPartition, Position};
 use ottla_client::membership::GroupProtocol;
+use ottla_client::share_consumer::Acknowledgement;
 use ottla_client::units::duration_ms;
 use ottla_common::types::TopicPartition;
 use ottla_protocol::record_batch::BatchHeader;
@@ -29,6 +31,7 @@ use subscription::Subscription;
 
 pub(crate) use format::{Template, write_json};
 pub(crate) use group::{GroupRole, read as read_as_member};
+pub(crate) use queue::{QueueReading, read as read_queue};
 pub(crate) use reading::{Reading, Reset, Start, Topics};
 
 /// Flags of `ottla consume`.
@@ -78,7 +81,8 @@ pub struct ConsumeArguments {
     #[arg(short, long, conflicts_with = "format")]
     keys: bool,
     /// The format of a record: %t topic, %p partition, %o offset, %T timestamp, %k key, %s value,
-    /// %h headers, %K key length, %S value length, %% percent sign, \n, \t.
+    /// %h headers, %K key length, %S value length, %d delivery count (with --share), %% percent
+    /// sign, \n, \t.
     #[arg(long, value_name = "TEXT")]
     format: Option<String>,
     /// How to print keys [default: raw]
@@ -107,6 +111,14 @@ pub struct ConsumeArguments {
     /// The group protocol, classic or consumer [default: the newest that the broker offers]
     #[arg(long, requires = "group")]
     protocol: Option<GroupProtocol>,
+    /// Join this share group, which reads the topics as a queue: each record goes to one member,
+    /// and is acknowledged once it is printed. The group's configs say where it starts.
+    #[arg(long, value_name = "GROUP", conflicts_with_all = ["group", "partition", "regex"])]
+    share: Option<String>,
+    /// What to tell the share group about a printed record: accept, reject, or release. A release
+    /// uses up one of the record's deliveries [default: accept]
+    #[arg(long, value_name = "HOW")]
+    acknowledge: Option<Acknowledgement>,
     /// Read only committed transactions (isolation.level=read_committed).
     #[arg(long)]
     committed: bool,
@@ -130,6 +142,8 @@ impl ConsumeArguments {
         refuse("--key-encoding", is_unused, "print keys with --keys, or %k in --format")?;
         let is_unused = self.value_encoding.is_some() && !template.has_value();
         refuse("--value-encoding", is_unused, "--format has no %s")?;
+        let is_unused = template.has_delivery_count() && self.share.is_none();
+        refuse("%d in --format", is_unused, "only --share counts deliveries")?;
         template.key_encoding = self.key_encoding.unwrap_or_default();
         template.value_encoding = self.value_encoding.unwrap_or_default();
         template.null = self.null.clone().unwrap_or_default();
@@ -151,7 +165,35 @@ impl ConsumeArguments {
         })
     }
 
+    /// `None` without `--share`.
+    fn queue_reading(&self) -> anyhow::Result<Option<QueueReading>> {
+        let Some(group) = &self.share else { return Ok(None) };
+        let start = "a new share group starts where its share.auto.offset.reset says (\"ottla \
+                     configs set group\"), and \"ottla groups reset --share\" moves it";
+        let end = "a queue has no end; --timeout-ms stops when it has nothing to deliver";
+        let isolation = "set share.isolation.level=read_committed for the group";
+        for (flag, is_given, advice) in [
+            ("--from-beginning", self.from_beginning, start),
+            ("--offset", self.offset.is_some(), start),
+            ("--from", self.from.is_some(), start),
+            ("--until", self.until.is_some(), end),
+            ("--exit-at-end", self.exit_at_end, end),
+            ("--committed", self.committed, isolation),
+            ("--protocol", self.protocol.is_some(), "share groups have one protocol"),
+        ] {
+            refuse(flag, is_given, advice)?;
+        }
+        Ok(Some(QueueReading {
+            acknowledgement: self.acknowledge.unwrap_or(Acknowledgement::Accept),
+            records_max: self.max_records,
+            idle_timeout: self.timeout_ms.map(Duration::from_millis),
+            ..QueueReading::new(group, self.topics.clone())
+        }))
+    }
+
     fn reading(&self) -> anyhow::Result<Reading> {
+        let has_no_queue = self.acknowledge.is_some() && self.share.is_none();
+        refuse("--acknowledge", has_no_queue, "only --share acknowledges records")?;
         let start = match (self.offset, self.from) {
             (Some(start), _) => start,
             (_, Some(time)) => Start::At(Position::Timestamp(time)),
@@ -205,12 +247,14 @@ pub(crate) struct Shown<'a> {
     pub partition: &'a TopicPartition,
     pub batch: &'a BatchHeader,
     pub record: RecordView<'a>,
+    /// In a share group; 1 for the first delivery.
+    pub delivery_count: Option<i16>,
 }
 
 /// Runs `ottla consume`.
 pub(crate) async fn run(context: &Context, arguments: &ConsumeArguments) -> anyhow::Result<()> {
     let template = arguments.template(context.output.json)?;
-    let reading = arguments.reading()?;
+    let (queue, reading) = (arguments.queue_reading()?, arguments.reading()?);
     let cluster = context.cluster().await?;
     let decoding = arguments.decoding(context, &cluster).await?;
     let write = |to: &mut dyn Write, shown: &Shown<'_>| match context.output.json {
@@ -218,12 +262,13 @@ pub(crate) async fn run(context: &Context, arguments: &ConsumeArguments) -> anyh
         false => template.write(to, shown),
     };
     let write = |to: &mut dyn Write, shown: &Shown<'_>| decoding.write(to, shown, &write);
-    let finished = match &arguments.group {
-        Some(group) => {
+    let finished = match (&queue, &arguments.group) {
+        (Some(queue), _) => read_queue(&cluster, queue, write).await?,
+        (None, Some(group)) => {
             let role = GroupRole::new(group, arguments.protocol);
             read_as_member(&cluster, &reading, role, write).await?
         }
-        None => read(&cluster, &reading, write).await?,
+        (None, None) => read(&cluster, &reading, write).await?,
     };
     if let (true, Topics::Named(names)) = (finished.timed_out, &reading.topics) {
         // Fails if a topic has not appeared in time.
@@ -301,7 +346,8 @@ fn print(
                 return Ok((printed, next));
             }
             (printed, next) = (printed + 1, record.offset + 1);
-            write(to, &Shown { partition: &fetched.partition, batch: &batch.header, record })?;
+            let (partition, batch) = (&fetched.partition, &batch.header);
+            write(to, &Shown { partition, batch, record, delivery_count: None })?;
         }
     }
     // Records past the end were fetched but not printed.

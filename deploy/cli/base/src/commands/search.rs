@@ -156,7 +156,7 @@ fn with_shown(
     let buffer = batch.record_buffer(RecordLimits::default())?;
     let partition = &TopicPartition::new(topic, *partition);
     let Some(record) = buffer.views().next() else { return Ok(()) };
-    Ok(print(&Shown { partition, batch: &batch.header, record: record? })?)
+    Ok(print(&Shown { partition, batch: &batch.header, record: record?, delivery_count: None })?)
 }
 
 fn write_line(to: &mut dyn Write, shown: &Shown<'_>) -> io::Result<()> {

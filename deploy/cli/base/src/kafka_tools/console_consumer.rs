@@ -1,7 +1,7 @@
 //! `kafka-console-consumer`. Without a group it reads all partitions and commits nothing.
 
 mod deserializer;
-mod formatter;
+pub(super) mod formatter;
 
 use std::cell::Cell;
 use std::io::{ErrorKind, Write};

@@ -6,9 +6,8 @@ use anyhow::ensure;
 use clap::Args;
 use ottla_cli_base::flag_values::time;
 use ottla_client::admin::Admin;
-use ottla_client::operations::lag::committed_offsets;
 use ottla_client::operations::offset_reset::{
-    Target, commit, group_state, is_inactive, target_offsets,
+    OffsetKind, Target, group_state, is_inactive, target_offsets,
 };
 use serde_json::json;
 
@@ -39,6 +38,9 @@ pub(crate) struct ResetArguments {
     /// set as they are, even if the partition does not have them.
     #[arg(long, value_name = "FILE", conflicts_with = "to")]
     from_file: Option<PathBuf>,
+    /// Create a share group if the group does not exist, and not a consumer group.
+    #[arg(long)]
+    share: bool,
     /// Change the offsets, instead of only printing them.
     #[arg(long)]
     execute: bool,
@@ -62,7 +64,11 @@ pub(crate) async fn run(
     admin: &Admin,
     arguments: &ResetArguments,
 ) -> anyhow::Result<()> {
-    let committed = committed_offsets(admin, &arguments.group).await?;
+    let kind = match arguments.share {
+        true => OffsetKind::Start,
+        false => OffsetKind::of(admin, &arguments.group).await?,
+    };
+    let committed = kind.read(admin, &arguments.group).await?;
     let new = match (&arguments.from_file, arguments.to) {
         (Some(path), _) => {
             let file = OffsetsFile::read(path)?;
@@ -94,7 +100,7 @@ pub(crate) async fn run(
             "group {} has active members ({state}); stop its consumers first",
             arguments.group
         );
-        commit(admin, &arguments.group, &new).await?;
+        kind.set(admin, &arguments.group, &new).await?;
     }
     output.rows(
         ["topic", "partition", "from", "to"],

@@ -20,7 +20,7 @@ pub(crate) async fn run(
     let groups: BTreeSet<&String> = groups.iter().collect();
     let mut described = Vec::new();
     for group in groups {
-        described.push(admin.describe_group(group).await?);
+        described.push(admin.describe_consumer_group(group).await?);
     }
     for group in described {
         if arguments.members {
@@ -46,12 +46,12 @@ fn announce(group: &GroupDescription, rows: usize) -> anyhow::Result<bool> {
     Ok(group.state != "Dead" && rows > 0)
 }
 
-fn or_dash(value: Option<impl Display>) -> String {
+pub(crate) fn or_dash(value: Option<impl Display>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
 /// Aligns columns to at least these widths. Does not pad columns whose width is 0.
-fn columns(rows: &[Vec<String>], least: &[usize]) -> Vec<String> {
+pub(crate) fn columns(rows: &[Vec<String>], least: &[usize]) -> Vec<String> {
     let width = |column: usize, least: usize| {
         let cells = rows.iter().filter_map(|row| row.get(column));
         let widest = cells.map(String::len).max().unwrap_or(0).max(least);
@@ -66,7 +66,7 @@ fn columns(rows: &[Vec<String>], least: &[usize]) -> Vec<String> {
     rows.iter().map(line).collect()
 }
 
-fn names(head: &[&str]) -> Vec<String> {
+pub(crate) fn names(head: &[&str]) -> Vec<String> {
     head.iter().map(ToString::to_string).collect()
 }
 
@@ -147,7 +147,7 @@ fn offset_cells(
 }
 
 /// `topic:0,1;topic2:0`.
-fn assignment_text(assignment: &[TopicPartition]) -> String {
+pub(crate) fn assignment_text(assignment: &[TopicPartition]) -> String {
     let mut topics: BTreeMap<&str, BTreeSet<i32>> = BTreeMap::new();
     for name in assignment {
         topics.entry(&name.topic).or_default().insert(name.partition);

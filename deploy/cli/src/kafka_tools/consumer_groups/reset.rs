@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_client::admin::Admin;
 use ottla_client::operations::lag::{Offsets, committed_offsets};
 use ottla_client::operations::offset_reset::{
-    Target, clamped, commit, group_state, is_inactive, target_offsets,
+    OffsetKind, Target, clamped, group_state, is_inactive, target_offsets,
 };
 use ottla_client::units::duration_ms;
 use ottla_common::clock;
@@ -19,20 +19,62 @@ use crate::partitions::selected_partitions;
 /// The longest text without quotes in the CSV output, as in Jackson's CSV writer.
 const UNQUOTED_MAX: usize = 24;
 
-pub(crate) async fn run(
-    arguments: &ConsumerGroups,
-    admin: &Admin,
-    groups: &[String],
-) -> anyhow::Result<()> {
-    let file = arguments.reset.from_file.as_deref().map(OffsetsFile::read).transpose()?;
-    if let Some(file) = &file {
-        if !file.has_groups() && arguments.group.len() != 1 {
+/// Where the flags of `--reset-offsets` move offsets, in all tools for groups.
+pub(crate) enum ResetPlan {
+    File(OffsetsFile),
+    To(Target),
+}
+
+impl ResetPlan {
+    /// `is_single`: whether `--group` names one group.
+    pub(in crate::kafka_tools) fn new(
+        flags: &ResetFlags,
+        groups: &[String],
+        is_single: bool,
+    ) -> anyhow::Result<Self> {
+        let Some(path) = &flags.from_file else { return target(flags).map(Self::To) };
+        let file = OffsetsFile::read(path)?;
+        if !file.has_groups() && !is_single {
             return Err(misuse(
                 "for several groups, --from-file needs group,topic,partition,offset",
             ));
         }
         file.warn_of_other_groups(groups);
+        Ok(Self::File(file))
     }
+
+    /// The new offsets of a group in these partitions. Without any, a file applies as a whole.
+    pub(crate) async fn offsets(
+        &self,
+        admin: &Admin,
+        group: &str,
+        names: &[TopicPartition],
+        current: &Offsets,
+    ) -> anyhow::Result<Offsets> {
+        let target = match self {
+            Self::To(target) => *target,
+            Self::File(file) => {
+                let only = (!names.is_empty()).then_some(names);
+                return Ok(clamped(admin, &file.offsets(admin, group, only).await?).await?);
+            }
+        };
+        let missing = names.iter().find(|name| !current.contains_key(*name));
+        if let (Target::Shift(_), Some(name)) = (target, missing) {
+            return Err(misuse(format!(
+                "Cannot shift offset for partition {name} since there is no current committed \
+                 offset"
+            )));
+        }
+        Ok(target_offsets(admin, names, target, current).await?)
+    }
+}
+
+pub(crate) async fn run(
+    arguments: &ConsumerGroups,
+    admin: &Admin,
+    groups: &[String],
+) -> anyhow::Result<()> {
+    let plan = ResetPlan::new(&arguments.reset, groups, arguments.group.len() == 1)?;
     let mut results = BTreeMap::new();
     for group in groups.iter().collect::<BTreeSet<_>>() {
         let state = group_state(admin, group).await?;
@@ -44,16 +86,20 @@ pub(crate) async fn run(
             results.insert(group, Offsets::new());
             continue;
         }
-        let offsets = match &file {
-            Some(file) => {
-                let names = selected_partitions(admin, &arguments.topic).await?;
-                let only = (!names.is_empty()).then_some(names.as_slice());
-                clamped(admin, &file.offsets(admin, group, only).await?).await?
+        let committed = committed_offsets(admin, group).await?;
+        let names: Vec<TopicPartition> = match (&plan, arguments.all_topics) {
+            (ResetPlan::To(_), true) => committed.keys().cloned().collect(),
+            (ResetPlan::To(_), false) if arguments.topic.is_empty() => {
+                let scopes = "--all-topics, --topic";
+                return Err(misuse(format!(
+                    "One of the reset scopes should be defined: {scopes}."
+                )));
             }
-            None => planned(arguments, admin, group).await?,
+            _ => selected_partitions(admin, &arguments.topic).await?,
         };
+        let offsets = plan.offsets(admin, group, &names, &committed).await?;
         if arguments.reset.execute {
-            commit(admin, group, &offsets).await?;
+            OffsetKind::Committed.set(admin, group, &offsets).await?;
         }
         results.insert(group, offsets);
     }
@@ -61,31 +107,6 @@ pub(crate) async fn run(
         true => export(&results, arguments.group.len() == 1),
         false => show(&results),
     }
-}
-
-/// Computes the new offsets of a group.
-async fn planned(
-    arguments: &ConsumerGroups,
-    admin: &Admin,
-    group: &str,
-) -> anyhow::Result<Offsets> {
-    let target = target(&arguments.reset)?;
-    let committed = committed_offsets(admin, group).await?;
-    let names = if arguments.all_topics {
-        committed.keys().cloned().collect()
-    } else if arguments.topic.is_empty() {
-        let scopes = "--all-topics, --topic";
-        return Err(misuse(format!("One of the reset scopes should be defined: {scopes}.")));
-    } else {
-        selected_partitions(admin, &arguments.topic).await?
-    };
-    let missing = |name: &&TopicPartition| !committed.contains_key(name);
-    if let (Target::Shift(_), Some(name)) = (target, names.iter().find(missing)) {
-        return Err(misuse(format!(
-            "Cannot shift offset for partition {name} since there is no current committed offset"
-        )));
-    }
-    Ok(target_offsets(admin, &names, target, &committed).await?)
 }
 
 fn target(flags: &ResetFlags) -> anyhow::Result<Target> {
@@ -131,7 +152,7 @@ fn before(text: &str, now_ms: i64) -> anyhow::Result<i64> {
     Ok(now_ms.saturating_sub_unsigned(ms).max(0))
 }
 
-fn show(results: &BTreeMap<&String, Offsets>) -> anyhow::Result<()> {
+pub(crate) fn show(results: &BTreeMap<&String, Offsets>) -> anyhow::Result<()> {
     let group_width = results.keys().map(|group| group.len()).max().unwrap_or(0).max(15);
     let topics = results.values().flat_map(|offsets| offsets.keys());
     let topic_width = topics.map(|name| name.topic.len()).max().unwrap_or(0).max(15);
@@ -158,7 +179,7 @@ fn quoted(text: &str) -> String {
     if is_plain { text.to_owned() } else { format!("\"{}\"", text.replace('"', "\"\"")) }
 }
 
-fn export(results: &BTreeMap<&String, Offsets>, is_single: bool) -> anyhow::Result<()> {
+pub(crate) fn export(results: &BTreeMap<&String, Offsets>, is_single: bool) -> anyhow::Result<()> {
     for (group, offsets) in results {
         for (name, offset) in offsets {
             let (topic, partition) = (quoted(&name.topic), name.partition);

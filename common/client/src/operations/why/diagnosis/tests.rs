@@ -6,7 +6,8 @@ use ottla_history::report::{
 };
 
 use super::*;
-use crate::operations::why::evidence::{BrokerEvidence, Sample};
+use crate::admin::{Subtopology, Topology};
+use crate::operations::why::evidence::{BrokerEvidence, QueueEvidence, Sample, TopologyEvidence};
 
 const MINUTE_MS: u64 = 60_000;
 
@@ -239,4 +240,56 @@ fn the_cluster_warns_of_disks_certificates_coordinators_and_flapping() {
         let sentence = diagnose(&evidence).finding.sentence;
         assert!(sentence.contains(expected), "{sentence}");
     }
+}
+
+#[test]
+fn a_queue_is_judged_by_its_first_unfinished_record() {
+    let mut evidence = stuck();
+    evidence.group.queue = Some(QueueEvidence { window: Some(2000), ..Default::default() });
+    evidence.partitions[0].unfinished = Some(28_001);
+    assert_eq!(causes(&evidence), [Cause::UnfinishedRecord]);
+    let facts = diagnose(&evidence).finding.evidence;
+    assert!(facts.iter().any(|fact| fact.text.contains("stops 2,000 offsets")), "{facts:?}");
+
+    evidence.partitions[0].commits = points(&[(6000, 29_000), (0, 30_000)]);
+    assert_eq!(causes(&evidence), [Cause::TooSlow]);
+}
+
+#[test]
+fn a_delayed_record_is_late_only_after_its_time() {
+    let mut evidence = stuck();
+    let delay_header = Some("due".to_owned());
+    evidence.group.queue = Some(QueueEvidence { delay_header, ..Default::default() });
+    assert_eq!(diagnose(&evidence).verdict, Verdict::CannotTell, "the header was not read");
+
+    let due_at = |ms| Some(Sample { from: 30_000, due_at_ms: Some(ms), ..Sample::default() });
+    evidence.partitions[0].sample = due_at(evidence.now_ms + 3_600_000);
+    let answer = diagnose(&evidence);
+    assert_eq!(answer.verdict, Verdict::NothingWrong);
+    assert!(answer.finding.sentence.contains("wait for the time"), "{answer:?}");
+
+    evidence.partitions[0].sample = due_at(evidence.now_ms - 120_000);
+    assert_eq!(causes(&evidence), [Cause::UnfinishedRecord]);
+}
+
+#[test]
+fn a_topology_that_is_not_ready_is_explained_by_its_topics() {
+    let sentence = |counts: &[(&str, usize)]| {
+        let part = Subtopology {
+            source_topics: vec!["orders".to_owned()],
+            changelog_topics: vec!["app-changelog".to_owned()],
+            ..Subtopology::default()
+        };
+        let mut evidence = healthy();
+        evidence.group.not_ready = Some(TopologyEvidence {
+            topology: Topology { epoch: 0, subtopologies: vec![part] },
+            partition_counts: counts.iter().map(|it| (it.0.to_owned(), it.1)).collect(),
+        });
+        assert_eq!(causes(&evidence), [Cause::TopologyNotReady]);
+        diagnose(&evidence).finding.sentence
+    };
+    assert!(sentence(&[]).contains("it reads orders, which the cluster does not have"));
+    assert!(sentence(&[("orders", 4)]).contains("has not created app-changelog"));
+    let grown = sentence(&[("orders", 4), ("app-changelog", 2)]);
+    assert!(grown.contains("app-changelog has 2 and orders has 4"), "{grown}");
 }

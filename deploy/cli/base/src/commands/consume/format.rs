@@ -31,6 +31,7 @@ enum Piece {
     Headers,
     KeySize,
     ValueSize,
+    DeliveryCount,
 }
 
 impl Template {
@@ -87,7 +88,11 @@ impl Template {
         self.pieces.contains(&Piece::Value)
     }
 
-    /// Prints a record. The size of a null key or value is -1.
+    pub(crate) fn has_delivery_count(&self) -> bool {
+        self.pieces.contains(&Piece::DeliveryCount)
+    }
+
+    /// Prints a record. The size of a null key or value is -1, and so is an unknown delivery count.
     pub(crate) fn write(&self, to: &mut dyn Write, shown: &Shown<'_>) -> io::Result<()> {
         let record = &shown.record;
         let size = |part: Option<&[u8]>| part.map_or(-1, |bytes| bytes.len() as i64);
@@ -106,6 +111,7 @@ impl Template {
                 Piece::Timestamp => write!(to, "{}", record.timestamp)?,
                 Piece::KeySize => write!(to, "{}", size(record.key))?,
                 Piece::ValueSize => write!(to, "{}", size(record.value))?,
+                Piece::DeliveryCount => write!(to, "{}", shown.delivery_count.unwrap_or(-1))?,
                 Piece::Headers => write_headers(to, shown)?,
             }
         }
@@ -126,6 +132,7 @@ fn piece(letter: char) -> Result<Piece, String> {
         'k' => Ok(Piece::Key),
         's' | 'v' => Ok(Piece::Value),
         'h' => Ok(Piece::Headers),
+        'd' => Ok(Piece::DeliveryCount),
         'K' => Ok(Piece::KeySize),
         'S' => Ok(Piece::ValueSize),
         other => {
@@ -202,7 +209,8 @@ mod tests {
         let mut to = Vec::new();
         for record in buffer.views() {
             let record = record.unwrap();
-            let shown = Shown { partition: &partition, batch: &batch.header, record };
+            let shown =
+                Shown { partition: &partition, batch: &batch.header, record, delivery_count: None };
             write(&mut to, &shown).unwrap();
         }
         String::from_utf8_lossy(&to).into_owned()

@@ -1,4 +1,4 @@
-//! Formats records for `kafka-console-consumer`.
+//! Formats records for `kafka-console-consumer` and `kafka-console-share-consumer`.
 
 use std::io::{self, Write};
 
@@ -128,12 +128,17 @@ impl Formatter {
             column(to)?;
             write!(to, "Offset:{}", record.offset)?;
         }
-        for (wanted, text) in [(self.delivery, "Delivery:"), (self.epoch, "Epoch:")] {
-            if wanted {
-                // Kafka's tool passes neither delivery count nor leader epoch to its formatter.
-                column(to)?;
-                write!(to, "{text}NOT_PRESENT")?;
+        if self.delivery {
+            column(to)?;
+            match shown.delivery_count {
+                Some(count) => write!(to, "Delivery:{count}")?,
+                None => write!(to, "Delivery:NOT_PRESENT")?,
             }
+        }
+        if self.epoch {
+            // Kafka's tools do not pass the leader epoch to their formatter.
+            column(to)?;
+            write!(to, "Epoch:NOT_PRESENT")?;
         }
         if self.headers {
             column(to)?;
@@ -199,8 +204,12 @@ mod tests {
         let partition = TopicPartition::new("t", 4);
         let mut to = Vec::new();
         for record in batch.record_buffer(RecordLimits::default()).unwrap().views() {
-            let shown =
-                Shown { partition: &partition, batch: &batch.header, record: record.unwrap() };
+            let shown = Shown {
+                partition: &partition,
+                batch: &batch.header,
+                record: record.unwrap(),
+                delivery_count: None,
+            };
             formatter.write(&mut to, &shown).unwrap();
         }
         String::from_utf8(to).unwrap()

@@ -1,0 +1,161 @@
+//! `ottla consume --share`: reads as a member of a share group.
+//!
+//! At least once: a record is printed before it is acknowledged, so after a crash records may be
+//! printed again, and none is skipped.
+
+use std::io::{self, BufWriter, ErrorKind, Write};
+use std::pin::pin;
+use std::time::Duration;
+
+use ottla_client::cluster::Cluster;
+use ottla_client::share_consumer::{Acknowledgement, Acquired, ShareConsumer};
+use ottla_common::kafka_client::ClientError;
+use ottla_common::shutdown::signalled;
+use tokio::time::{Instant, timeout};
+
+use super::{Finished, Shown};
+use crate::output::printable;
+use crate::waiting::announce;
+
+/// The default of Kafka's `max.poll.records`.
+const POLL_RECORDS_MAX: i32 = 500;
+/// A new group assigns partitions after a few heartbeats, which does not count as idle time.
+const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(15);
+const ANNOUNCE_AFTER: Duration = Duration::from_secs(3);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(crate) struct QueueReading {
+    pub group: String,
+    pub topics: Vec<String>,
+    /// For each record that was printed.
+    pub acknowledgement: Acknowledgement,
+    /// Whether to reject a record that cannot be formatted, instead of failing.
+    pub rejects_invalid: bool,
+    pub records_max: Option<u64>,
+    /// How many records the member holds at once.
+    pub poll_records_max: i32,
+    /// Stop when no record has arrived for this time.
+    pub idle_timeout: Option<Duration>,
+}
+
+impl QueueReading {
+    /// Accepts all records, without an end.
+    pub(crate) fn new(group: &str, topics: Vec<String>) -> Self {
+        Self {
+            group: group.to_owned(),
+            topics,
+            acknowledgement: Acknowledgement::Accept,
+            rejects_invalid: false,
+            records_max: None,
+            poll_records_max: POLL_RECORDS_MAX,
+            idle_timeout: None,
+        }
+    }
+}
+
+/// Prints each record with `write`, until a signal arrives or the reading is done.
+pub(crate) async fn read(
+    cluster: &Cluster,
+    reading: &QueueReading,
+    write: impl FnMut(&mut dyn Write, &Shown<'_>) -> io::Result<()>,
+) -> anyhow::Result<Finished> {
+    for name in &reading.topics {
+        match cluster.topic(name).await {
+            Ok(_) => {}
+            Err(ClientError::UnknownTopic { .. }) => {
+                announce(&format!("topic {name}, which does not exist yet"));
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+    let topics = reading.topics.clone();
+    let mut consumer = ShareConsumer::join(cluster.clone(), &reading.group, topics)?;
+    let finished = read_all(&mut consumer, reading, write).await;
+    // Leave in any case, so that the group need not wait for the session timeout.
+    let left = timeout(LEAVE_TIMEOUT, consumer.close()).await;
+    let finished = finished?;
+    if let Ok(Err(error)) = left {
+        eprintln!("Warning: cannot leave the group: {}", printable(&error.to_string()));
+    }
+    Ok(finished)
+}
+
+async fn read_all(
+    consumer: &mut ShareConsumer,
+    reading: &QueueReading,
+    mut write: impl FnMut(&mut dyn Write, &Shown<'_>) -> io::Result<()>,
+) -> anyhow::Result<Finished> {
+    let mut to = BufWriter::with_capacity(1 << 20, io::stdout().lock());
+    let mut stopped = pin!(signalled());
+    let (began, mut finished) = (Instant::now(), Finished::default());
+    let mut idle_since = began + ASSIGNMENT_TIMEOUT;
+    let (mut was_assigned, mut may_announce) = (false, true);
+    let records_max = reading.records_max.unwrap_or(u64::MAX);
+    while finished.records < records_max {
+        if !was_assigned && consumer.is_assigned() {
+            (was_assigned, idle_since) = (true, Instant::now());
+            finished.join_time = began.elapsed();
+        }
+        if !was_assigned && began.elapsed() >= ANNOUNCE_AFTER && std::mem::take(&mut may_announce) {
+            announce(&format!("group {} to assign partitions", reading.group));
+        }
+        let left = records_max - finished.records;
+        let wanted = i32::try_from(left).unwrap_or(i32::MAX).min(reading.poll_records_max);
+        // Only a poll is interrupted, so that printed records are acknowledged.
+        let polled = tokio::select! {
+            biased;
+            signal = &mut stopped => {
+                signal?;
+                break;
+            }
+            polled = consumer.poll(wanted) => polled?,
+        };
+        let Some(acquired) = polled else {
+            let idle = Instant::now().checked_duration_since(idle_since);
+            if idle.zip(reading.idle_timeout).is_some_and(|(idle, limit)| idle >= limit) {
+                finished.timed_out = true;
+                break;
+            }
+            continue;
+        };
+        let (decisions, printed) = print(&acquired, reading, left, &mut to, &mut write);
+        // Before the acknowledgement, so that an accepted record is never only in the buffer.
+        to.flush()?;
+        if let Err(error) = consumer.acknowledge(&acquired, &decisions).await {
+            let error = error.to_string();
+            eprintln!("Warning: printed records may be delivered again: {}", printable(&error));
+        }
+        printed?;
+        finished.records += decisions.len() as u64;
+        idle_since = Instant::now();
+    }
+    Ok(finished)
+}
+
+/// Prints at most `left` records. Returns a decision for each, and the error that stopped it.
+fn print(
+    acquired: &Acquired,
+    reading: &QueueReading,
+    left: u64,
+    to: &mut dyn Write,
+    write: &mut impl FnMut(&mut dyn Write, &Shown<'_>) -> io::Result<()>,
+) -> (Vec<Acknowledgement>, io::Result<()>) {
+    let mut decisions = Vec::new();
+    for each in acquired.records().into_iter().take(usize::try_from(left).unwrap_or(usize::MAX)) {
+        let shown = Shown {
+            partition: each.partition,
+            batch: each.batch,
+            record: each.record,
+            delivery_count: Some(each.delivery_count),
+        };
+        match write(to, &shown) {
+            Ok(()) => decisions.push(reading.acknowledgement),
+            Err(error) if reading.rejects_invalid && error.kind() == ErrorKind::InvalidData => {
+                eprintln!("Rejected {} offset {}: {error}", each.partition, each.record.offset);
+                decisions.push(Acknowledgement::Reject);
+            }
+            Err(error) => return (decisions, Err(error)),
+        }
+    }
+    (decisions, Ok(()))
+}
