@@ -11,6 +11,7 @@
 //! | `/cluster/inter_broker_secret` | [`InterBrokerSecret`] |
 //! | `/cluster/history` | [`TreeHistory`] |
 //! | `/cluster/restored` | none; see [`RESTORED_PATH`] |
+//! | `/cluster/producer_id_range` | [`ProducerIdRange`] |
 //! | `/brokers/ids/<id>` | [`BrokerRegistration`] |
 //! | `/brokers/directories/<id>` | [`BrokerDirectories`] |
 //! | `/brokers/logs/<id>-<page>` | [`LogReport`] |
@@ -19,6 +20,7 @@
 //! | `/brokers/topics/<topic>/partitions/<n>/state` | [`PartitionState`] |
 //! | `/brokers/topics/<topic>/partitions/<n>/awaited` | [`AwaitedLog`] |
 //! | `/brokers/topics/<topic>/configured` | none; see [`ConfigOverrides::marker_path`] |
+//! | `/brokers/topics/<topic>/mirror` | [`MirroredTopic`] |
 //! | `/controller` | [`ControllerRegistration`] |
 //! | `/controller_epoch` | [`ControllerEpoch`] |
 //! | `/config/<kind>/<name>` | [`ConfigOverrides`] |
@@ -28,6 +30,8 @@
 //! | `/delegation_token/tokens/<token id>` | [`DelegationToken`] |
 //! | `/deleted_topics/<topic id>` | [`DeletedTopic`] |
 //! | `/trashed_topics/<topic id>` | [`TrashedTopic`] |
+//! | `/mirrors/<link>` | [`MirrorLink`] |
+//! | `/mirrors/<link>/copied` | [`CopiedAccess`] |
 //! | `/latest_producer_id_block` | [`ProducerIdBlock`] |
 //! | `/features` | [`FinalizedFeatures`] |
 //!
@@ -38,6 +42,7 @@ mod acls;
 mod brokers;
 mod configs;
 mod logs;
+mod mirrors;
 mod quotas;
 mod secret;
 mod tokens;
@@ -55,6 +60,7 @@ pub use acls::ResourceAcls;
 pub use brokers::{BrokerDirectories, BrokerRegistration, Endpoint, SupportedFeature};
 pub use configs::{ConfigKind, ConfigOverrides};
 pub use logs::{AwaitedLog, LogHistory, LogPosition, LogReport, ReportedLog};
+pub use mirrors::{CopiedAccess, MirrorLink, MirroredTopic, ProducerIdRange};
 pub use quotas::QuotaEntity;
 pub use secret::InterBrokerSecret;
 pub use tokens::DelegationToken;
@@ -62,7 +68,7 @@ pub use trash::{TrashedPartition, TrashedTopic};
 
 /// The persistent nodes without values that all others stand below, parents first. Brokers create
 /// those that are missing when they start.
-pub const PARENT_PATHS: [&str; 17] = [
+pub const PARENT_PATHS: [&str; 18] = [
     "/cluster",
     "/brokers",
     "/brokers/directories",
@@ -80,6 +86,7 @@ pub const PARENT_PATHS: [&str; 17] = [
     "/delegation_token/tokens",
     "/deleted_topics",
     "/trashed_topics",
+    "/mirrors",
 ];
 
 /// An empty node that a starting broker creates if the tree is older than its logs, and no running
@@ -540,6 +547,9 @@ pub enum TreePath {
     DeletedTopic(TopicId),
     TrashedTopic(TopicId),
     ProducerIdBlock,
+    ProducerIdRange,
+    MirrorLink(String),
+    MirroredTopic(String),
     Features,
 }
 
@@ -601,6 +611,13 @@ impl TreePath {
             ["deleted_topics", id, "", ..] => id.parse().ok().map(Self::DeletedTopic),
             ["trashed_topics", id, "", ..] => id.parse().ok().map(Self::TrashedTopic),
             ["latest_producer_id_block", "", ..] => Some(Self::ProducerIdBlock),
+            ["cluster", "producer_id_range", "", ..] => Some(Self::ProducerIdRange),
+            ["mirrors", name, "", ..] if !name.is_empty() => {
+                Some(Self::MirrorLink(name.to_owned()))
+            }
+            ["brokers", "topics", topic, "mirror", "", ..] => {
+                Some(Self::MirroredTopic(topic.to_owned()))
+            }
             ["features", "", ..] => Some(Self::Features),
             _ => None,
         }

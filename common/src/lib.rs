@@ -17,6 +17,7 @@ pub mod log_throttle;
 pub mod logging;
 pub mod mac;
 pub mod metrics;
+pub mod mirror;
 pub mod name_pattern;
 pub mod net;
 pub mod placement;

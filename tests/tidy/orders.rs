@@ -23,6 +23,7 @@ const COMMON: Order = &[
     ("types", &[]),
     ("verification", &[]),
     ("trash_requests", &["types"]),
+    ("mirror", &["types"]),
     ("acl", &["principal"]),
     ("audit", &["clock", "log_throttle", "text"]),
     ("config", &["text"]),
@@ -35,7 +36,7 @@ const COMMON: Order = &[
     ("http_client", &["tls"]),
     ("kafka_client", &["http_client", "jaas", "net", "scram", "security_protocol", "tasks"]),
     ("coordination", &["clock", "net", "tasks", "tls", "types"]),
-    ("cluster_tree", &["acl", "coordination", "mac"]),
+    ("cluster_tree", &["acl", "coordination", "mac", "mirror"]),
 ];
 
 const CLIENT: Order = &[

@@ -15,6 +15,7 @@ mod colliding_names;
 mod flaws;
 mod history;
 mod log_reports;
+mod mirrors;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,6 +35,7 @@ pub use changes::TopicChange;
 pub use colliding_names::CollidingNames;
 pub use flaws::Flaws;
 pub use log_reports::LogReports;
+pub use mirrors::MirrorImage;
 
 /// The *image*: an immutable snapshot of the cluster's metadata, made from the coordinator's tree.
 #[derive(Clone, Debug, Default)]
@@ -56,6 +58,7 @@ pub struct MetadataImage {
     pub detached_states: OrdMap<(String, i32), PartitionImage>,
     pub flaws: Flaws,
     pub log_reports: LogReports,
+    pub mirrors: MirrorImage,
     pub topic_configs: OrdMap<Arc<str>, Guarded<Arc<Overrides>>>,
     /// By broker ID or [`DEFAULT_ENTITY`].
     pub broker_configs: BTreeMap<String, Guarded<Arc<Overrides>>>,

@@ -92,6 +92,7 @@ pub(crate) fn registrar(
             features: features::supported(),
             open_listeners: protected_mode.open_listeners(),
             reports_logs: true,
+            knows_mirrors: true,
             registered_at_ms: wall_time_ms(),
             ..BrokerRegistration::default()
         },

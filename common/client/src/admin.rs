@@ -8,6 +8,7 @@
 mod acls;
 mod configs;
 mod groups;
+mod mirrors;
 mod partitions;
 mod quotas;
 mod replicas;

@@ -11,8 +11,8 @@ use crate::coordination::protocol::{
 };
 
 /// These nodes, and all below them, are hidden from everyone else.
-const SECRET_PATHS: [&str; 4] =
-    [InterBrokerSecret::PATH, "/config/brokers", "/config/users", "/delegation_token"];
+const SECRET_PATHS: [&str; 5] =
+    [InterBrokerSecret::PATH, "/config/brokers", "/config/users", "/delegation_token", "/mirrors"];
 
 /// The cluster's children of the root, besides those in [`PARENT_PATHS`]. Any others belong to
 /// applications that share the ensemble.

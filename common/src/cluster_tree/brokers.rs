@@ -41,6 +41,8 @@ pub struct BrokerRegistration {
     pub open_listeners: Vec<String>,
     /// Whether it writes a [`LogReport`](super::LogReport) for partitions without a leader.
     pub reports_logs: bool,
+    /// Whether it knows mirrored topics. A broker that does not would write to them.
+    pub knows_mirrors: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,6 +79,8 @@ struct BrokerJson {
     open_listeners: Vec<String>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     reports_logs: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    knows_mirrors: bool,
 }
 
 impl BrokerRegistration {
@@ -107,6 +111,7 @@ impl BrokerRegistration {
             lock_files: self.lock_files.clone(),
             open_listeners: self.open_listeners.clone(),
             reports_logs: self.reports_logs,
+            knows_mirrors: self.knows_mirrors,
         })
     }
 
@@ -123,6 +128,7 @@ impl BrokerRegistration {
             lock_files: json.lock_files,
             open_listeners: json.open_listeners,
             reports_logs: json.reports_logs,
+            knows_mirrors: json.knows_mirrors,
         })
     }
 }

@@ -11,6 +11,7 @@ fn text(data: Vec<u8>) -> String {
 fn a_broker_registration_has_kafkas_json() {
     let mut broker = BrokerRegistration {
         reports_logs: false,
+        knows_mirrors: false,
         endpoints: vec![
             Endpoint {
                 listener: "INTERNAL".to_owned(),

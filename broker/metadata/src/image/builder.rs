@@ -10,8 +10,8 @@ use ottla_common::acl::ResourcePattern;
 use ottla_common::cluster_tree::{
     BrokerRegistration, ClusterId, ConfigKind, ConfigOverrides, ControllerEpoch,
     ControllerRegistration, DelegationToken, DeletedTopic, FinalizedFeatures, InterBrokerSecret,
-    InvalidValue, LogReport, PartitionState, ProducerIdBlock, QuotaEntity, RESTORED_PATH,
-    ResourceAcls, TopicAssignment, TrashedTopic, TreeHistory, TreePath,
+    InvalidValue, LogReport, PartitionState, ProducerIdBlock, ProducerIdRange, QuotaEntity,
+    RESTORED_PATH, ResourceAcls, TopicAssignment, TrashedTopic, TreeHistory, TreePath,
 };
 use ottla_common::coordination::protocol::{Change, ChangeKind, SnapshotNode, Stat};
 use ottla_common::types::{BrokerId, TopicId, Zxid};
@@ -167,6 +167,14 @@ impl ImageBuilder {
                 let block = Guarded { value, node_version: stat.version };
                 self.image.producer_ids = Some(block);
             }
+            TreePath::ProducerIdRange => {
+                self.image.mirrors.producer_id_range = Some(ProducerIdRange::decode(data)?);
+            }
+            TreePath::MirrorLink(name) => self.image.mirrors.set_link(name, data, stat)?,
+            TreePath::MirroredTopic(name) => {
+                self.delta.topics.insert(name.as_str().into());
+                self.image.mirrors.set_topic(name, data, stat)?;
+            }
             TreePath::Restored => {
                 let what = "says that the coordinators were restored from an older copy (set \
                             again the configs that have changed since, then remove the znode)";
@@ -185,6 +193,10 @@ impl ImageBuilder {
         match registration.reports_logs {
             true => self.image.log_reports.reporters.insert(id),
             false => self.image.log_reports.reporters.remove(&id),
+        };
+        match registration.knows_mirrors {
+            true => self.image.mirrors.unaware_brokers.remove(&id),
+            false => self.image.mirrors.unaware_brokers.insert(id),
         };
         let broker = BrokerImage {
             id,
@@ -316,6 +328,7 @@ impl ImageBuilder {
             Some(TreePath::Broker(id)) => {
                 self.image.brokers.remove(&id);
                 self.image.log_reports.reporters.remove(&id);
+                self.image.mirrors.unaware_brokers.remove(&id);
                 self.image.features.broker_removed(id);
                 self.delta.brokers = true;
             }
@@ -359,6 +372,13 @@ impl ImageBuilder {
             }
             Some(TreePath::DelegationToken(id)) => {
                 self.image.delegation_tokens.remove(&id);
+            }
+            Some(TreePath::MirrorLink(name)) => {
+                drop(self.image.mirrors.links.remove(name.as_str()))
+            }
+            Some(TreePath::MirroredTopic(name)) => {
+                self.image.mirrors.topics.remove(name.as_str());
+                self.delta.topics.insert(name.into());
             }
             Some(TreePath::TrashedTopic(id)) => drop(self.image.trash.remove(&id)),
             Some(TreePath::DeletedTopic(id)) => {

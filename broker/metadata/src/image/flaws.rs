@@ -31,6 +31,7 @@ impl Scope {
     pub(super) fn of(path: &TreePath) -> Self {
         match path {
             TreePath::Topic(name)
+            | TreePath::MirroredTopic(name)
             | TreePath::PartitionState { topic: name, .. }
             | TreePath::Config { kind: ConfigKind::Topics, name } => Self::Topic(name.clone()),
             TreePath::Config { kind: ConfigKind::Brokers, .. } | TreePath::Restored => {
