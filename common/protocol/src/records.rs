@@ -12,6 +12,7 @@
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
 mod builder;
+mod legacy;
 mod validation;
 
 use bytes::Bytes;
@@ -21,6 +22,7 @@ use super::record_batch::{BatchError, BatchHeader, RecordBatch, TimestampType};
 use super::varint::{take_varint, take_varlong};
 
 pub use builder::{BatchBuilder, BatchOptions, EndTransactionMarker};
+pub use legacy::{entry_format, upgrade_entries, upgrade_message};
 pub use validation::{RecordsSummary, validate_records};
 
 /// The end of an LZ4 frame: a block of length zero.
