@@ -141,7 +141,7 @@ pub const APIS: &[Api] = &[
     api(ApiKey::OffsetCommit, 2..=10, |c, b| staged(c, b, offset_commit::handle)),
     api(ApiKey::OffsetFetch, 1..=10, |c, b| staged(c, b, offset_fetch::handle)),
     api(ApiKey::FindCoordinator, 0..=6, |c, b| staged_later(c, b, find_coordinator::handle)),
-    api(ApiKey::JoinGroup, 0..=9, |c, b| staged(c, b, join_group::handle)),
+    api(ApiKey::JoinGroup, 0..=9, |c, b| staged_later(c, b, join_group::handle)),
     api(ApiKey::Heartbeat, 0..=4, |c, b| staged(c, b, heartbeat::handle)),
     api(ApiKey::LeaveGroup, 0..=5, |c, b| staged(c, b, leave_group::handle)),
     api(ApiKey::SyncGroup, 0..=5, |c, b| staged(c, b, sync_group::handle)),
@@ -206,7 +206,7 @@ pub const APIS: &[Api] = &[
     api(ApiKey::DescribeTransactions, 0..=0, |c, b| staged(c, b, describe_transactions::handle)),
     api(ApiKey::ListTransactions, 0..=2, |c, b| staged(c, b, list_transactions::handle)),
     api(ApiKey::ConsumerGroupHeartbeat, 0..=1, |c, b| {
-        staged(c, b, consumer_group_heartbeat::handle)
+        staged_later(c, b, consumer_group_heartbeat::handle)
     }),
     api(ApiKey::ConsumerGroupDescribe, 0..=1, |c, b| staged(c, b, consumer_group_describe::handle)),
     api(ApiKey::GetTelemetrySubscriptions, 0..=0, |c, b| {

@@ -5,8 +5,8 @@
 //! `ottla-registry`. A module uses only modules below it; `tests/tidy.rs` knows the order. From the
 //! bottom up: `error`, `history`, `metrics`, `network` (bytes and frames only), `security`,
 //! `quotas`, `replication`, `sampling`, `internal_topics`, `controller`, `groups`, `transactions`,
-//! `schemas`, `telemetry`, `handlers`, `monitoring`, `schemas_http`; then `broker`, which starts
-//! all parts, and `serve`, the server's command line.
+//! `schemas`, `mirror`, `telemetry`, `handlers`, `monitoring`, `schemas_http`; then `broker`, which
+//! starts all parts, and `serve`, the server's command line.
 
 pub mod broker;
 pub mod controller;
@@ -16,6 +16,7 @@ pub mod handlers;
 mod history;
 pub mod internal_topics;
 mod metrics;
+pub mod mirror;
 mod monitoring;
 mod network;
 mod quotas;

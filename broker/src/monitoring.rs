@@ -1,6 +1,6 @@
 //! The broker's metrics for Prometheus and its health checks, served at `http.listen`; see
-//! [`ottla_common::http::monitoring`]. Names begin with `ottla_broker_` or `process_`; times
-//! are in seconds, sizes in bytes.
+//! [`ottla_common::http::monitoring`]. Names begin with `ottla_broker_`, `ottla_mirror_` or
+//! `process_`; times are in seconds, sizes in bytes.
 //!
 //! They include the lag of each consumer group that this broker coordinates, for partitions that it
 //! replicates. The number of series per partition and group is bounded by
@@ -8,6 +8,7 @@
 //! module adds the metrics that clients push.
 
 mod clients;
+mod mirrors;
 mod server;
 mod transactions;
 mod unread;
@@ -85,6 +86,8 @@ impl Pages for BrokerPages {
     fn metrics(&self) -> Result<String, fmt::Error> {
         let mut registry = Registry::default();
         registry.register_collector(Box::new(ProcessMetrics));
+        let mirrors = mirrors::MirrorFigures(self.parts.mirrors.reports(None));
+        registry.sub_registry_with_prefix("ottla_mirror").register_collector(Box::new(mirrors));
         let ours = registry.sub_registry_with_prefix("ottla_broker");
         ours.register_collector(Box::new(Figures::of(self)));
         let mut text = String::new();

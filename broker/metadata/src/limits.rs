@@ -266,3 +266,26 @@ pub const SEARCHES_MIN: usize = 2;
 
 /// How often topics with `key.index.enable` are checked for new records.
 pub const KEY_INDEX_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Links of one cluster. Each keeps several connections from every broker to every broker of its
+/// source.
+pub const MIRROR_LINKS_MAX: usize = 64;
+
+/// One response of a mirror's source, and one partition in it. A fetcher holds one at a time.
+pub const MIRROR_FETCH_SIZE_MAX: i32 = 16 * 1024 * 1024;
+pub const MIRROR_PARTITION_FETCH_SIZE_MAX: i32 = 4 * 1024 * 1024;
+
+/// What a mirror's leader may have appended and not committed. Without a limit it would outrun its
+/// followers, and they would leave the ISR.
+pub const MIRROR_UNCOMMITTED_SIZE_MAX: u64 = 32 * 1024 * 1024;
+
+/// For each mirrored partition: the direct producers that are remembered, and the forwarded batches
+/// that wait to be recognized. About 50 bytes each.
+pub const MIRROR_PRODUCERS_MAX: usize = 100;
+pub const MIRROR_FORWARDED_BATCHES_MAX: usize = 4096;
+
+/// The ACLs and quotas that one link copies. Their hashes must fit into a znode.
+pub const MIRROR_ACCESS_RULES_MAX: usize = 40_000;
+
+/// The problems that a broker reports for one duty of a link.
+pub const MIRROR_PROBLEMS_MAX: usize = 20;

@@ -21,6 +21,7 @@ use crate::controller::producer_ids::ProducerIds;
 use crate::controller::repair::TreeRepair;
 use crate::error::Error;
 use crate::handlers::shared::context::{Parts, Services};
+use crate::mirror::{Local, Mirrors};
 use crate::quotas::Quotas;
 use crate::replication::fetcher::{FetchRules, Fetching};
 use crate::replication::fetcher_pool::FetcherPool;
@@ -113,6 +114,16 @@ pub(crate) async fn build(
         peers: BrokerPeers::new(dialler.for_purpose("schemas"), image.clone()),
         peer_images: PeerImages::new(dialler.for_purpose("schemas")),
     });
+    let local = Local {
+        broker_id: config.broker_id,
+        client: client.clone(),
+        image: image.clone(),
+        dynamic: dynamic.clone(),
+        replicas: replicas.clone(),
+        admin: admin.clone(),
+        groups: groups.clone(),
+    };
+    let mirrors = Mirrors::start(local, dialler.for_purpose("mirrors"), background);
     let parts = Parts::new(
         dynamic,
         image.clone(),
@@ -124,6 +135,7 @@ pub(crate) async fn build(
             transactions,
             verifier,
             schemas,
+            mirrors,
             peer_images: PeerImages::new(dialler.for_purpose("admin")),
             audit: audit::start(config)?,
             quotas,

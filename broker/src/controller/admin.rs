@@ -98,6 +98,17 @@ impl ClusterAdmin {
         spec: TopicSpec,
         validate_only: bool,
     ) -> Result<CreatedTopic, AdminError> {
+        self.create_topic_as(spec, None, Vec::new(), validate_only).await
+    }
+
+    /// Creates a topic, with a given ID or a random one, and applies `more` in the same multi.
+    pub(crate) async fn create_topic_as(
+        &self,
+        spec: TopicSpec,
+        id: Option<TopicId>,
+        more: Vec<Op>,
+        validate_only: bool,
+    ) -> Result<CreatedTopic, AdminError> {
         let image = self.image.load();
         check_name(&spec.name, &image)?;
         let place = |known: &KnownBrokers<'_>| self.replicas_of(&spec, known);
@@ -108,7 +119,7 @@ impl ClusterAdmin {
             let text = "Cannot generate a topic ID: the system returned no random bytes.";
             AdminError::new(ErrorCode::UnknownServerError, text)
         };
-        let id = Uuid::random().map_err(|_| random())?;
+        let id = id.map_or_else(Uuid::random, Ok).map_err(|_| random())?;
         let factor = replicas.first().map_or(0, Vec::len);
         let created = CreatedTopic {
             id,
@@ -121,7 +132,9 @@ impl ClusterAdmin {
         let configs = ConfigOverrides::path(ConfigKind::Topics, &spec.name);
         let make = async |first: Op| {
             let nodes = creation(&spec.name, id, &replicas, &overrides, &image);
-            self.client.multi(std::iter::once(first).chain(nodes).collect()).await
+            self.client
+                .multi(std::iter::once(first).chain(nodes).chain(more.clone()).collect())
+                .await
         };
         let mut made = make(Op::CheckAbsent { path: configs.clone() }).await;
         if made.as_ref().is_err_and(is_refused_first) {
@@ -540,7 +553,7 @@ fn first_state(replicas: &[BrokerId], image: &MetadataImage) -> PartitionState {
     }
 }
 
-pub(super) fn create_node(path: String, data: Vec<u8>) -> Op {
+pub(crate) fn create_node(path: String, data: Vec<u8>) -> Op {
     Op::Create { path, data, mode: CreateMode::Persistent, acl: Acl::open() }
 }
 

@@ -18,7 +18,7 @@ impl AdminError {
     }
 
     /// Logs a failed request to the coordinator, and reports it as a timeout whatever its cause.
-    pub(super) fn from_client(error: &CoordinationClientError) -> Self {
+    pub(crate) fn from_client(error: &CoordinationClientError) -> Self {
         warn!(%error, "write to the coordinator failed");
         Self::new(
             ErrorCode::RequestTimedOut,

@@ -30,7 +30,7 @@ pub enum ConfigChange {
 
 impl ClusterAdmin {
     /// Validates the configs of a topic that is about to be created.
-    pub(super) fn checked_topic_overrides(
+    pub(crate) fn checked_topic_overrides(
         &self,
         entries: &[(String, Option<String>)],
     ) -> Result<Overrides, AdminError> {
@@ -187,7 +187,7 @@ impl ClusterAdmin {
 }
 
 /// Another writer was faster, or the outcome of our own attempt is unknown: read again and retry.
-pub(super) fn is_lost_race(error: &CoordinationClientError) -> bool {
+pub(crate) fn is_lost_race(error: &CoordinationClientError) -> bool {
     let is_overtaken = matches!(
         error.refusal_in_multi(),
         Some(

@@ -8,11 +8,14 @@
 //! An ID that is issued twice makes partitions drop the new producer's records as duplicates. The
 //! node alone cannot prevent that, since it may be restored from a backup, and neither can this
 //! broker's logs, since they do not hold every ID. So a block also never begins below the clock.
+//!
+//! A mirror's logs hold the IDs of another cluster. So a cluster with a link takes its blocks from a
+//! random range of its own, and does not continue above IDs of other ranges.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use ottla_common::clock::wall_time_ms;
-use ottla_common::cluster_tree::ProducerIdBlock;
+use ottla_common::cluster_tree::{ProducerIdBlock, ProducerIdRange};
 use ottla_common::coordination::client::Client;
 use ottla_common::coordination::protocol::{CoordinationError, CreateMode};
 use ottla_common::types::{BrokerId, ProducerId};
@@ -49,7 +52,11 @@ impl ProducerIds {
 
     /// Has all further blocks begin above these IDs.
     pub(crate) fn continue_above(&self, used: impl Iterator<Item = i64>) {
-        let last = used.filter(|id| *id < ISSUED_ID_MAX).max().unwrap_or(-1);
+        let range = self.range();
+        let last = used
+            .filter(|id| *id < ISSUED_ID_MAX && ProducerIdRange::of(*id) == range)
+            .max()
+            .unwrap_or(-1);
         self.last_in_logs.fetch_max(last, Ordering::Relaxed);
     }
 
@@ -69,7 +76,14 @@ impl ProducerIds {
         let _ = self.refill(&mut *self.left.lock().await).await;
     }
 
+    fn range(&self) -> Option<ProducerIdRange> {
+        self.image.load().mirrors.producer_id_range
+    }
+
     async fn refill(&self, left: &mut std::ops::Range<i64>) -> Result<(), ErrorCode> {
+        if self.range().is_some_and(|range| !range.ids().contains(&left.start)) {
+            *left = 0..0;
+        }
         while left.is_empty() {
             match self.take_block().await {
                 Ok(Some(block)) => *left = block,
@@ -92,10 +106,11 @@ impl ProducerIds {
         // An unreadable value is replaced.
         let held = found.as_ref().and_then(|(data, _)| ProducerIdBlock::decode(data).ok());
         let known = self.image.load().producer_ids.as_ref().map(|block| block.value.last);
-        let last = held.map(|block| block.last).max(known).unwrap_or(-1);
-        let last = last.max(self.last_in_logs.load(Ordering::Relaxed));
-        // One block per millisecond is far more than a cluster takes.
-        let first = last.saturating_add(1).max(wall_time_ms().saturating_mul(BLOCK_SIZE));
+        // The image may not show a new range yet, and a block outside it would hide those in it.
+        let range = self.range().or_else(|| ProducerIdRange::of(held?.last));
+        let used =
+            [held.map(|block| block.last), known, Some(self.last_in_logs.load(Ordering::Relaxed))];
+        let first = first_of_block(used.into_iter().flatten(), range, wall_time_ms());
         let end = first.checked_add(BLOCK_SIZE).ok_or("all producer IDs are used up")?;
         let block = ProducerIdBlock { broker_id: self.broker_id, first, last: end - 1 };
         let path = ProducerIdBlock::PATH;
@@ -116,5 +131,35 @@ impl ProducerIds {
                 _ => Err(error.into()),
             },
         }
+    }
+}
+
+/// Where the next block begins: above the IDs that were `used`, and not below the clock.
+fn first_of_block(
+    used: impl Iterator<Item = i64>,
+    range: Option<ProducerIdRange>,
+    now_ms: i64,
+) -> i64 {
+    let floor = match range {
+        // One block per millisecond is far more than a cluster takes.
+        None => now_ms.saturating_mul(BLOCK_SIZE),
+        // A range has room for one per second. The clock takes the lower half, in 17 years.
+        Some(range) => range.first + (now_ms / 1000).rem_euclid(1 << 29) * BLOCK_SIZE,
+    };
+    let own = used.filter(|id| range.is_none_or(|range| range.ids().contains(id)));
+    own.map(|id| id.saturating_add(1)).fold(floor, i64::max)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cluster_with_a_range_stays_in_it() {
+        let (own, other) = (ProducerIdRange::numbered(7), ProducerIdRange::numbered(9));
+        let first = |used: &[i64], range| first_of_block(used.iter().copied(), range, 5_000);
+        assert_eq!(first(&[999], None), 5_000_000);
+        assert_eq!(first(&[999, other.first], Some(own)), own.first + 5_000);
+        assert_eq!(first(&[own.first + 8_999], Some(own)), own.first + 9_000);
     }
 }

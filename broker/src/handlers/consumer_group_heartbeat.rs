@@ -24,18 +24,28 @@ use ottla_protocol::messages::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
 };
 
+use super::Served;
 use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
-use super::shared::groups::reply_when;
+use super::shared::groups::{reply_when, when_admitted};
 use crate::network::{Close, Reply};
 
-pub(crate) fn handle(
+pub(crate) fn handle(context: Context, request: ConsumerGroupHeartbeatRequest) -> Served {
+    if request.member_epoch != 0 {
+        return Served::Now(heartbeat(context, request, Ok(())));
+    }
+    let group_id = request.group_id.clone();
+    when_admitted(context, group_id, move |context, admitted| heartbeat(context, request, admitted))
+}
+
+fn heartbeat(
     context: Context,
     request: ConsumerGroupHeartbeatRequest,
+    admitted: Result<(), ErrorCode>,
 ) -> Result<Reply, Close> {
     let version = context.version();
     let client = GroupClient { viewer: context.topic_viewer(), ..context.group_client() };
-    let pending = authorize(&context, &request).and_then(|()| {
+    let pending = authorize(&context, &request).and(admitted).and_then(|()| {
         context.write_group(&request.group_id, |shard, turn| {
             shard.consumer_heartbeat(&request, version, &client, turn)
         })

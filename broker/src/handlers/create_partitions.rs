@@ -69,6 +69,10 @@ async fn grow(
     let Some(topic) = image.topic(&asked.name) else {
         return Err((ErrorCode::UnknownTopicOrPartition, None));
     };
+    if image.mirrors.topic(&asked.name).is_some_and(|mirror| !mirror.state.is_open()) {
+        let message = "The topic is a mirror. Add the partitions in the source cluster.".to_owned();
+        return Err((ErrorCode::PolicyViolation, Some(message)));
+    }
     let placed = asked.assignments.as_ref().map(|assignments| {
         let brokers = |ids: &[i32]| ids.iter().copied().map(BrokerId).collect();
         assignments.iter().map(|assignment| brokers(&assignment.broker_ids)).collect()

@@ -6,6 +6,7 @@
 //! - A broker that cannot reach the coordinators adds the age of its metadata (`metadata_age`).
 //! - A client that may describe the cluster can ask for this broker's traffic (`traffic`).
 //! - Any client can ask for the part of this broker's history that it may see (`history`).
+//! - Operators manage mirrors, and brokers ask each other about them (`mirrors`).
 //! - Another broker can ask for a response that includes a certain change (`peer_images`).
 //! - Another broker can read and append to the schema registry's log (`schemas::leader`).
 //!
@@ -15,9 +16,11 @@
 //! Missing: nothing.
 
 mod history;
+mod mirrors;
 
 use std::time::Duration;
 
+use ottla_common::mirror::requests::MirrorRequest;
 use ottla_protocol::messages::describe_cluster::response::DescribeClusterBroker;
 use ottla_protocol::messages::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
 use ottla_protocol::open_listeners;
@@ -26,6 +29,7 @@ use ottla_protocol::{ErrorCode, metadata_age, traffic};
 use super::Served;
 use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
+use crate::mirror::PeerRequest;
 use crate::replication::peer_images;
 use crate::schemas::leader::LogRequest;
 
@@ -38,6 +42,14 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) fn handle(context: Context, request: DescribeClusterRequest) -> Served {
     let is_peer = context.connection.peer_broker.get().is_some();
+    if let Some(asked) = MirrorRequest::of(&request) {
+        return mirrors::handle(context, asked);
+    }
+    if let Some(asked) = PeerRequest::of(&request).filter(|_| is_peer) {
+        return Served::Later(Box::pin(async move {
+            context.reply(context.parts.mirrors.serve_peer(asked).await)
+        }));
+    }
     if let Some(asked) = LogRequest::of(&request).filter(|_| is_peer) {
         return Served::Later(Box::pin(async move {
             let unknown_tagged_fields = vec![context.parts.schemas.leader.serve_peer(asked).await];

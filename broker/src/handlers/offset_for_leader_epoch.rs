@@ -4,6 +4,8 @@
 //! - For each partition, returns the largest leader epoch that is not above the requested one, and
 //!   its end offset, so that a reader can find where its log diverges (KIP-101, KIP-320); -1 and -1
 //!   if unknown.
+//! - In a mirror, the last epoch has no end yet, and one that is still to be copied gets
+//!   OFFSET_NOT_AVAILABLE.
 //!
 //! Version notes: 3 replica ID; 4 flexible.
 //!
@@ -73,5 +75,5 @@ fn find(
     if !partition.is_leader() {
         return Err(ErrorCode::NotLeaderOrFollower);
     }
-    Ok(partition.end_offset_for_leader_epoch(asked.leader_epoch))
+    partition.end_offset_for_leader_epoch(asked.leader_epoch)
 }

@@ -12,6 +12,7 @@
 //! - Verifies the first batches of a transaction with its coordinator, before anything is appended
 //!   (`first_writes`).
 //! - Refuses a batch whose records fail their topic's schema validation (`schema_checks`).
+//! - Passes the batches for a mirrored topic on to its source (`forwarding`).
 //!
 //! Version notes: 4 KAFKA_STORAGE_ERROR; 5 log start offset; 7 zstd (KIP-110); 8 record errors
 //! (KIP-467); 9 flexible; 10 the new leader with NOT_LEADER_OR_FOLLOWER (KIP-951); 11
@@ -21,6 +22,7 @@
 //! Missing: nothing.
 
 mod first_writes;
+mod forwarding;
 mod schema_checks;
 
 use std::collections::BTreeSet;
@@ -52,6 +54,7 @@ use crate::replication::partition::{
     ACKS_ALL, AppendRefused, AppendRequest, Appended, Partition, Verification,
 };
 use first_writes::FirstWrites;
+use forwarding::Forwarded;
 use schema_checks::Refusals;
 
 /// The first version that identifies topics by ID.
@@ -81,31 +84,39 @@ struct Uncommitted {
 }
 
 pub(crate) fn handle(context: Context, request: ProduceRequest) -> Served {
+    if forwarding::concerns(&context, &request) {
+        return Served::Later(Box::pin(forwarding::handle(context, request)));
+    }
     let unchecked = schema_checks::find(&context, &request);
     if unchecked.is_empty() || schema_checks::pass_at_once(&context, &unchecked) {
-        return verify_and_append(context, request, Refusals::new());
+        return verify_and_append(context, request, Refusals::new(), Forwarded::default());
     }
     Served::Later(Box::pin(async move {
         let misfits = schema_checks::check(&context, unchecked).await;
-        match verify_and_append(context, request, misfits) {
+        match verify_and_append(context, request, misfits, Forwarded::default()) {
             Served::Now(reply) => reply,
             Served::Later(verifying) => verifying.await,
         }
     }))
 }
 
-fn verify_and_append(context: Context, request: ProduceRequest, misfits: Refusals) -> Served {
+fn verify_and_append(
+    context: Context,
+    request: ProduceRequest,
+    misfits: Refusals,
+    forwarded: Forwarded,
+) -> Served {
     let Some(transactional_id) = request.transactional_id.clone() else {
         let first_writes = FirstWrites::without_id(&context, &request);
-        return Served::Now(append_all(context, request, first_writes, misfits));
+        return Served::Now(append_all(context, request, first_writes, misfits, forwarded));
     };
     let mut first_writes = FirstWrites::find(&context, &request, &transactional_id);
     if first_writes.are_verified() {
-        return Served::Now(append_all(context, request, first_writes, misfits));
+        return Served::Now(append_all(context, request, first_writes, misfits, forwarded));
     }
     Served::Later(Box::pin(async move {
         first_writes.verify(&context, &transactional_id).await;
-        append_all(context, request, first_writes, misfits)
+        append_all(context, request, first_writes, misfits, forwarded)
     }))
 }
 
@@ -114,6 +125,7 @@ fn append_all(
     request: ProduceRequest,
     first_writes: FirstWrites,
     misfits: Refusals,
+    forwarded: Forwarded,
 ) -> Result<Reply, Close> {
     let acks = request.acks;
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
@@ -122,6 +134,7 @@ fn append_all(
         acks,
         first_writes,
         misfits,
+        forwarded: &forwarded,
         uncommitted: Vec::new(),
         response: ProduceResponse::default(),
         leaders: BTreeSet::new(),
@@ -136,12 +149,13 @@ fn append_all(
             Some(error) => Err(Close::Refused(format!("produce with acks=0 failed: {error}"))),
         };
     }
-    if uncommitted.iter().all(Uncommitted::is_committed) {
+    if forwarded.is_empty() && uncommitted.iter().all(Uncommitted::is_committed) {
         response.node_endpoints = node_endpoints(&context, &leaders);
         return context.reply(response);
     }
     let deadline = Instant::now() + timeout;
     Ok(Reply::Later(Box::pin(async move {
+        forwarded.complete(&mut response).await;
         let mut failed = Vec::new();
         for waiting in uncommitted {
             let Uncommitted { handle, end_offset, leader_epoch, .. } = &waiting;
@@ -172,8 +186,9 @@ struct Producing<'a> {
     context: &'a Context,
     acks: i16,
     first_writes: FirstWrites,
-    /// The batches that have failed schema validation.
+    /// The batches that have failed schema validation, or cannot be forwarded.
     misfits: Refusals,
+    forwarded: &'a Forwarded,
     uncommitted: Vec<Uncommitted>,
     response: ProduceResponse,
     /// The leaders named in the response.
@@ -224,6 +239,9 @@ impl Producing<'_> {
         place: BatchPlace,
         data: PartitionProduceData,
     ) -> Result<Appended, AppendRefused> {
+        if self.forwarded.has(place) {
+            return Ok(Forwarded::PLACEHOLDER);
+        }
         let checked = check_records(data.records, self.context.version())?;
         let partition = find_partition(self.context, topic, data.index)?;
         if let Some(refused) = self.misfits.remove(&place) {

@@ -64,6 +64,23 @@ pub fn cut_offset(
     }
 }
 
+/// `end_of` for the leader of a mirror, from its log's latest epoch and end offset.
+///
+/// A mirror's log has the source's epochs and not the one in which it is led, so a follower may
+/// have a later epoch than its leader: one that an earlier leader had copied and not committed. The
+/// leader's own end is then all that the two can share.
+pub fn mirrored_end_of(
+    epoch: i32,
+    latest: Option<i32>,
+    log_end_offset: i64,
+    end_of: impl FnOnce(i32) -> (i32, i64),
+) -> (i32, i64) {
+    match latest {
+        Some(latest) if epoch <= latest => end_of(epoch),
+        _ => (latest.unwrap_or(epoch), log_end_offset),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -98,6 +115,15 @@ mod tests {
         assert_eq!(diverging(11, 2), Some((2, 10)));
         assert_eq!(diverging(12, 3), Some((2, 10)));
         assert_eq!(diverging(23, 5), Some((5, 20)));
+    }
+
+    #[test]
+    fn a_mirror_cuts_back_a_follower_that_has_a_later_epoch() {
+        let end = LogEnd { offset: 23, epoch: 8 };
+        let diverging = divergence(end, |epoch| mirrored_end_of(epoch, Some(5), 20, end_of));
+        assert_eq!(diverging, Some(DivergingEpoch { epoch: 5, end_offset: 20 }));
+        let of_empty = divergence(end, |epoch| mirrored_end_of(epoch, None, 0, end_of));
+        assert_eq!(of_empty, Some(DivergingEpoch { epoch: 8, end_offset: 0 }));
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! One partition on this broker: its role, its log and its waiting clients. The submodules hold
 //! what it does as leader ([`leading`], [`leadership_status`]) and as follower ([`following`]), the
 //! reads ([`reading`]), transactions ([`transactions`]), DeleteRecords ([`deleting`]), the
-//! tombstones that other replicas need ([`compaction`]) and moves between log directories
-//! ([`moving`]).
+//! tombstones that other replicas need ([`compaction`]), moves between log directories
+//! ([`moving`]) and what differs in a copy of another cluster's partition ([`mirroring`]).
 //!
 //! The log's own lock orders appends: when [`Partition::append`] returns, the records have their
 //! offsets. Appends, of leaders and followers alike, hold the role's lock for reading, so that a
@@ -15,6 +15,7 @@ mod deleting;
 pub(crate) mod following;
 mod leadership_status;
 pub(crate) mod leading;
+pub(crate) mod mirroring;
 mod moving;
 mod reading;
 mod transactions;
@@ -80,6 +81,7 @@ pub struct Partition {
     /// Set while this replica follows a leader.
     flush_signal: Mutex<Option<FlushSignal>>,
     committed: Committed,
+    mirroring: mirroring::Mirroring,
     /// The followers' sessions to notify while this replica leads.
     watching: Mutex<Vec<(Weak<FollowerSession>, Key)>>,
 }
@@ -159,6 +161,7 @@ impl Partition {
             unflushed_size: AtomicUsize::new(0),
             flush_signal: Mutex::default(),
             committed: Committed::default(),
+            mirroring: mirroring::Mirroring::default(),
             watching: Mutex::default(),
         });
         partition.listen_to(&partition.log());
@@ -276,6 +279,7 @@ impl Partition {
             if role.leader_epoch() < 0 {
                 self.drop_outdated_copy(state)?;
             }
+            self.follow_as_mirror(state.leader_epoch > role.leader_epoch())?;
             let was_leader = matches!(*role, Role::Leader { .. });
             let leader = state.leader.filter(|_| !is_named);
             *role = Role::Follower { leader_epoch: state.leader_epoch, leader };
@@ -327,7 +331,9 @@ impl Partition {
         broker_epoch: i64,
         since_epoch: i32,
     ) -> Result<Role, StorageError> {
-        self.log().assign_leader_epoch(state.leader_epoch)?;
+        if !self.lead_as_mirror(state, since_epoch)? {
+            self.log().assign_leader_epoch(state.leader_epoch)?;
+        }
         let beginning = Beginning {
             broker_id: self.shared.broker_id,
             epoch_start_offset: self.log().log_end_offset(),

@@ -34,6 +34,7 @@ use super::isr_queues::{Candidates, Failed};
 use super::leadership::succession::Successor;
 use super::log_dir_moves::{LogDirMoves, RateSource};
 use super::ownership::{Ownership, ownership};
+use super::partition::mirroring::Intake;
 use super::partition::{Lease, Partition, PartitionParts, Shared};
 use super::settings::{PartitionSettings, log_config};
 use super::throttle::{self, Throttles};
@@ -61,6 +62,7 @@ struct AppliedState {
     overrides: Arc<Overrides>,
     broker_epoch: Option<i64>,
     is_flawed: bool,
+    intake: Intake,
 }
 
 /// The topics of which this broker keeps logs that it does not serve.
@@ -133,6 +135,7 @@ impl AppliedState {
         self.broker_epoch == now.broker_epoch
             && self.overrides == now.overrides
             && self.is_flawed == now.is_flawed
+            && self.intake == now.intake
             && self.topic.partitions.get(index) == now.topic.partitions.get(index)
     }
 }
@@ -464,7 +467,9 @@ impl ReplicaManager {
         let overrides = image.topic_overrides(&topic.name);
         let broker_epoch = self.broker_epoch(image);
         let is_flawed = image.flaws.affect(&topic.name);
-        let current = AppliedState { topic: topic.clone(), overrides, broker_epoch, is_flawed };
+        let intake = Intake::of(image, &topic.name);
+        let current =
+            AppliedState { topic: topic.clone(), overrides, broker_epoch, is_flawed, intake };
         let known = known.filter(|known| known.id == topic.id);
         let before = known.as_ref().and_then(|known| known.applied.as_ref());
         let configs = Configs { topic: &config, log: &log_config };
@@ -509,6 +514,7 @@ impl ReplicaManager {
             };
             if let Some(partition) = &held {
                 partition.set_topic_czxid(topic.czxid);
+                partition.set_intake(intake);
                 configs.apply(partition, placed.replicas.len());
                 self.throttle(partition, &current.overrides);
                 all_applied &= self.apply_state(partition, placed, broker_epoch);

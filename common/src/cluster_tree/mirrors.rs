@@ -94,9 +94,10 @@ pub struct MirroredTopic {
     pub source_topic_id: TopicId,
     /// When the topic became a mirror. Wall time, like all times here.
     pub since_ms: i64,
-    /// When a compacted topic was last known to be copied; renewed only now and then.
+    /// When the source of a compacted topic may remove tombstones that were not copied. It is put
+    /// off now and then while copying works.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub copied_at_ms: Option<i64>,
+    pub outdated_at_ms: Option<i64>,
     /// While draining or sealed: when the controller takes over from the broker that began it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline_ms: Option<i64>,

@@ -2,7 +2,8 @@
 //! in the request and a [`MirrorReply`] in the response, as JSON. A refusal is the response's
 //! error. Kafka, and brokers that know no mirrors, do nothing and answer without the field.
 //!
-//! Any broker serves every request. `Describe` needs Describe on the cluster, all others Alter.
+//! Any broker serves every request. `Describe` and `List` need Describe on the cluster, all
+//! others Alter.
 
 use ottla_protocol::messages::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
 use ottla_protocol::wire::UnknownTaggedField;
@@ -25,6 +26,8 @@ pub enum MirrorRequest {
         name: Option<String>,
         partitions: bool,
     },
+    /// The links and their topics without offsets or rates, from the broker's own metadata.
+    List,
     /// Connects to the source, and stores the link if that works. With `reverse`, topics that have
     /// moved from here to the source become mirrors of it, and lose what it does not have.
     Create {
@@ -40,7 +43,8 @@ pub enum MirrorRequest {
     Pause {
         name: String,
     },
-    /// Ends a pause, and has stopped partitions try again.
+    /// Ends a pause, and has stopped partitions try again. Without a pause, it also lets topics
+    /// continue that are outdated.
     Resume {
         name: String,
     },
@@ -107,9 +111,9 @@ impl Default for PromoteLimits {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MirrorReply {
-    /// For `Describe`.
+    /// For `Describe` and `List`.
     pub links: Vec<LinkStatus>,
-    /// For `Describe`: the first producer ID of this cluster's range, if it has one.
+    /// With `links`: the first producer ID of this cluster's range, if it has one.
     pub producer_id_range: Option<i64>,
     /// For `Promote` and `Failover`: the topics that this request has opened.
     pub opened: Vec<OpenedTopic>,

@@ -18,9 +18,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_common::cluster_tree::{
-    ConfigKind, ConfigOverrides, DelegationToken, DeletedTopic, FinalizedFeatures,
-    PartitionAssignment, PartitionState, ProducerIdBlock, QuotaEntity, ResourceAcls,
-    TopicAssignment, TrashedTopic, TreePath,
+    ConfigKind, ConfigOverrides, DelegationToken, DeletedTopic, FinalizedFeatures, MirrorLink,
+    MirroredTopic, PartitionAssignment, PartitionState, ProducerIdBlock, ProducerIdRange,
+    QuotaEntity, ResourceAcls, TopicAssignment, TrashedTopic, TreePath,
 };
 use ottla_common::coordination::protocol::Op;
 use ottla_common::types::Zxid;
@@ -47,8 +47,13 @@ impl Plan {
             // The topic was taken out of the trash after the copy was made.
             forgetting(topic.id, tree).into_iter().for_each(|op| plan.add_node(op));
             match tree.topic(&topic.name) {
-                Some(held) if held.id == topic.id => plan.update_topic(topic, held),
-                held => plan.create_topic(topic, held.map(|held| &**held)),
+                Some(held) if held.id == topic.id => {
+                    plan.update_topic(topic, held, mirror_op(&topic.name, known, Some(tree)));
+                }
+                held => {
+                    let mirror = mirror_op(&topic.name, known, None);
+                    plan.create_topic(topic, held.map(|held| &**held), mirror);
+                }
             }
         }
         for held in tree.topics.values().filter(|held| known.topic(&held.name).is_none()) {
@@ -62,6 +67,7 @@ impl Plan {
         plan.restore_tokens(known, tree);
         plan.restore_acls(known, tree);
         plan.restore_others(known, tree);
+        plan.restore_links(known, tree);
         plan
     }
 
@@ -75,7 +81,7 @@ impl Plan {
     }
 
     /// Creates a topic, replacing an older one of the same name.
-    fn create_topic(&mut self, topic: &TopicImage, older: Option<&TopicImage>) {
+    fn create_topic(&mut self, topic: &TopicImage, older: Option<&TopicImage>, mirror: Option<Op>) {
         let mut ops: Vec<Op> =
             older.into_iter().flat_map(|held| [topic_check(held), deletion(held)]).collect();
         ops.push(create_node(TopicAssignment::path(&topic.name), assignment(topic).encode()));
@@ -83,11 +89,13 @@ impl Plan {
         for (number, partition) in (0_i32..).zip(&topic.partitions) {
             ops.extend(partition_nodes(&topic.name, number, state(partition)));
         }
+        ops.extend(mirror);
         self.add(topic, (0_i32..).take(topic.partitions.len()).collect(), ops);
     }
 
-    fn update_topic(&mut self, topic: &TopicImage, held: &TopicImage) {
+    fn update_topic(&mut self, topic: &TopicImage, held: &TopicImage, mirror: Option<Op>) {
         let mut ops = vec![topic_check(held)];
+        ops.extend(mirror);
         let (known, in_tree) = (assignment(topic), assignment(held));
         // The number of partitions never shrinks: if `known` has fewer, the tree's assignment
         // stays.
@@ -192,6 +200,28 @@ impl Plan {
         }
     }
 
+    /// A link that only the tree has was deleted in the lost history, and must not copy again.
+    fn restore_links(&mut self, known: &MetadataImage, tree: &MetadataImage) {
+        let (known, tree) = (&known.mirrors, &tree.mirrors);
+        for (name, link) in &known.links {
+            let (path, data) = (MirrorLink::path(name), link.value.encode());
+            match tree.links.get(name) {
+                None => self.add_node(create_node(path, data)),
+                Some(held) if held.value != link.value => {
+                    self.add_node(Op::SetData { path, data, version: Some(held.node_version) });
+                }
+                Some(_) => {}
+            }
+        }
+        for (name, held) in tree.links.iter().filter(|(name, _)| known.link(name).is_none()) {
+            let (path, version) = (MirrorLink::path(name), Some(held.node_version));
+            self.add_node(Op::DeleteRecursive { path, version });
+        }
+        if let (Some(range), None) = (known.producer_id_range, tree.producer_id_range) {
+            self.add_node(create_node(ProducerIdRange::PATH.to_owned(), range.encode()));
+        }
+    }
+
     /// Restores the tombstones of deleted topics, the feature levels and the last producer ID
     /// block.
     fn restore_others(&mut self, known: &MetadataImage, tree: &MetadataImage) {
@@ -221,6 +251,21 @@ impl Plan {
                 Some(_) => {}
             }
         }
+    }
+}
+
+/// The write that restores whether a topic is a mirror. `tree` is `None` if it lacks the topic.
+fn mirror_op(topic: &str, known: &MetadataImage, tree: Option<&MetadataImage>) -> Option<Op> {
+    let path = MirroredTopic::path(topic);
+    let held = tree.and_then(|tree| tree.mirrors.topics.get(topic));
+    let version = held.map(|held| held.node_version);
+    match (known.mirrors.topic(topic), held) {
+        (Some(mirror), None) => Some(create_node(path, mirror.encode())),
+        (Some(mirror), Some(held)) if held.value != *mirror && !known.flaws.concern(&path) => {
+            Some(Op::SetData { path, data: mirror.encode(), version })
+        }
+        (None, Some(_)) => Some(Op::Delete { path, version }),
+        _ => None,
     }
 }
 

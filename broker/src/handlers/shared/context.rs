@@ -25,6 +25,7 @@ use crate::controller::internal_topics::InternalTopic;
 use crate::controller::producer_ids::ProducerIds;
 use crate::groups::Groups;
 use crate::metrics::Metrics;
+use crate::mirror::Mirrors;
 use crate::network::{Close, ConnectionInfo, Reply};
 use crate::quotas::Quotas;
 use crate::replication::fetch_sessions::{FetchSessions, SessionLimits};
@@ -63,6 +64,7 @@ pub struct Parts {
     /// What WriteTxnMarkers writes to.
     pub transaction_markers: LocalMarkers,
     pub schemas: Arc<Schemas>,
+    pub mirrors: Arc<Mirrors>,
     pub logins: Logins,
     /// Waits until the other brokers' images include a change.
     pub peer_images: PeerImages,
@@ -84,6 +86,7 @@ pub struct Services {
     pub transactions: Transactions,
     pub verifier: Arc<Verifier>,
     pub schemas: Arc<Schemas>,
+    pub mirrors: Arc<Mirrors>,
     pub audit: Option<AuditLog>,
     pub peer_images: PeerImages,
     pub quotas: Arc<Quotas>,
@@ -131,6 +134,7 @@ impl Parts {
             verifier,
             transaction_markers,
             schemas: services.schemas,
+            mirrors: services.mirrors,
             peer_images: services.peer_images,
             metrics,
             problems: services.problems,

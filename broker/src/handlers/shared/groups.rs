@@ -9,9 +9,12 @@ use ottla_groups::machine::Ticket;
 use ottla_groups::shard::{GroupShard, GroupTurn};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::response::ApiResponse;
+use ottla_protocol::wire::KafkaString;
 
+use super::authorization::{Operation, Resource};
 use super::context::Context;
 use crate::groups::partition_of;
+use crate::handlers::Served;
 use crate::internal_topics::{DelayedReply, UncommittedReply};
 use crate::network::{Close, Reply};
 
@@ -53,6 +56,24 @@ impl Context {
         let id = self.header.client_id.as_deref().unwrap_or_default().to_owned();
         GroupClient::new(id, java_address(self.connection.peer.ip()))
     }
+}
+
+/// Calls `join` with whether a member may join the group. The first member of a mirrored group
+/// waits for the source's latest offsets, and is refused while the group has members there.
+pub(in crate::handlers) fn when_admitted(
+    context: Context,
+    group_id: KafkaString,
+    join: impl FnOnce(Context, Result<(), ErrorCode>) -> Result<Reply, Close> + Send + 'static,
+) -> Served {
+    let is_plain = context.image.mirrors.links.is_empty()
+        || !context.is_authorized_unaudited(Operation::Read, Resource::Group(&group_id));
+    if is_plain {
+        return Served::Now(join(context, Ok(())));
+    }
+    Served::Later(Box::pin(async move {
+        let admitted = context.parts.mirrors.admit_member(&group_id).await;
+        join(context, admitted)
+    }))
 }
 
 /// Replies once all records on which the response depends are committed.

@@ -74,6 +74,9 @@ impl Partition {
             ..PartitionRead::default()
         };
         let end = LogEnd { offset: request.offset, epoch: request.last_fetched_epoch };
+        if request.reader != Reader::Follower && self.is_ahead_of_copy(end) {
+            return Ok(read);
+        }
         if let Some(diverging) = self.divergence(end) {
             read.diverging_epoch = Some(diverging);
             return Ok(read);
@@ -148,13 +151,13 @@ impl Partition {
     /// The point from which the reader's log differs from this one, given the end of the reader's
     /// log; `None` if it does not.
     pub(super) fn divergence(&self, end: LogEnd) -> Option<DivergingEpoch> {
-        divergence(end, |epoch| self.log().end_offset_for_leader_epoch(epoch))
+        divergence(end, |epoch| self.end_for_follower(epoch))
     }
 
     /// Whether a follower's log with this end is a prefix of this log.
     pub(crate) fn has_prefix(&self, end: LogEnd) -> bool {
         let log_end_offset = self.log().log_end_offset();
-        is_prefix(end, log_end_offset, |epoch| self.log().end_offset_for_leader_epoch(epoch))
+        is_prefix(end, log_end_offset, |epoch| self.end_for_follower(epoch))
     }
 
     /// Estimates the bytes available to a reader at `offset`. Cheap; used for `min_bytes`.
@@ -243,6 +246,10 @@ impl Partition {
         };
         let found = match timestamp {
             outcome::LATEST if !is_settled => return Err(ErrorCode::OffsetNotAvailable),
+            // The next records of a mirror will not be of its own leader epoch.
+            outcome::LATEST if self.is_copy() => {
+                return Ok(Some(at(end, self.log().leader_epoch_for_offset(end - 1))));
+            }
             outcome::LATEST => return Ok(Some(at(end, Some(self.leader_epoch())))),
             outcome::EARLIEST | outcome::EARLIEST_LOCAL => {
                 let start = self.log().log_start_offset();
@@ -281,7 +288,11 @@ impl Partition {
 
     /// The largest leader epoch that is not above `leader_epoch`, and its end offset; (-1, -1) for
     /// an epoch after the latest one.
-    pub(crate) fn end_offset_for_leader_epoch(&self, leader_epoch: i32) -> (i32, i64) {
-        self.log().end_offset_for_leader_epoch(leader_epoch)
+    pub(crate) fn end_offset_for_leader_epoch(
+        &self,
+        leader_epoch: i32,
+    ) -> Result<(i32, i64), ErrorCode> {
+        let open = self.open_epoch_of_copy(leader_epoch);
+        open.unwrap_or_else(|| Ok(self.log().end_offset_for_leader_epoch(leader_epoch)))
     }
 }

@@ -5,8 +5,8 @@ use ottla_common::clock::wall_time_ms;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::record_batch::BatchHeader;
 use ottla_protocol::records::{BatchOptions, EndTransactionMarker};
-use ottla_storage::log::AppendOrigin;
 use ottla_storage::log::producers::verification::PlannedWrite;
+use ottla_storage::log::{AppendOrigin, ProducerDescription};
 
 use super::{
     ACKS_ALL, AppendRefused, AppendRequest, Appended, FirstWrite, Partition, TransactionMarker,
@@ -76,20 +76,25 @@ impl Partition {
     pub(crate) fn abort_open_transactions(&self) {
         let producers = self.log().active_producers().into_iter();
         for open in producers.filter(|it| it.current_txn_start_offset >= 0 && self.is_leader()) {
-            let marker = TransactionMarker {
-                producer_id: open.producer_id,
-                producer_epoch: open.producer_epoch,
-                coordinator_epoch: open.coordinator_epoch.max(0),
-                is_committed: false,
-                transaction_version: 0,
-            };
-            // Not `acks=all`: the other replicas may have yet to join the ISR.
-            let is_aborted = self.write_marker(marker, None, 1).is_ok();
+            let is_aborted = self.abort(&open).is_ok();
             tracing::warn!(
                 partition = %self.topic_partition, producer_id = open.producer_id, is_aborted,
                 "aborting a transaction that was open when its topic was deleted"
             );
         }
+    }
+
+    /// Ends an open transaction whose coordinator will not.
+    pub(crate) fn abort(&self, open: &ProducerDescription) -> Result<Appended, AppendRefused> {
+        let marker = TransactionMarker {
+            producer_id: open.producer_id,
+            producer_epoch: open.producer_epoch,
+            coordinator_epoch: open.coordinator_epoch.max(0),
+            is_committed: false,
+            transaction_version: 0,
+        };
+        // Not `acks=all`: the other replicas may have yet to join the ISR.
+        self.write_marker(marker, None, 1)
     }
 
     fn write_marker(

@@ -23,6 +23,13 @@ impl Admin {
         Ok(reply("describing mirrors", &response)?.links)
     }
 
+    /// The links with the states of their topics, but no offsets or rates. One broker answers
+    /// alone.
+    pub async fn list_mirrors(&self) -> Result<Vec<LinkStatus>, ClientError> {
+        let response = self.cluster.send_to_any(&MirrorRequest::List.wrap()).await?;
+        Ok(reply("listing mirrors", &response)?.links)
+    }
+
     /// Sends a request that changes a link or its topics. It is sent once: if the answer is lost,
     /// the status shows whether it took effect.
     pub async fn change_mirror(&self, request: &MirrorRequest) -> Result<MirrorReply, ClientError> {

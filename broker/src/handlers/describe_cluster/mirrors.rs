@@ -1,0 +1,81 @@
+//! Authorizes and audits the requests that manage mirrors: Ottla's addition to DescribeCluster.
+//!
+//! Changes need Alter on the cluster: a link creates topics and ACLs, so it can grant any right.
+//! The status needs Describe on the cluster, and omits topics and groups that the client may not
+//! describe.
+
+use std::sync::Arc;
+
+use ottla_common::mirror::requests::{MirrorReply, MirrorRequest};
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::describe_cluster::DescribeClusterResponse;
+use serde_json::json;
+
+use crate::controller::admin::AdminError;
+use crate::handlers::Served;
+use crate::handlers::shared::authorization::{Operation, Resource};
+use crate::handlers::shared::context::Context;
+
+pub(super) fn handle(context: Context, request: Result<MirrorRequest, &'static str>) -> Served {
+    Served::Later(Box::pin(async move {
+        let response = match serve(&context, request).await {
+            Ok(reply) => reply.wrap(),
+            Err(AdminError { code, message }) => DescribeClusterResponse {
+                error_code: code.code(),
+                error_message: Some(message.into()),
+                ..DescribeClusterResponse::default()
+            },
+        };
+        context.reply(response)
+    }))
+}
+
+async fn serve(
+    context: &Context,
+    request: Result<MirrorRequest, &'static str>,
+) -> Result<MirrorReply, AdminError> {
+    let request = request.map_err(|text| AdminError::new(ErrorCode::InvalidRequest, text))?;
+    let is_read = matches!(request, MirrorRequest::Describe { .. } | MirrorRequest::List);
+    let operation = if is_read { Operation::Describe } else { Operation::Alter };
+    if !context.is_authorized(operation, Resource::Cluster) {
+        let (code, message) = Resource::Cluster.denial();
+        return Err(AdminError::new(code, message));
+    }
+    if is_read {
+        let mut reply = context.parts.mirrors.serve(request).await?;
+        let sees = |resource: Resource<'_>| context.is_authorized_unaudited(operation, resource);
+        for link in &mut reply.links {
+            link.topics.retain(|topic| sees(Resource::Topic(&topic.name)));
+            link.groups.retain(|group| sees(Resource::Group(&group.name)));
+        }
+        return Ok(reply);
+    }
+    // A task of its own, so that a change is finished and audited although its client has left.
+    let context = context.clone();
+    let mirrors = Arc::clone(&context.parts.mirrors);
+    let change = async move {
+        let (parts, shown) = (&context.parts, redacted(request.clone()));
+        let result = parts.mirrors.serve(request).await;
+        // A request that fails may have changed some topics.
+        let error = result.as_ref().err().map(|error| error.message.clone());
+        context.audit(operation, Resource::Cluster, || json!({"mirror": shown, "error": error}));
+        parts.peer_images.catch_up_with(&parts.image.load()).await;
+        result
+    };
+    mirrors.detached(change).await.unwrap_or_else(|| {
+        let text = "The broker is stopping. Check the mirror's status, and try again.";
+        Err(AdminError::new(ErrorCode::RequestTimedOut, text))
+    })
+}
+
+fn redacted(mut request: MirrorRequest) -> MirrorRequest {
+    let properties = match &mut request {
+        MirrorRequest::Create { settings, .. } => Some(&mut settings.properties),
+        MirrorRequest::Alter { change, .. } => change.properties.as_mut(),
+        _ => None,
+    };
+    if let Some(properties) = properties {
+        *properties = properties.redacted();
+    }
+    request
+}

@@ -1,0 +1,130 @@
+//! Mirroring: copies topics of another cluster, the *source*, batch for batch, until they are
+//! promoted or fail over. `docs/mirror.md` describes it for operators.
+//!
+//! Every broker runs each [`link`] of the tree, with a share of its duties:
+//!
+//! | duty | where | module |
+//! |---|---|---|
+//! | copy records, keep leader epochs above the source's | each partition's leader | [`copying`] |
+//! | pass writes on to the source | each partition's leader | [`forwarding`] |
+//! | copy offsets of groups | each group's coordinator | [`following`] |
+//! | copy topics, configs, ACLs and quotas | the controller | [`following`] |
+//! | serve operators: links, promotion, failover, status | any broker | [`control`] |
+//!
+//! Followers replicate a copy like any partition; `replication::partition::mirroring` has what
+//! differs. [`rules`] are the pure decisions, which the simulator shares. [`source`] connects to
+//! the other cluster, and [`tree`] writes to the coordinators. Without links, nothing here runs.
+
+mod control;
+mod copying;
+mod following;
+pub(crate) mod forwarding;
+mod link;
+mod progress;
+pub mod rules;
+mod source;
+mod tree;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ottla_common::shutdown::Shutdown;
+use ottla_protocol::ErrorCode;
+use parking_lot::Mutex;
+
+use crate::replication::peer::Dialler;
+use crate::transactions::peers::BrokerPeers;
+pub(crate) use control::peers::PeerRequest;
+pub(crate) use control::reports::LinkReport;
+use forwarding::Permits;
+use link::Link;
+pub(crate) use link::Local;
+
+/// All links, as this broker runs them.
+pub struct Mirrors {
+    local: Arc<Local>,
+    peers: Arc<BrokerPeers>,
+    links: Mutex<BTreeMap<Arc<str>, Arc<Link>>>,
+    permits: Arc<Permits>,
+    background: Shutdown,
+}
+
+impl Mirrors {
+    pub(crate) fn start(local: Local, dialler: Dialler, background: &Shutdown) -> Arc<Self> {
+        let mirrors = Arc::new(Self {
+            peers: BrokerPeers::new(dialler, local.image.clone()),
+            local: Arc::new(local),
+            links: Mutex::default(),
+            permits: Arc::default(),
+            background: background.clone(),
+        });
+        background.spawn(Arc::clone(&mirrors).run());
+        mirrors
+    }
+
+    async fn run(self: Arc<Self>) {
+        let mut changes = self.local.image.changed();
+        loop {
+            self.links();
+            tokio::select! {
+                () = self.background.stopped() => break,
+                more = changes.changed() => if more.is_err() { break },
+            }
+        }
+    }
+
+    /// The links of the newest image. Starts those that are new, and stops those that are gone.
+    fn links(self: &Arc<Self>) -> Vec<Arc<Link>> {
+        let mut links = self.links.lock();
+        let image = self.local.image.load();
+        links.retain(|name, link| {
+            let exists = image.mirrors.links.contains_key(name);
+            if !exists {
+                link.stop();
+            }
+            exists
+        });
+        for name in image.mirrors.links.keys() {
+            links.entry(Arc::clone(name)).or_insert_with(|| {
+                let link = Link::new(name, &self.local, &self.background);
+                link.spawn(copying::run(Arc::clone(&link)));
+                link.spawn(copying::watch_ends(Arc::clone(&link)));
+                link.spawn(following::offsets::run(Arc::clone(&link)));
+                link.spawn(following::run(Arc::clone(&link)));
+                link.spawn(Arc::clone(self).take_over_abandoned(Arc::clone(&link)));
+                link
+            });
+        }
+        links.values().cloned().collect()
+    }
+
+    fn link(self: &Arc<Self>, name: &str) -> Option<Arc<Link>> {
+        let known = self.links.lock().get(name).cloned();
+        known.or_else(|| self.links().into_iter().find(|link| *link.name == *name))
+    }
+
+    /// Runs work that must not end with its caller. `None` if the broker stops first.
+    pub(crate) async fn detached<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> Option<T> {
+        let background = self.background.clone();
+        let task = self.background.spawn(async move {
+            tokio::select! {
+                () = background.stopped() => None,
+                done = work => Some(done),
+            }
+        });
+        task.await.ok().flatten()
+    }
+
+    /// Decides whether a member may join a group; see [`following::offsets::admits`].
+    pub(crate) async fn admit_member(self: &Arc<Self>, group: &str) -> Result<(), ErrorCode> {
+        for link in self.links() {
+            if !following::offsets::admits(&link, group).await {
+                return Err(ErrorCode::CoordinatorLoadInProgress);
+            }
+        }
+        Ok(())
+    }
+}

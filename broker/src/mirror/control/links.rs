@@ -1,0 +1,367 @@
+//! Creates, changes and deletes links, and has stopped topics continue.
+
+use std::sync::Arc;
+
+use ottla_common::clock::wall_time_ms;
+use ottla_common::cluster_tree::{MirrorLink, MirroredTopic, ProducerIdRange};
+use ottla_common::coordination::protocol::Op;
+use ottla_common::mirror::requests::{LinkChange, MirrorReply, MirrorRequest};
+use ottla_common::mirror::{LinkSettings, MirrorState, StopReason};
+use ottla_common::tasks;
+use ottla_metadata::limits::MIRROR_LINKS_MAX;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::metadata::MetadataRequest;
+use tracing::info;
+
+use super::{check_brokers, invalid, link_in, no_link, not_now, select, timed_out};
+use crate::controller::admin::{AdminError, create_node};
+use crate::mirror::Mirrors;
+use crate::mirror::link::Selection;
+use crate::mirror::source::{Lane, Source, login};
+use crate::mirror::tree::TopicEdit;
+
+const NAME_LENGTH_MAX: usize = 100;
+
+/// The version of Metadata that has leader epochs: Kafka 2.1.
+const METADATA_VERSION_MIN: i16 = 7;
+
+/// How often a write is decided again after another has come first.
+const ATTEMPTS_MAX: usize = 25;
+
+fn busy() -> AdminError {
+    timed_out("The mirror keeps changing. Try again.")
+}
+
+fn unusable(problem: impl std::fmt::Display) -> AdminError {
+    let text = format!("The mirror would not work: {problem}. Check the address and the login.");
+    AdminError::new(ErrorCode::InvalidConfig, text)
+}
+
+fn check_settings(settings: &LinkSettings) -> Result<(), AdminError> {
+    if settings.bootstrap.is_empty() {
+        return Err(invalid("A mirror needs the address of a broker of its source."));
+    }
+    if settings.throttle == Some(0) || settings.replication_factor.is_some_and(|it| it < 1) {
+        return Err(invalid("The throttle and the replication factor must be at least 1."));
+    }
+    for filter in [&settings.topics, &settings.groups] {
+        Selection::new(filter).map_err(|error| invalid(format!("The pattern {error}.")))?;
+    }
+    Ok(())
+}
+
+/// Connects to a source, which must be the cluster `id` if that is given.
+async fn meet(
+    name: &str,
+    settings: &LinkSettings,
+    id: Option<String>,
+) -> Result<Source, AdminError> {
+    let options = tasks::block_in_place(|| login::options(name, &settings.properties));
+    let options = options.map_err(|error| invalid(format!("Invalid properties: {error}.")))?;
+    let source = Source::new(settings.bootstrap.clone(), options, id);
+    let connection = source.any(Lane::Leaders).await.map_err(unusable)?;
+    if connection.version_of::<MetadataRequest>(i16::MAX).unwrap_or(0) < METADATA_VERSION_MIN {
+        let text = "The source is older than Kafka 2.1. Upgrade it, or use MirrorMaker.";
+        return Err(AdminError::new(ErrorCode::UnsupportedVersion, text));
+    }
+    source.refresh(Some(&[])).await.map_err(unusable)?;
+    Ok(source)
+}
+
+impl Mirrors {
+    /// Returns the topics that a reversal has made mirrors.
+    pub(super) async fn create(
+        &self,
+        name: &str,
+        settings: LinkSettings,
+        reverse: bool,
+    ) -> Result<Vec<Arc<str>>, AdminError> {
+        let is_legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
+        if name.len() > NAME_LENGTH_MAX
+            || name.trim_matches('.').is_empty()
+            || !name.chars().all(is_legal)
+        {
+            return Err(invalid(format!(
+                "A mirror's name has up to {NAME_LENGTH_MAX} letters, digits, '.', '_' and '-'."
+            )));
+        }
+        check_settings(&settings)?;
+        self.check_room(name)?;
+        let source = meet(name, &settings, None).await?;
+        let source_cluster_id = source.cluster_id().unwrap_or_default();
+        if self.local.image.load().cluster_id.as_deref() == Some(&source_cluster_id) {
+            return Err(invalid("The source is this cluster itself. Name a broker of the other."));
+        }
+        // Only an Ottla cluster answers, and only if the login may describe it.
+        let theirs = source.ask(Lane::Admin, &MirrorRequest::List.wrap()).await.ok();
+        let theirs = theirs.as_ref().and_then(MirrorReply::of);
+        let returning = match reverse {
+            true => self.returning_topics(&source, &settings, theirs.as_ref()).await?,
+            false => Vec::new(),
+        };
+        let their_range = theirs.and_then(|reply| reply.producer_id_range);
+        self.store(
+            name,
+            &MirrorLink { settings, source_cluster_id, is_paused: false },
+            their_range,
+        )
+        .await?;
+        info!(mirror = name, reverse, "created a mirror");
+        let since_ms = wall_time_ms();
+        let edit = |edit: &mut TopicEdit<'_>| {
+            if edit.mirror.as_ref().is_none_or(|mirror| mirror.state.is_open()) {
+                edit.mirror = Some(MirroredTopic {
+                    link: name.to_owned(),
+                    source_topic_id: edit.topic.id,
+                    since_ms,
+                    may_cut: (0_i32..).take(edit.topic.partitions.len()).collect(),
+                    ..MirroredTopic::default()
+                });
+                edit.raise_all(|epoch| epoch.saturating_add(1));
+            }
+        };
+        self.local.edit_topics(&returning, &edit).await?;
+        Ok(returning)
+    }
+
+    fn check_room(&self, name: &str) -> Result<(), AdminError> {
+        let image = self.local.image.load();
+        if image.mirrors.link(name).is_some() {
+            let text = format!("Mirror {name:?} already exists.");
+            return Err(AdminError::new(ErrorCode::DuplicateResource, text));
+        }
+        if image.mirrors.links.len() >= MIRROR_LINKS_MAX {
+            return Err(not_now(format!("A cluster can have at most {MIRROR_LINKS_MAX} mirrors.")));
+        }
+        check_brokers(&image)
+    }
+
+    /// Writes a new link, and with the first one the cluster's range of producer IDs.
+    async fn store(
+        &self,
+        name: &str,
+        link: &MirrorLink,
+        taken: Option<i64>,
+    ) -> Result<(), AdminError> {
+        for _ in 0..ATTEMPTS_MAX {
+            self.check_room(name)?;
+            let mut ops = vec![create_node(MirrorLink::path(name), link.encode())];
+            let image = self.local.image.load();
+            match image.mirrors.producer_id_range {
+                Some(own) if Some(own.first) == taken => {
+                    return Err(not_now(format!(
+                        "Both clusters issue producer IDs from {}, so their producers would be \
+                         taken for each other. Mirror into another cluster.",
+                        own.first
+                    )));
+                }
+                Some(_) => {}
+                None => {
+                    let number = fastrand::i64(0..ProducerIdRange::COUNT);
+                    let is_taken = Some(ProducerIdRange::numbered(number).first) == taken;
+                    let range = ProducerIdRange::numbered(number + i64::from(is_taken));
+                    ops.push(create_node(ProducerIdRange::PATH.to_owned(), range.encode()));
+                }
+            }
+            if self.local.write(ops).await? {
+                return Ok(());
+            }
+        }
+        Err(busy())
+    }
+
+    /// The topics that the source has taken over from this cluster.
+    async fn returning_topics(
+        &self,
+        source: &Source,
+        settings: &LinkSettings,
+        theirs: Option<&MirrorReply>,
+    ) -> Result<Vec<Arc<str>>, AdminError> {
+        let Some(theirs) = theirs else {
+            return Err(not_now(
+                "Only a link between two Ottla clusters can be reversed, with a login that may \
+                 describe the other cluster.",
+            ));
+        };
+        let at_source = source.refresh(None).await.map_err(unusable)?;
+        let (image, selection) =
+            (self.local.image.load(), Selection::new(&settings.topics).map_err(invalid)?);
+        let mut names = Vec::new();
+        for (name, there) in at_source.into_iter().filter(|(name, _)| selection.has(name)) {
+            let is_own = image.mirrors.topic(&name).is_none_or(|mirror| mirror.state.is_open());
+            let Some(here) = image.topic(&name).filter(|it| is_own && it.id == there.id) else {
+                continue;
+            };
+            let mut mirrored = theirs.links.iter().flat_map(|link| &link.topics);
+            let mirrored = mirrored.find(|topic| topic.id == here.id);
+            if mirrored.is_some_and(|topic| !topic.state.is_open()) {
+                return Err(not_now(format!(
+                    "Topic {name} is still a mirror in the other cluster. Promote it or fail over \
+                     there, or exclude it."
+                )));
+            }
+            // Only then do epochs tell the records of the two clusters apart.
+            let lowest =
+                there.partitions.iter().take(here.partitions.len()).map(|it| it.epoch).min();
+            let first = mirrored.and_then(|topic| topic.own_epoch).or(lowest).unwrap_or(0);
+            let is_ahead = here.partitions.iter().any(|partition| partition.leader_epoch >= first);
+            if is_ahead || here.partitions.len() > there.partitions.len() {
+                return Err(not_now(format!(
+                    "Topic {name} has later leader epochs or more partitions here than in the \
+                     other cluster. Exclude it, or delete it here to have it copied again."
+                )));
+            }
+            names.push(name);
+        }
+        Ok(names)
+    }
+
+    async fn edit_link(
+        &self,
+        name: &str,
+        edit: &(dyn Fn(&mut MirrorLink) + Sync),
+    ) -> Result<(), AdminError> {
+        for _ in 0..ATTEMPTS_MAX {
+            let image = self.local.image.load();
+            let held = image.mirrors.links.get(name).ok_or_else(|| no_link(name))?;
+            let mut link = MirrorLink::clone(&held.value);
+            edit(&mut link);
+            let (path, version) = (MirrorLink::path(name), Some(held.node_version));
+            if self.local.write(vec![Op::SetData { path, data: link.encode(), version }]).await? {
+                return Ok(());
+            }
+        }
+        Err(busy())
+    }
+
+    pub(super) async fn alter(&self, name: &str, change: LinkChange) -> Result<(), AdminError> {
+        let mut link = MirrorLink::clone(&*link_in(&self.local.image.load(), name)?);
+        apply(&change, &mut link.settings);
+        check_settings(&link.settings)?;
+        if change.bootstrap.is_some() || change.properties.is_some() {
+            meet(name, &link.settings, Some(link.source_cluster_id)).await?;
+        }
+        self.edit_link(name, &|link| apply(&change, &mut link.settings)).await
+    }
+
+    pub(super) async fn set_paused(&self, name: &str, is_paused: bool) -> Result<(), AdminError> {
+        self.edit_link(name, &|link| link.is_paused = is_paused).await
+    }
+
+    /// A topic that became outdated during a pause needs a second request: the operator must have
+    /// had the chance to see it.
+    pub(super) async fn resume(&self, name: &str) -> Result<(), AdminError> {
+        let image = self.local.image.load();
+        let was_paused = link_in(&image, name)?.is_paused;
+        let edit = |edit: &mut TopicEdit<'_>| {
+            let Some(mirror) = edit.of(name) else { return };
+            mirror.stopped.clear();
+            match mirror.stop {
+                Some(StopReason::Outdated) if was_paused => {}
+                Some(StopReason::Outdated) => (mirror.stop, mirror.outdated_at_ms) = (None, None),
+                _ => mirror.stop = None,
+            }
+        };
+        self.local.edit_topics(&select(&image, name, &[], |_| true)?, &edit).await?;
+        self.set_paused(name, false).await
+    }
+
+    pub(super) async fn delete(&self, name: &str) -> Result<(), AdminError> {
+        let check = || {
+            let image = self.local.image.load();
+            link_in(&image, name)?;
+            match select(&image, name, &[], |mirror| !mirror.state.is_open())?.first() {
+                None => select(&image, name, &[], |_| true),
+                Some(topic) => Err(not_now(format!(
+                    "Mirror {name:?} still has read-only topics, such as {topic}. Promote them or \
+                     fail over to keep them, or pause the mirror and delete them."
+                ))),
+            }
+        };
+        check()?;
+        // From here on the link gets no new topics.
+        self.set_paused(name, true).await?;
+        let forget = |edit: &mut TopicEdit<'_>| {
+            if edit.of(name).is_some_and(|mirror| mirror.state.is_open()) {
+                edit.mirror = None;
+            }
+        };
+        self.local.edit_topics(&check()?, &forget).await?;
+        let version = self.local.image.load().mirrors.links.get(name).map(|it| it.node_version);
+        match self
+            .local
+            .write(vec![Op::DeleteRecursive { path: MirrorLink::path(name), version }])
+            .await?
+        {
+            true => info!(mirror = name, "deleted a mirror"),
+            false => return Err(busy()),
+        }
+        Ok(())
+    }
+
+    /// Returns the topics that will be copied again, in part or whole.
+    pub(super) async fn recopy(
+        self: &Arc<Self>,
+        name: &str,
+        topics: &[String],
+        from_start: bool,
+    ) -> Result<Vec<Arc<str>>, AdminError> {
+        let image = self.local.image.load();
+        let value = link_in(&image, name)?;
+        if value.is_paused {
+            return Err(not_now(format!("Mirror {name:?} is paused. Resume it first.")));
+        }
+        if from_start && topics.is_empty() {
+            return Err(invalid("Name the topics that are to be copied from their start."));
+        }
+        let is_gone = |it: &MirroredTopic| from_start || it.stop == Some(StopReason::Recreated);
+        let is_copied = |it: &MirroredTopic| it.state == MirrorState::Mirroring;
+        let mut replaced = select(&image, name, topics, |it| is_copied(it) && is_gone(it))?;
+        let cut = select(&image, name, topics, |it| {
+            is_copied(it) && !is_gone(it) && !it.stopped.is_empty()
+        })?;
+        if !replaced.is_empty() {
+            let link = self.link(name).ok_or_else(|| no_link(name))?;
+            let at_source = link.source().map_err(unusable)?.refresh(Some(&replaced)).await;
+            let (at_source, [selection, _]) =
+                (at_source.map_err(unusable)?, link.selections(&value));
+            if let Some(topic) =
+                replaced.iter().find(|it| !at_source.contains_key(*it) || !selection.has(it))
+            {
+                return Err(not_now(format!(
+                    "Topic {topic} would not be copied again: the source lacks it, or the mirror's \
+                     patterns exclude it. Its copy is kept."
+                )));
+            }
+            for topic in replaced.iter().filter_map(|name| image.topic(name)).collect::<Vec<_>>() {
+                // A copy in the trash would be restored in place of a new one with the same ID.
+                let purge = at_source.get(&topic.name).is_some_and(|there| there.id == topic.id);
+                self.local.admin.remove_topic(topic, purge).await?;
+            }
+        }
+        let allow = |edit: &mut TopicEdit<'_>| {
+            if let Some(mirror) = edit.of(name).filter(|mirror| mirror.state.is_copying()) {
+                mirror.may_cut.extend(std::mem::take(&mut mirror.stopped).into_keys());
+            }
+        };
+        self.local.edit_topics(&cut, &allow).await?;
+        replaced.extend(cut);
+        Ok(replaced)
+    }
+}
+
+fn apply(change: &LinkChange, settings: &mut LinkSettings) {
+    let (change, now) = (change.clone(), settings.clone());
+    *settings = LinkSettings {
+        bootstrap: change.bootstrap.unwrap_or(now.bootstrap),
+        properties: change.properties.unwrap_or(now.properties),
+        topics: change.topics.unwrap_or(now.topics),
+        groups: change.groups.unwrap_or(now.groups),
+        copies_acls: change.copies_acls.unwrap_or(now.copies_acls),
+        copies_quotas: change.copies_quotas.unwrap_or(now.copies_quotas),
+        forwards: change.forwards.unwrap_or(now.forwards),
+        is_standby: change.is_standby.unwrap_or(now.is_standby),
+        throttle: change.throttle.or(now.throttle).filter(|rate| *rate > 0),
+        replication_factor: now.replication_factor,
+    };
+}

@@ -1,0 +1,241 @@
+//! Copies the records of the partitions that this broker leads. This task polls the source's
+//! leaders, hands the partitions to a [`fetcher`] for each of them, and makes the writes to the
+//! tree that copying needs: higher leader epochs, and the fetchers' [`findings`].
+
+mod batches;
+mod fetcher;
+mod findings;
+mod session;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use ottla_common::clock::{Clock, wall_time_ms};
+use ottla_common::cluster_tree::MirrorLink;
+use ottla_common::types::TopicPartition;
+use ottla_metadata::image::MetadataImage;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::link::{Led, Link};
+use super::rules;
+use super::source::Source;
+use crate::replication::throttle::Throttle;
+use fetcher::{Assigned, Assignment, Fetcher};
+use findings::{Finding, Found};
+
+/// How often the source's metadata is read if nothing asks for it sooner.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The least time between two polls, and between two rounds.
+const POLL_PAUSE: Duration = Duration::from_millis(50);
+const ROUND_PAUSE: Duration = Duration::from_millis(10);
+
+/// For each broker of the source. With two, one fetches while the other appends.
+const FETCHERS: usize = 2;
+
+struct Planner {
+    link: Arc<Link>,
+    /// By broker of the source and number. A fetcher ends when its sender is dropped.
+    fetchers: BTreeMap<(i32, usize), watch::Sender<Assignment>>,
+    findings: mpsc::UnboundedSender<Found>,
+    /// This broker's share of the link's throttle.
+    rate: Arc<AtomicU64>,
+    throttle: Arc<Throttle>,
+    /// The topics of the last poll. Nothing is copied by older metadata.
+    polled: BTreeSet<Arc<str>>,
+    polled_at: Option<Instant>,
+    is_poll_wanted: bool,
+}
+
+pub(super) async fn run(link: Arc<Link>) {
+    // Bounded by the partitions: a fetcher leaves one alone for a while after a finding.
+    let (findings, mut found) = mpsc::unbounded_channel();
+    let rate = Arc::new(AtomicU64::new(u64::MAX));
+    let current = Arc::clone(&rate);
+    let throttle =
+        Throttle::new(Arc::new(move || current.load(Ordering::Relaxed)), Clock::system());
+    let mut changes = link.local.image.changed();
+    let mut planner = Planner {
+        link: Arc::clone(&link),
+        fetchers: BTreeMap::new(),
+        findings,
+        rate,
+        throttle: Arc::new(throttle),
+        polled: BTreeSet::new(),
+        polled_at: None,
+        is_poll_wanted: false,
+    };
+    let mut due = Vec::new();
+    loop {
+        while let Ok(more) = found.try_recv() {
+            due.push(more);
+        }
+        planner.round(std::mem::take(&mut due)).await;
+        sleep(ROUND_PAUSE).await;
+        tokio::select! {
+            () = sleep_until(planner.next_poll()) => {}
+            () = link.leaders_changed.notified() => planner.is_poll_wanted = true,
+            Some(more) = found.recv() => due.push(more),
+            more = changes.changed() => if more.is_err() { return },
+        }
+    }
+}
+
+impl Planner {
+    fn next_poll(&self) -> Instant {
+        let pause = if self.is_poll_wanted { POLL_PAUSE } else { POLL_INTERVAL };
+        self.polled_at.map_or_else(Instant::now, |at| at + pause)
+    }
+
+    async fn round(&mut self, mut found: Vec<Found>) {
+        let link = Arc::clone(&self.link);
+        let source = match link.source() {
+            Ok(source) => source,
+            Err(problem) => {
+                link.report("source", [problem]);
+                self.fetchers.clear();
+                (self.polled_at, self.is_poll_wanted) = (Some(Instant::now()), false);
+                return;
+            }
+        };
+        // Before the poll, which takes long if the source is down: a pause must not wait for it.
+        found.extend(self.assign(&source));
+        findings::record(&link, found).await;
+        let led = link.local.led(&link.local.image.load(), &link.name);
+        let names: BTreeSet<Arc<str>> =
+            led.iter().map(|it| Arc::clone(&it.partition.topic_partition().topic)).collect();
+        if Instant::now() >= self.next_poll() || !names.is_subset(&self.polled) {
+            if std::mem::take(&mut self.is_poll_wanted) {
+                source.ask_elsewhere();
+            }
+            let asked: Vec<Arc<str>> = names.iter().cloned().collect();
+            let polled = source.refresh(Some(&asked)).await;
+            (self.polled, self.polled_at) = (names, Some(Instant::now()));
+            link.report("source", polled.err());
+            findings::record(&link, self.assign(&source)).await;
+        }
+    }
+
+    /// Hands out the partitions that can be copied now. Returns what the others need.
+    fn assign(&mut self, source: &Arc<Source>) -> Vec<Found> {
+        let link = Arc::clone(&self.link);
+        let image = link.local.image.load();
+        link.forget_others(&image);
+        let Some(value) = image.mirrors.link(&link.name).filter(|it| !it.is_paused) else {
+            self.fetchers.clear();
+            return Vec::new();
+        };
+        self.rate.store(share_of_throttle(&image, &link.name, value), Ordering::Relaxed);
+        let (mut found, now_ms) = (Vec::new(), wall_time_ms());
+        let mut assigned: BTreeMap<(i32, usize), BTreeMap<_, _>> = BTreeMap::new();
+        for Led { partition, leader_epoch, mirror } in link.local.led(&image, &link.name) {
+            let name = partition.topic_partition().clone();
+            let at_source = source.topic(&name.topic).filter(|topic| {
+                mirror.state.is_copying()
+                    && self.polled.contains(&name.topic)
+                    && !topic.replaces(mirror.source_topic_id)
+            });
+            let Some(topic) = at_source else { continue };
+            let Some(leader) = topic.leader(name.partition) else { continue };
+            let progress = link.progress(&partition);
+            let source_epoch = leader.epoch.max(progress.needed_epoch().unwrap_or(0));
+            let mut find = |finding| {
+                found.push(Found {
+                    name: name.clone(),
+                    id: partition.topic_id(),
+                    leader_epoch,
+                    finding,
+                });
+            };
+            let may_cut = mirror.may_cut.contains(&name.partition);
+            // Also for a partition that has stopped: its groups' offsets have the source's epochs.
+            if let Some(raised) = rules::raised_epoch(leader_epoch, source_epoch) {
+                find(Finding::LowEpoch(raised));
+                continue;
+            } else if !partition.leads_copy() {
+                // The topic's node was put back by hand.
+                find(Finding::LowEpoch(leader_epoch.saturating_add(1)));
+                continue;
+            } else if may_cut && progress.agrees(leader_epoch) && partition.followers_agree() {
+                find(Finding::Agrees);
+            }
+            let is_outdated = mirror.outdated_at_ms.is_some_and(|at_ms| at_ms <= now_ms);
+            if leader.broker < 0 || is_outdated || mirror.stop_of(name.partition).is_some() {
+                continue;
+            }
+            let spread = usize::from(partition.topic_id().0[15]) + name.partition as usize;
+            let copy = Assigned {
+                partition,
+                progress,
+                leader_epoch,
+                source_epoch: leader.epoch,
+                source_id: topic.id,
+                may_cut,
+                follows_start: !value.settings.is_standby,
+            };
+            assigned.entry((leader.broker, spread % FETCHERS)).or_default().insert(name, copy);
+        }
+        self.fetchers.retain(|key, _| assigned.contains_key(key));
+        for (key, partitions) in assigned {
+            self.hand_over(key, Assignment { source: Arc::clone(source), partitions });
+        }
+        found
+    }
+
+    fn hand_over(&mut self, key: (i32, usize), assignment: Assignment) {
+        if let Some(sender) = self.fetchers.get(&key) {
+            if !sender.borrow().is_same(&assignment) {
+                sender.send_replace(assignment);
+            }
+            return;
+        }
+        let (sender, assignments) = watch::channel(assignment);
+        self.fetchers.insert(key, sender);
+        let fetcher = Fetcher {
+            link: Arc::clone(&self.link),
+            broker: key.0,
+            duty: format!("fetcher {}-{}", key.0, key.1),
+            findings: self.findings.clone(),
+            rate: Arc::clone(&self.rate),
+            throttle: Arc::clone(&self.throttle),
+        };
+        self.link.spawn(fetcher.run(assignments));
+    }
+}
+
+/// The link's throttle, divided among the brokers that copy.
+fn share_of_throttle(image: &MetadataImage, name: &str, link: &MirrorLink) -> u64 {
+    let Some(rate) = link.settings.throttle else { return u64::MAX };
+    let copied = image.mirrors.topics_of(name).filter(|(_, mirror)| mirror.state.is_copying());
+    let partitions = copied.filter_map(|(name, _)| image.topic(name)).flat_map(|it| &it.partitions);
+    let leaders: BTreeSet<_> = partitions.filter_map(|partition| partition.leader).collect();
+    (rate / leaders.len().max(1) as u64).max(1)
+}
+
+/// Reads the source's ends of the partitions that are not being fetched, for their lag. In an open
+/// topic that shows the writes of a producer that was forgotten at the source.
+pub(super) async fn watch_ends(link: Arc<Link>) {
+    loop {
+        sleep(POLL_INTERVAL).await;
+        let Ok(source) = link.source() else { continue };
+        let mut idle = link.local.led(&link.local.image.load(), &link.name);
+        idle.retain(|Led { partition, mirror, .. }| {
+            let topic = source.topic(&partition.topic_partition().topic);
+            let seen = link.progress(partition).source();
+            topic.is_some_and(|topic| !topic.replaces(mirror.source_topic_id))
+                && seen.is_none_or(|seen| seen.seen_at.elapsed() >= POLL_INTERVAL * 3 / 4)
+        });
+        let names: Vec<TopicPartition> =
+            idle.iter().map(|it| it.partition.topic_partition().clone()).collect();
+        let ends = source.ends(&names).await;
+        for Led { partition, .. } in idle {
+            if let Some(end) = ends.get(partition.topic_partition()) {
+                link.progress(&partition).saw(None, *end);
+                partition.note_source_end(*end);
+            }
+        }
+    }
+}

@@ -1,0 +1,284 @@
+//! One partition in a fetcher: its position, and what follows from each answer of the source.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ottla_common::cluster_tree::ProducerIdRange;
+use ottla_common::mirror::{CutRecords, StopReason};
+use ottla_common::tasks;
+use ottla_common::types::TopicId;
+use ottla_metadata::limits::MIRROR_UNCOMMITTED_SIZE_MAX;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::fetch::response::PartitionData;
+use ottla_protocol::wire::Records;
+use ottla_storage::error::AppendError;
+use tokio::time::Instant;
+use tracing::info;
+
+use crate::mirror::copying::batches::prepare;
+use crate::mirror::copying::findings::Finding;
+use crate::mirror::copying::session::FetchPosition;
+use crate::mirror::progress::Progress;
+use crate::mirror::rules;
+use crate::replication::divergence::LogEnd;
+use crate::replication::partition::Partition;
+use crate::replication::partition::mirroring::{CopyError, Cut};
+
+/// The pause after a setback. It doubles with each further one.
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// Elections cause a few setbacks in a row. From this many on, they are a problem.
+const REPORTED_FROM: u32 = 4;
+
+/// A damaged batch is fetched this often before the partition stops.
+const INVALID_ATTEMPTS: u32 = 3;
+
+#[derive(Clone)]
+pub(in crate::mirror::copying) struct Assigned {
+    pub partition: Arc<Partition>,
+    pub progress: Arc<Progress>,
+    pub leader_epoch: i32,
+    pub source_epoch: i32,
+    pub source_id: TopicId,
+    pub may_cut: bool,
+    pub follows_start: bool,
+}
+
+impl PartialEq for Assigned {
+    fn eq(&self, other: &Self) -> bool {
+        let values = |it: &Self| {
+            (it.leader_epoch, it.source_epoch, it.source_id, it.may_cut, it.follows_start)
+        };
+        Arc::ptr_eq(&self.partition, &other.partition)
+            && Arc::ptr_eq(&self.progress, &other.progress)
+            && values(self) == values(other)
+    }
+}
+
+/// Why a partition is not fetched for a moment.
+pub(super) enum Setback {
+    Source(ErrorCode),
+    Here(String),
+    /// For newer metadata of either cluster.
+    Wait,
+    Found(Finding),
+}
+
+impl From<ErrorCode> for Setback {
+    fn from(code: ErrorCode) -> Self {
+        Self::Source(code)
+    }
+}
+
+impl From<CopyError> for Setback {
+    fn from(error: CopyError) -> Self {
+        match error {
+            CopyError::Outdated => Self::Wait,
+            error => Self::Here(error.to_string()),
+        }
+    }
+}
+
+pub(super) struct PartitionCopy {
+    pub assigned: Assigned,
+    /// The log's end, once the source is known to continue from there.
+    offset: Option<i64>,
+    /// The log's end when the source was asked about it.
+    asked_at: i64,
+    /// Whether the followers may be too far behind for more records.
+    has_appended: bool,
+    setbacks: u32,
+    retry_at: Option<Instant>,
+    problem: Option<String>,
+}
+
+impl PartitionCopy {
+    pub(super) fn new(assigned: Assigned) -> Self {
+        Self {
+            assigned,
+            offset: None,
+            asked_at: 0,
+            has_appended: true,
+            setbacks: 0,
+            retry_at: None,
+            problem: None,
+        }
+    }
+
+    pub(super) fn doubt(&mut self) {
+        self.offset = None;
+        self.assigned.progress.doubt();
+    }
+
+    pub(super) fn problem(&self) -> Option<String> {
+        self.problem.clone()
+    }
+
+    pub(super) fn set_back(&mut self, setback: Setback) {
+        self.doubt();
+        let pause = PAUSE_MIN.saturating_mul(1 << self.setbacks.min(8)).min(PAUSE_MAX);
+        let pause = if matches!(setback, Setback::Found(_)) { PAUSE_MAX } else { pause };
+        self.retry_at = Some(Instant::now() + pause);
+        self.setbacks = self.setbacks.saturating_add(1);
+        let cause = match setback {
+            Setback::Source(ErrorCode::TopicAuthorizationFailed) => {
+                "the mirror's login needs Read on the topic at the source".to_owned()
+            }
+            Setback::Source(code) => format!("the source answers {code}"),
+            Setback::Here(cause) => cause,
+            Setback::Wait | Setback::Found(_) => return,
+        };
+        let name = self.assigned.partition.topic_partition();
+        self.problem =
+            (self.setbacks >= REPORTED_FROM).then(|| format!("cannot copy {name}: {cause}"));
+    }
+
+    fn end(&self) -> LogEnd {
+        let log = self.assigned.partition.log();
+        LogEnd { offset: log.log_end_offset(), epoch: log.latest_leader_epoch().unwrap_or(-1) }
+    }
+
+    /// The source's current epoch and the log's last one, if the source has to be asked about it.
+    pub(super) fn question(&mut self, now: Instant) -> Option<(i32, i32)> {
+        if self.offset.is_some() || self.retry_at.is_some_and(|at| at > now) {
+            return None;
+        }
+        let end = self.end();
+        self.asked_at = end.offset;
+        self.offset = (end.epoch < 0).then_some(end.offset);
+        (end.epoch >= 0).then_some((self.assigned.source_epoch, end.epoch))
+    }
+
+    /// Takes the source's answer to [`PartitionCopy::question`].
+    pub(super) fn check(&mut self, epoch: i32, answer: (i32, i64)) -> Result<(), Setback> {
+        let Assigned { partition, source_epoch, source_id, .. } = &self.assigned;
+        let end = LogEnd { offset: self.asked_at, epoch };
+        // The source's leader has confirmed an epoch that is older than the copy's records. With
+        // the same topic ID it is a deposed leader. Without IDs nothing else shows a new topic.
+        if (0..epoch).contains(source_epoch) {
+            return Err(match source_id.is_zero() {
+                true => Setback::Found(Finding::Stop(StopReason::Recreated)),
+                false => Setback::Here(format!(
+                    "the source's leader epoch {source_epoch} is below that of copied records"
+                )),
+            });
+        }
+        let log = partition.log();
+        match rules::diverges_at(end, answer, |epoch| log.end_offset_for_leader_epoch(epoch)) {
+            Some(offset) => Err(self.contradicted(end.offset, Cut::From(offset))),
+            None => {
+                self.offset = Some(end.offset);
+                Ok(())
+            }
+        }
+    }
+
+    /// Stops the partition, or cuts its log if an operator has allowed that.
+    fn contradicted(&self, end_offset: i64, cut: Cut) -> Setback {
+        let Assigned { partition, leader_epoch, may_cut, .. } = &self.assigned;
+        let (reason, first_offset) = match cut {
+            Cut::From(offset) => (StopReason::Truncated { offset }, offset),
+            Cut::StartOver(source_start_offset) => {
+                (StopReason::Gap { source_start_offset }, partition.log_start_offset())
+            }
+        };
+        if !may_cut {
+            return Setback::Found(Finding::Stop(reason));
+        }
+        match partition.plan_cut(*leader_epoch, end_offset, cut) {
+            Ok(()) => Setback::Found(Finding::Cut(CutRecords { first_offset, end_offset })),
+            Err(error) => error.into(),
+        }
+    }
+
+    /// Where to fetch from; `None` if the partition has to wait.
+    pub(super) fn position(&self, now: Instant) -> Option<FetchPosition> {
+        let Assigned { partition, source_epoch, source_id, .. } = &self.assigned;
+        let offset = self.offset.filter(|_| self.retry_at.is_none_or(|at| at <= now))?;
+        let is_far_ahead = self.has_appended
+            && partition.log().bytes_between(partition.high_watermark(), offset)
+                > MIRROR_UNCOMMITTED_SIZE_MAX;
+        let position = FetchPosition { source_id: *source_id, source_epoch: *source_epoch, offset };
+        (!is_far_ahead).then_some(position)
+    }
+
+    /// Appends the records of a response. Returns the number of bytes and of records.
+    pub(super) fn append(
+        &mut self,
+        data: PartitionData,
+        own: Option<ProducerIdRange>,
+    ) -> Result<(u64, u64), Setback> {
+        let Assigned { partition, progress, leader_epoch, .. } = &self.assigned;
+        let Some(offset) = self.offset else { return Ok((0, 0)) };
+        if data.error_code != 0 {
+            return Err(ErrorCode::from_code(data.error_code).into());
+        }
+        progress.saw(Some(data.log_start_offset).filter(|start| *start >= 0), data.high_watermark);
+        partition.note_source_end(data.high_watermark);
+        let records = match data.records {
+            Some(Records::Bytes(bytes)) => bytes,
+            _ => Bytes::new(),
+        };
+        let invalid = |cause: String| match self.setbacks + 1 >= INVALID_ATTEMPTS {
+            true => Setback::Found(Finding::Stop(StopReason::InvalidBatch { offset })),
+            false => Setback::Here(cause),
+        };
+        let new = prepare(records, LogEnd { offset, ..self.end() }, *leader_epoch);
+        let new = new.map_err(|error| invalid(error.to_string()))?;
+        let size = new.records.len() as u64;
+        if size > 0 {
+            let end = match partition.append_copied(*leader_epoch, offset, new.records) {
+                Err(CopyError::Append(error)) if !matches!(error, AppendError::Storage(_)) => {
+                    return Err(invalid(error.to_string()));
+                }
+                appended => appended?,
+            };
+            progress.copied(&new.headers, own);
+            (self.offset, self.has_appended) = (Some(end), true);
+        }
+        if let Some(epoch) = new.later_epoch {
+            progress.need_epoch(epoch);
+            return Err(Setback::Wait);
+        }
+        let counts = new.headers.iter().filter(|header| !header.is_control());
+        Ok((size, counts.map(|header| u64::try_from(header.records_count).unwrap_or(0)).sum()))
+    }
+
+    /// Called after each response while the partition is in the session. Returns the log start
+    /// that it should have now.
+    pub(super) fn answered(&mut self, now: Instant) -> Option<(Arc<Partition>, i64)> {
+        let Assigned { partition, progress, leader_epoch, follows_start, .. } = &self.assigned;
+        let offset = self.offset?;
+        progress.confirm(*leader_epoch, now);
+        (self.setbacks, self.retry_at, self.problem) = (0, None, None);
+        if self.has_appended {
+            self.has_appended = partition.high_watermark() < offset;
+        }
+        let start = progress.source()?.start.filter(|_| *follows_start)?;
+        let is_due = start > partition.log_start_offset() && start <= partition.high_watermark();
+        is_due.then(|| (Arc::clone(partition), start))
+    }
+
+    /// Takes the source's offsets after it has found the copy's end outside of them.
+    pub(super) fn out_of_range(&mut self, start: i64, end: i64) -> Result<(), Setback> {
+        let Assigned { partition, progress, leader_epoch, .. } = &self.assigned;
+        let Some(offset) = self.offset else { return Ok(()) };
+        progress.saw(Some(start), end);
+        if offset > end {
+            return Err(self.contradicted(offset, Cut::From(end)));
+        }
+        if offset >= start {
+            return Err(Setback::Source(ErrorCode::OffsetOutOfRange));
+        }
+        if partition.log_start_offset() < offset {
+            return Err(self.contradicted(offset, Cut::StartOver(start)));
+        }
+        // A log without records has nothing to lose.
+        tasks::block_in_place(|| partition.skip_to(*leader_epoch, offset, start))?;
+        info!(partition = %partition.topic_partition(), start, "copying from the source's start");
+        self.offset = Some(start);
+        Ok(())
+    }
+}

@@ -1,0 +1,91 @@
+//! Writes to the tree what a leader has found out about its copies.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ottla_common::mirror::{CutRecords, StopReason};
+use ottla_common::types::{TopicId, TopicPartition};
+use tracing::warn;
+
+use crate::mirror::link::Link;
+use crate::mirror::tree::TopicEdit;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Finding {
+    /// The partition needs this leader epoch.
+    LowEpoch(i32),
+    Stop(StopReason),
+    /// The leader has planned to drop these records, and needs an unclean election for it.
+    Cut(CutRecords),
+    /// The source continues the log of every in-sync replica, so no more may be cut.
+    Agrees,
+}
+
+/// A finding counts only in the leadership that has made it.
+#[derive(Clone, Debug)]
+pub(super) struct Found {
+    pub name: TopicPartition,
+    pub id: TopicId,
+    pub leader_epoch: i32,
+    pub finding: Finding,
+}
+
+/// What cannot be written is found again.
+pub(super) async fn record(link: &Link, found: Vec<Found>) {
+    let mut by_topic: BTreeMap<Arc<str>, BTreeMap<i32, Found>> = BTreeMap::new();
+    for found in found {
+        let (mirror, partition) = (&link.name, &found.name);
+        match found.finding {
+            Finding::Stop(reason) => warn!(%mirror, %partition, "copying stops: {reason}"),
+            Finding::Cut(CutRecords { first_offset, end_offset }) => warn!(
+                %mirror, %partition, first_offset, end_offset,
+                "moving records that the source does not have to the trash"
+            ),
+            Finding::LowEpoch(_) | Finding::Agrees => {}
+        }
+        let of_topic = by_topic.entry(Arc::clone(&partition.topic)).or_default();
+        of_topic.insert(partition.partition, found);
+    }
+    let names: Vec<Arc<str>> = by_topic.keys().cloned().collect();
+    let edit = |edit: &mut TopicEdit<'_>| {
+        for found in by_topic.get(&edit.topic.name).into_iter().flat_map(BTreeMap::values) {
+            apply(edit, &link.name, found);
+        }
+    };
+    let written = link.local.edit_topics(&names, &edit).await;
+    link.report(
+        "tree",
+        written.err().map(|error| format!("cannot update mirrored topics: {error}")),
+    );
+}
+
+fn apply(edit: &mut TopicEdit<'_>, link: &str, found: &Found) {
+    let number = found.name.partition;
+    let is_current = edit.topic.id == found.id
+        && edit.topic.partition(number).is_some_and(|it| it.leader_epoch == found.leader_epoch);
+    let Some(mirror) = edit.of(link).filter(|it| is_current && it.state.is_copying()) else {
+        return;
+    };
+    match found.finding {
+        Finding::LowEpoch(epoch) => edit.raise(number, epoch, false),
+        Finding::Stop(StopReason::Recreated) => mirror.stop = Some(StopReason::Recreated),
+        Finding::Stop(reason) => {
+            mirror.stopped.insert(number, reason);
+            mirror.may_cut.remove(&number);
+        }
+        Finding::Cut(mut cut) if mirror.may_cut.contains(&number) => {
+            // A log that diverges over several epochs is cut in steps.
+            if let Some(before) =
+                mirror.cuts.get(&number).filter(|it| it.first_offset == cut.end_offset)
+            {
+                cut.end_offset = before.end_offset;
+            }
+            mirror.cuts.insert(number, cut);
+            edit.raise(number, found.leader_epoch.saturating_add(1), true);
+        }
+        Finding::Cut(_) => {}
+        Finding::Agrees => {
+            mirror.may_cut.remove(&number);
+        }
+    }
+}

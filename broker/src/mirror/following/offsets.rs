@@ -1,0 +1,347 @@
+//! Copies the committed offsets of the groups that this broker coordinates, and keeps a group from
+//! having members in both clusters.
+//!
+//! Offsets are stored as the source has them, even beyond the end of a lagging copy; a failover
+//! clamps them. A group that has members here is never changed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use ottla_common::cluster_tree::MirroredTopic;
+use ottla_common::kafka_client::ClientError;
+use ottla_common::mirror::MirrorState;
+use ottla_common::mirror::status::{ClampedOffset, MirroredGroup};
+use ottla_common::types::TopicPartition;
+use ottla_groups::shard::{Commit, FetchedOffset, GroupShard, GroupTurn, OffsetToCommit};
+use ottla_metadata::image::MetadataImage;
+use ottla_protocol::ErrorCode;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use crate::groups::partition_of;
+use crate::internal_topics::partition_for;
+use crate::mirror::link::{Link, Local};
+use crate::mirror::source::groups::{self, SourceGroup, SourceGroups, SourceOffset};
+use crate::mirror::source::{Lane, Source};
+
+/// With the time that a round takes, offsets are less than a second old.
+const ROUND_INTERVAL: Duration = Duration::from_millis(400);
+const ROUND_PAUSE: Duration = Duration::from_millis(20);
+
+/// How long one broker of the source may hold up the groups of the others.
+const BROKER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a group's first member waits for the next round.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Default)]
+pub(in crate::mirror) struct Round {
+    started_at: Option<Instant>,
+    /// When the last round without a failure started.
+    pub complete_at: Option<Instant>,
+    /// The partitions of `__consumer_offsets` that it was for.
+    pub shards: Vec<i32>,
+    pub failure: Option<String>,
+    groups: Arc<BTreeMap<String, Arc<Followed>>>,
+}
+
+struct Followed {
+    status: MirroredGroup,
+    /// The source's offsets, in topics of the link, that have been dealt with.
+    offsets: BTreeMap<TopicPartition, SourceOffset>,
+}
+
+impl Round {
+    pub(in crate::mirror) fn groups(&self) -> Vec<MirroredGroup> {
+        self.groups.values().map(|group| group.status.clone()).collect()
+    }
+}
+
+#[derive(Default)]
+pub(in crate::mirror) struct GroupRounds {
+    wanted: Notify,
+    last: watch::Sender<Round>,
+}
+
+impl GroupRounds {
+    pub(in crate::mirror) fn last(&self) -> Round {
+        self.last.borrow().clone()
+    }
+
+    /// The result of a round that starts after this call.
+    pub(in crate::mirror) async fn next(&self) -> Round {
+        let (asked_at, mut rounds) = (Some(Instant::now()), self.last.subscribe());
+        self.wanted.notify_one();
+        // The sender lives as long as `self`.
+        let _ = rounds.wait_for(|round| round.started_at >= asked_at).await;
+        self.last()
+    }
+}
+
+pub(in crate::mirror) async fn run(link: Arc<Link>) {
+    loop {
+        let started_at = Instant::now();
+        let round = round(&link, link.groups.last(), started_at).await;
+        link.report("offsets", round.failure.iter().map(|it| format!("cannot copy offsets: {it}")));
+        link.groups.last.send_replace(round);
+        sleep(ROUND_PAUSE).await;
+        let _ = timeout_at(started_at + ROUND_INTERVAL, link.groups.wanted.notified()).await;
+    }
+}
+
+async fn round(link: &Link, before: Round, started_at: Instant) -> Round {
+    let (local, image) = (&link.local, link.local.image.load());
+    let mut round = Round {
+        started_at: Some(started_at),
+        shards: local.groups.partitions(),
+        ..Round::default()
+    };
+    let has_topics = image.mirrors.topics_of(&link.name).any(|(_, mirror)| is_followed(mirror));
+    let value = link.value().filter(|it| !it.is_paused && !it.settings.groups.include.is_empty());
+    let count = local.groups.partition_count().filter(|_| has_topics && !round.shards.is_empty());
+    let (Some(value), Some(count)) = (value, count) else { return round };
+    let ([_, selection], shards) = (link.selections(&value), round.shards.clone());
+    let is_wanted =
+        |name: &str| shards.contains(&partition_for(name, count)) && selection.has(name);
+    let (at_source, mut failure) = match link.source() {
+        Ok(source) => read(&source, &is_wanted).await,
+        Err(problem) => (SourceGroups::new(), Some(problem)),
+    };
+    let (mut followed, mut commits) = (BTreeMap::new(), Vec::new());
+    for (name, group) in at_source {
+        let last = before.groups.get(&name);
+        let written = local.groups.write(partition_for(&name, count), |shard, turn| {
+            // Under the shard's lock, so that nothing is copied after a failover has clamped.
+            let image = local.image.load();
+            GroupCopy { link: &link.name, image: &image, name: &name, last }
+                .write(group, shard, turn)
+        });
+        commits.push((name, written));
+    }
+    for (name, written) in commits {
+        match async { written?.wait().await? }.await {
+            Ok(group) if group.offsets.is_empty() => {}
+            Ok(group) => drop(followed.insert(name, Arc::new(group))),
+            Err(code) => {
+                failure = Some(format!("storing those of group {name:?} fails with {code}"))
+            }
+        }
+    }
+    if failure.is_some() {
+        // What is not known now may still be true.
+        for (name, group) in before.groups.iter().filter(|(name, _)| is_wanted(name)) {
+            followed.entry(name.clone()).or_insert_with(|| Arc::clone(group));
+        }
+    }
+    round.complete_at = if failure.is_none() {
+        Some(started_at)
+    } else {
+        before.complete_at.or(Some(link.started_at))
+    };
+    Round { failure, groups: Arc::new(followed), ..round }
+}
+
+/// Consumers may still be finishing at the source after a promotion.
+fn is_followed(mirror: &MirroredTopic) -> bool {
+    mirror.state.is_copying() || mirror.state == MirrorState::Promoted
+}
+
+/// The groups of the brokers that answer, and why another has not.
+async fn read(
+    source: &Source,
+    is_wanted: &(dyn Fn(&str) -> bool + Sync),
+) -> (SourceGroups, Option<String>) {
+    let asked = source.brokers().into_iter().map(|broker| async move {
+        let read = async { groups::read(&source.to(broker, Lane::Groups).await?, is_wanted).await };
+        let read: Result<Result<_, ClientError>, _> = timeout(BROKER_TIMEOUT, read).await;
+        let read = read.map_err(|_| format!("broker {broker} of the source does not answer"))?;
+        read.map_err(|error| error.to_string())
+    });
+    let answers = join_all(asked.collect::<Vec<_>>()).await;
+    let mut failure = answers.is_empty().then(|| "the source has not answered yet".to_owned());
+    let mut all = SourceGroups::new();
+    for answer in answers {
+        match answer {
+            Ok(groups) => all.extend(groups),
+            Err(problem) => failure = Some(problem),
+        }
+    }
+    (all, failure)
+}
+
+struct GroupCopy<'a> {
+    link: &'a str,
+    image: &'a MetadataImage,
+    name: &'a str,
+    last: Option<&'a Arc<Followed>>,
+}
+
+impl GroupCopy<'_> {
+    fn write(
+        &self,
+        group: SourceGroup,
+        shard: &mut GroupShard,
+        turn: &mut GroupTurn,
+    ) -> Result<Followed, ErrorCode> {
+        let has_members_here = shard.group(self.name).is_some_and(|group| !group.is_empty());
+        let all = group.offsets.into_iter();
+        let offsets: BTreeMap<_, _> =
+            all.filter_map(|(name, it)| self.storable(name, it)).collect();
+        let mut due = Vec::new();
+        for (name, offset) in offsets.iter().filter(|_| !has_members_here) {
+            let held = shard.fetch_offset(self.name, &name.topic, name.partition, false);
+            if self.replaces(name, offset, held, group.has_members) {
+                due.push((name, offset));
+            }
+        }
+        commit(self.name, &due, self.image, shard, turn)?;
+        let has_members_at_source = group.has_members;
+        let status =
+            MirroredGroup { name: self.name.to_owned(), has_members_at_source, has_members_here };
+        Ok(Followed { status, offsets })
+    }
+
+    fn storable(
+        &self,
+        name: TopicPartition,
+        mut offset: SourceOffset,
+    ) -> Option<(TopicPartition, SourceOffset)> {
+        let mirror = self.image.mirrors.topic(&name.topic)?;
+        let state = self.image.topic(&name.topic)?.partition(name.partition)?;
+        if mirror.state.is_open() {
+            let end = *mirror.end_offsets.get(usize::try_from(name.partition).ok()?)?;
+            if offset.offset > end {
+                (offset.offset, offset.leader_epoch) = (end, -1);
+            }
+        }
+        // Consumers ignore a leader whose epoch is below that of their offset. It is raised soon.
+        let is_storable = mirror.link == self.link
+            && is_followed(mirror)
+            && mirror.stop_of(name.partition).is_none()
+            && offset.leader_epoch <= state.leader_epoch;
+        is_storable.then_some((name, offset))
+    }
+
+    /// Whether the source's offset is newer than the one here, which members of this cluster may
+    /// have committed.
+    fn replaces(
+        &self,
+        name: &TopicPartition,
+        offset: &SourceOffset,
+        held: FetchedOffset,
+        has_members: bool,
+    ) -> bool {
+        let (FetchedOffset::Committed(held), Some(mirror)) =
+            (held, self.image.mirrors.topic(&name.topic))
+        else {
+            return true;
+        };
+        if held.is_hidden(&name.topic, self.image) {
+            return true;
+        }
+        if held.offset == offset.offset && *held.metadata == *offset.metadata {
+            return false;
+        }
+        match self.last.and_then(|last| last.offsets.get(name)) {
+            Some(last) if last == offset => false,
+            _ if mirror.state.is_open() => offset.offset > held.offset,
+            Some(_) => true,
+            None => {
+                offset.offset > held.offset || has_members || held.committed_at_ms < mirror.since_ms
+            }
+        }
+    }
+}
+
+fn commit(
+    group_id: &str,
+    offsets: &[(&TopicPartition, &SourceOffset)],
+    image: &MetadataImage,
+    shard: &mut GroupShard,
+    turn: &mut GroupTurn,
+) -> Result<(), ErrorCode> {
+    if offsets.is_empty() {
+        return Ok(());
+    }
+    let offsets = offsets.iter().map(|(name, offset)| OffsetToCommit {
+        topic: &name.topic,
+        topic_id: image.topic(&name.topic).map(|topic| topic.id).unwrap_or_default(),
+        partition: name.partition,
+        offset: offset.offset,
+        leader_epoch: offset.leader_epoch,
+        metadata: &offset.metadata,
+    });
+    let commit = Commit {
+        group_id,
+        generation: -1,
+        member_id: "",
+        instance_id: None,
+        api_version: i16::MAX,
+        retention_ms: -1,
+        offsets: &offsets.collect::<Vec<_>>(),
+    };
+    shard.commit(&commit, turn)?.into_iter().find(|code| !code.is_none()).map_or(Ok(()), Err)
+}
+
+/// Whether a member may join. The first one waits for the source's latest offsets, and is refused
+/// while the group reads topics of the link there.
+pub(in crate::mirror) async fn admits(link: &Link, group: &str) -> bool {
+    let groups = &link.local.groups;
+    let is_selected = link.value().is_some_and(|value| link.selections(&value)[1].has(group));
+    let is_empty = |shard: &GroupShard| shard.group(group).is_none_or(|group| group.is_empty());
+    let is_first = partition_of(groups, group).and_then(|shard| groups.read(shard, is_empty));
+    if !is_selected || !is_first.is_ok_and(|reply| reply.skip_commit()) {
+        return true;
+    }
+    let round = timeout(JOIN_TIMEOUT, link.groups.next()).await.ok();
+    let is_certain = round.as_ref().is_some_and(|round| round.failure.is_none());
+    let (round, image) = (round.unwrap_or_else(|| link.groups.last()), link.local.image.load());
+    let Some(followed) = round.groups.get(group).filter(|it| it.status.has_members_at_source)
+    else {
+        return true;
+    };
+    // The source of a promoted topic may be gone for good.
+    let holds =
+        |mirror: &Arc<MirroredTopic>| !mirror.state.is_open() || is_certain && is_followed(mirror);
+    !followed.offsets.keys().any(|name| image.mirrors.topic(&name.topic).is_some_and(holds))
+}
+
+/// By topic and partition number: where copying has ended, and the leader epoch before that.
+pub(in crate::mirror) type Ends = BTreeMap<String, Vec<(i64, i32)>>;
+
+/// Sets the offsets of one shard that lie beyond `ends` back to them. Returns them with their
+/// topics.
+pub(in crate::mirror) async fn clamp(
+    local: &Local,
+    number: i32,
+    ends: &Ends,
+) -> Result<Vec<(String, ClampedOffset)>, ErrorCode> {
+    let written = local.groups.write(number, |shard, turn| {
+        let (image, mut clamped) = (local.image.load(), Vec::new());
+        for (group, name, from) in shard.committed_offsets(&image) {
+            let (topic, partition) = (&*name.topic, name.partition);
+            let end = ends.get(topic).and_then(|ends| ends.get(usize::try_from(partition).ok()?));
+            let is_sealed =
+                image.mirrors.topic(topic).is_some_and(|it| it.state == MirrorState::Sealed);
+            let Some(&(to, leader_epoch)) = end.filter(|(end, _)| is_sealed && from > *end) else {
+                continue;
+            };
+            let FetchedOffset::Committed(held) =
+                shard.fetch_offset(&group, topic, partition, false)
+            else {
+                continue;
+            };
+            let offset =
+                SourceOffset { offset: to, leader_epoch, metadata: held.metadata.to_string() };
+            // Refused if the group has members. They find the end by its leader epoch.
+            if commit(&group, &[(&name, &offset)], &image, shard, turn).is_ok() {
+                let group = group.to_string();
+                clamped.push((topic.to_owned(), ClampedOffset { group, partition, from, to }));
+            }
+        }
+        clamped
+    });
+    written?.wait().await
+}

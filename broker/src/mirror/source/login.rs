@@ -1,0 +1,58 @@
+//! Turns the properties of a link into the options of its connections.
+
+use ottla_common::config::{self, Settings};
+use ottla_common::http_client::file_path;
+use ottla_common::kafka_client::{ClientOptions, ClientSecurity, SASL_KEYS};
+use ottla_common::mirror::SourceProperties;
+
+const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
+
+/// Shorter than a client's, so that a dead broker of the source holds a mirror up only briefly.
+const CONNECT_TIMEOUT_MS: u64 = 5_000;
+const REQUEST_TIMEOUT_MS: u64 = 20_000;
+
+/// Reads the stores that the properties name, so it may block.
+pub(in crate::mirror) fn options(
+    link: &str,
+    properties: &SourceProperties,
+) -> Result<ClientOptions, String> {
+    let mut settings = Settings::new();
+    for (key, value) in &properties.0 {
+        let is_known = ["ssl.", "sasl."].iter().any(|prefix| key.starts_with(prefix))
+            || SASL_KEYS.contains(&key.as_str())
+            || ["security.protocol", "enable.ssl.certificate.verification"].contains(&key.as_str());
+        if !is_known {
+            return Err(format!(
+                "the property {key:?} has no effect on a mirror: keep only security.protocol, \
+                 ssl.* and sasl.*"
+            ));
+        }
+        // The broker would send the content of any of its files to any address.
+        if key == TOKEN_URL && file_path(value.trim()).is_some() {
+            return Err(format!("{TOKEN_URL} must be the URL of a provider, not a file"));
+        }
+        let place = "the mirror's properties".to_owned();
+        settings.set(key.clone(), value.clone(), config::Source::Flag, place);
+    }
+    Ok(ClientOptions {
+        security: ClientSecurity::from_properties(&settings).map_err(|error| error.to_string())?,
+        connect_timeout_ms: CONNECT_TIMEOUT_MS,
+        request_timeout_ms: REQUEST_TIMEOUT_MS,
+        ..ClientOptions::named(format!("ottla-mirror-{link}"))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn other_properties_and_token_files_are_refused() {
+        let with = |key: &str, value: &str| {
+            options("m", &SourceProperties([(key.to_owned(), value.to_owned())].into())).map(drop)
+        };
+        assert_eq!(with("security.protocol", "plaintext"), Ok(()));
+        assert!(with("acks", "all").unwrap_err().contains("\"acks\" has no effect"));
+        assert!(with(TOKEN_URL, "file:///token").unwrap_err().contains("not a file"));
+    }
+}

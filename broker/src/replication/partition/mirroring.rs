@@ -1,0 +1,259 @@
+//! What differs in a *copy*: a partition whose leader appends the batches of another cluster, with
+//! that cluster's offsets and leader epochs.
+//!
+//! - The log has no entry for the epoch in which it is led. Whether a leadership copies is settled
+//!   when it begins, and the tree raises the leader epoch with each change.
+//! - Batches are appended only up to the own leader epoch, since followers drop later ones.
+//! - Committed records are cut only as a leadership begins with an unclean election, so the high
+//!   watermark never moves back within one.
+//! - Consumers may have read more at the source than was copied. They wait.
+
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+
+use bytes::Bytes;
+use ottla_common::clock::wall_time_ms;
+use ottla_metadata::image::{MetadataImage, PartitionImage};
+use ottla_protocol::error_code::ErrorCode;
+use ottla_storage::error::{AppendError, StorageError};
+use ottla_storage::log::AppendOrigin;
+use parking_lot::Mutex;
+
+use super::{ACKS_ALL, Partition, Role};
+use crate::replication::divergence::{LogEnd, mirrored_end_of};
+use crate::replication::follower_session::FollowerUpdate;
+
+/// Whose records a partition takes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Intake {
+    Own,
+    Copies,
+    /// Between the two: only transaction markers.
+    Markers,
+}
+
+impl Intake {
+    pub(crate) fn of(image: &MetadataImage, topic: &str) -> Self {
+        match image.mirrors.topic(topic).map(|mirror| mirror.state) {
+            Some(state) if state.is_copying() => Self::Copies,
+            Some(state) if !state.is_open() => Self::Markers,
+            _ => Self::Own,
+        }
+    }
+}
+
+/// How a copy gives up records to agree with its source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cut {
+    /// Drops the records from this offset on.
+    From(i64),
+    /// Drops all records, and continues at this offset.
+    StartOver(i64),
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CopyError {
+    #[error("the leadership or the log has changed")]
+    Outdated,
+    #[error(transparent)]
+    Append(#[from] AppendError),
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+}
+
+#[derive(Default)]
+pub(super) struct Mirroring {
+    takes_copies: AtomicBool,
+    refuses_clients: AtomicBool,
+    /// Whether the current leadership began while `takes_copies` was set.
+    leads_copy: AtomicBool,
+    /// The source's last known end offset; `i64::MAX` until a leader of a copy has learned it.
+    source_end_offset: AtomicI64,
+    /// The cut for the next leadership, with the leader epoch that has planned it. The lock also
+    /// orders the appends of two fetchers while the source's leader changes.
+    planned: Mutex<Option<(i32, Cut)>>,
+}
+
+impl Partition {
+    /// Call it before [`Partition::apply`] with the same image.
+    pub(crate) fn set_intake(&self, intake: Intake) {
+        self.mirroring.takes_copies.store(intake == Intake::Copies, Ordering::Release);
+        self.mirroring.refuses_clients.store(intake != Intake::Own, Ordering::Release);
+    }
+
+    pub(crate) fn is_copy(&self) -> bool {
+        self.mirroring.takes_copies.load(Ordering::Acquire) || self.leads_copy()
+    }
+
+    pub(crate) fn leads_copy(&self) -> bool {
+        self.mirroring.leads_copy.load(Ordering::Acquire)
+    }
+
+    /// Prepares the log for a leadership that copies. Returns whether this one does.
+    pub(super) fn lead_as_mirror(
+        &self,
+        state: &PartitionImage,
+        since_epoch: i32,
+    ) -> Result<bool, StorageError> {
+        let copies = self.mirroring.takes_copies.load(Ordering::Acquire);
+        self.mirroring.leads_copy.store(copies, Ordering::Release);
+        let planned = self.mirroring.planned.lock().take();
+        if !copies {
+            return Ok(false);
+        }
+        if since_epoch == state.leader_epoch {
+            self.note_source_end(i64::MAX);
+        }
+        let log = self.log();
+        match planned.filter(|(at, _)| since_epoch <= *at && state.unclean_epoch > Some(*at)) {
+            Some((_, Cut::From(offset))) => log.truncate_to(offset)?,
+            Some((_, Cut::StartOver(offset))) => log.truncate_fully_and_start_at(offset)?,
+            None => self.forget_unused_epoch()?,
+        }
+        Ok(true)
+    }
+
+    pub(super) fn follow_as_mirror(&self, is_new_epoch: bool) -> Result<(), StorageError> {
+        self.mirroring.leads_copy.store(false, Ordering::Release);
+        if is_new_epoch && self.is_copy() { self.forget_unused_epoch() } else { Ok(()) }
+    }
+
+    /// Drops an epoch that this replica has led, without a write, before its topic became a mirror.
+    /// The source does not know it.
+    fn forget_unused_epoch(&self) -> Result<(), StorageError> {
+        self.log().truncate_to(self.log().log_end_offset())
+    }
+
+    pub(super) fn check_writable(&self, origin: AppendOrigin) -> Result<(), ErrorCode> {
+        match origin {
+            // The coordinator takes this for done. The source's markers end what is open here.
+            AppendOrigin::Marker { .. } if self.is_copy() => {
+                Err(ErrorCode::UnsupportedForMessageFormat)
+            }
+            AppendOrigin::Marker { .. } => Ok(()),
+            _ if self.mirroring.refuses_clients.load(Ordering::Acquire) || self.leads_copy() => {
+                Err(ErrorCode::NotEnoughReplicas)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Runs `act` if this broker leads the copy in `leader_epoch`, and its log ends at `end_offset`.
+    fn copying<T>(
+        &self,
+        leader_epoch: i32,
+        end_offset: i64,
+        act: impl FnOnce(&mut Option<(i32, Cut)>) -> Result<T, CopyError>,
+    ) -> Result<T, CopyError> {
+        let role = self.role.read();
+        let mut planned = self.mirroring.planned.lock();
+        let is_current = role.leader_epoch() == leader_epoch
+            && self.leads_copy()
+            && self.check_takes(&role, ACKS_ALL).is_ok()
+            && self.log().log_end_offset() == end_offset;
+        if is_current { act(&mut planned) } else { Err(CopyError::Outdated) }
+    }
+
+    /// Appends batches that the source has from `end_offset` on. Returns the new end.
+    pub(crate) fn append_copied(
+        &self,
+        leader_epoch: i32,
+        end_offset: i64,
+        records: Bytes,
+    ) -> Result<i64, CopyError> {
+        let info = self.copying(leader_epoch, end_offset, |planned| {
+            *planned = None;
+            Ok(self.log().append_as_follower(records, wall_time_ms())?)
+        })?;
+        self.tell_followers(FollowerUpdate::MoreToSend);
+        if self.needs_disk() || info.flush_due {
+            self.request_flush();
+        }
+        self.advance();
+        Ok(info.last_offset + 1)
+    }
+
+    /// Moves a log without records from `end_offset` to where the source's records begin.
+    pub(crate) fn skip_to(
+        &self,
+        leader_epoch: i32,
+        end_offset: i64,
+        offset: i64,
+    ) -> Result<(), CopyError> {
+        self.copying(leader_epoch, end_offset, |_| {
+            if self.log().log_start_offset() != end_offset || offset < end_offset {
+                return Err(CopyError::Outdated);
+            }
+            Ok(self.log().truncate_fully_and_start_at(offset)?)
+        })?;
+        self.tell_followers(FollowerUpdate::MoreToSend);
+        self.advance();
+        Ok(())
+    }
+
+    /// Has the next leadership begin with this cut, if this broker keeps leading and the election
+    /// is unclean.
+    pub(crate) fn plan_cut(
+        &self,
+        leader_epoch: i32,
+        end_offset: i64,
+        cut: Cut,
+    ) -> Result<(), CopyError> {
+        self.copying(leader_epoch, end_offset, |planned| {
+            *planned = Some((leader_epoch, cut));
+            Ok(())
+        })
+    }
+
+    /// Whether all in-sync followers have shown, in this leadership, that they have nothing that
+    /// the leader lacks.
+    pub(crate) fn followers_agree(&self) -> bool {
+        let Role::Leader { leadership, .. } = &*self.role.read() else { return false };
+        leadership.lock().lowest_follower_start().is_none_or(|start| start >= 0)
+    }
+
+    /// Whether this broker leads, and is certainly still registered.
+    pub(crate) fn leads_with_lease(&self) -> bool {
+        let Role::Leader { broker_epoch, .. } = &*self.role.read() else { return false };
+        (self.shared.lease)(*broker_epoch)
+    }
+
+    pub(crate) fn note_source_end(&self, offset: i64) {
+        self.mirroring.source_end_offset.store(offset, Ordering::Relaxed);
+    }
+
+    /// Where an epoch ends, as the leader tells its followers.
+    pub(super) fn end_for_follower(&self, epoch: i32) -> (i32, i64) {
+        let log = self.log();
+        let end_of = |epoch| log.end_offset_for_leader_epoch(epoch);
+        if !self.is_copy() {
+            return end_of(epoch);
+        }
+        mirrored_end_of(epoch, log.latest_leader_epoch(), log.log_end_offset(), end_of)
+    }
+
+    /// Whether a consumer's position has yet to be copied.
+    pub(super) fn is_ahead_of_copy(&self, position: LogEnd) -> bool {
+        if !self.is_copy() {
+            return false;
+        }
+        let (log, latest) = (self.log(), self.log().latest_leader_epoch().unwrap_or(-1));
+        let is_undecided = position.epoch < 0 || position.epoch >= latest;
+        is_undecided && position.offset >= log.log_end_offset()
+    }
+
+    /// Answers a consumer that validates its position in an epoch whose end was not copied yet.
+    /// The log's end would make it seek back, and an unknown epoch reset its position.
+    pub(super) fn open_epoch_of_copy(&self, epoch: i32) -> Option<Result<(i32, i64), ErrorCode>> {
+        if !self.is_copy() || epoch < 0 {
+            return None;
+        }
+        let latest = self.log().latest_leader_epoch().unwrap_or(-1);
+        let source_end_offset = self.mirroring.source_end_offset.load(Ordering::Relaxed);
+        // The source may have led an epoch without a write, which would never be copied.
+        let is_to_come = epoch > latest && self.log().log_end_offset() < source_end_offset;
+        (epoch >= latest).then_some(match is_to_come {
+            true => Err(ErrorCode::OffsetNotAvailable),
+            false => Ok((epoch, i64::MAX)),
+        })
+    }
+}
