@@ -12,6 +12,7 @@ pub mod curves;
 mod der;
 mod error;
 mod extensions;
+pub mod inline;
 mod jks;
 mod name_constraints;
 mod options;

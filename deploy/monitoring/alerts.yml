@@ -80,3 +80,26 @@ groups:
           severity: warning
         annotations:
           summary: "A certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+      - alert: OttlaMirrorStopped
+        expr: sum by (link) (ottla_mirror_stopped_partitions) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Mirror {{ $labels.link }} has stopped copying {{ $value }} partitions"
+      - alert: OttlaMirrorWithoutSource
+        expr: max by (link) (ottla_mirror_source_silence_seconds) > 10
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Mirror {{ $labels.link }} gets no answer from its source"
+      - alert: OttlaMirrorLagging
+        expr: >-
+          sum by (link) (ottla_mirror_lag_records)
+          > 60 * sum by (link) (rate(ottla_mirror_copied_records_total[5m]))
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Mirror {{ $labels.link }} lacks {{ $value }} records, more than it copies in a minute"

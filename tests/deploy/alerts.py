@@ -27,6 +27,7 @@ from servers import power_cut
 from servers import Failed, until
 from servers.cluster import NODES, PARTITIONS, TOPIC, Cluster
 from servers.load import Load
+from servers.local import DevServer
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 MONITORING = os.path.join(HERE, "..", "..", "deploy", "monitoring")
@@ -44,6 +45,11 @@ class WatchedCluster(Cluster):
     def client(self, *command, text=""):
         subprocess.run([f"{self.binaries}/ottla", *command, "-b", self.bootstrap(), *self.login], input=text,
                        text=True, check=True, timeout=90, stdout=subprocess.DEVNULL, stderr=self.log)
+
+    def at_source(self, *command):
+        """Runs a command against the cluster that this one mirrors."""
+        subprocess.run([f"{self.binaries}/ottla", *command, "-b", self.source.address], check=True, timeout=90,
+                       stdout=subprocess.DEVNULL, stderr=self.log)
 
 
 class Prometheus:
@@ -180,7 +186,28 @@ def expiring_certificate(cluster):
     renew(365)
 
 
-FAULTS = [stalled_group, dead_broker, unclean_election, no_majority, filling_disk, few_files, expiring_certificate]
+def throttled_mirror(cluster):
+    cluster.client("mirror", "alter", "old", "--throttle", "1KB")
+    cluster.at_source("bench", "produce", "copied", "--records", "10000")
+    yield {"OttlaMirrorLagging"}
+    cluster.client("mirror", "alter", "old", "--throttle", "off")
+
+
+def recreated_source_topic(cluster):
+    cluster.at_source("topics", "delete", "copied")
+    cluster.at_source("topics", "create", "copied", "-p", "1")
+    yield {"OttlaMirrorStopped"}
+    cluster.client("mirror", "recopy", "old", "--yes")
+
+
+def dead_source(cluster):
+    cluster.source.kill()
+    yield {"OttlaMirrorWithoutSource"}
+    cluster.source.start()
+
+
+FAULTS = [stalled_group, dead_broker, unclean_election, no_majority, filling_disk, few_files, expiring_certificate,
+          throttled_mirror, recreated_source_topic, dead_source]
 
 
 def start_cluster(binaries, base, stack):
@@ -200,6 +227,11 @@ def start_cluster(binaries, base, stack):
     cluster.retry("topics", "create", "unreplicated", "-p", "3", "-r", "1")
     cluster.client("produce", "orders", text="read\n")
     cluster.client("consume", "orders", "--group", "billing", "--from-beginning", "--exit-at-end")
+    cluster.source = DevServer(f"{binaries}/ottla", os.path.join(base, "source"), cluster.log, more_flags=["--no-console"])
+    stack.callback(cluster.source.kill)
+    cluster.source.start()
+    cluster.at_source("bench", "produce", "copied", "-p", "1", "--records", "10")
+    cluster.client("mirror", "create", "old", "--from", cluster.source.address, "--topics", "copied", "-r", "3")
     return cluster
 
 

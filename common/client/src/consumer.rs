@@ -27,7 +27,7 @@ use crate::cluster::{Cluster, Isolation};
 pub use fetched::FetchedPartition;
 pub(crate) use fetched::visible;
 use fetcher::{Command, Fetcher, Outcome};
-pub(crate) use single_fetch::single_fetch;
+pub(crate) use single_fetch::{raw_fetch, single_fetch};
 
 /// The position at which to start reading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,6 +9,7 @@ mod error;
 pub mod health;
 mod history;
 pub mod lag;
+pub mod mirror;
 pub mod offset_reset;
 pub mod producers;
 pub mod quotas;

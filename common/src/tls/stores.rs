@@ -71,6 +71,14 @@ pub(crate) fn certified_key(store: &Store) -> Result<Arc<CertifiedKey>, TlsError
 /// no key is opened, all certificates of a PEM file count, and in the other formats each key's own
 /// certificate counts, but not the rest of its chain.
 pub(crate) fn trust(store: &Store) -> Result<Trust, TlsError> {
+    let certificates = trusted_certificates(store)?;
+    let revocations = Revocations::of(store, &certificates)?;
+    Trust::new(certificates, revocations).map_err(|why| TlsError::store(store, why))
+}
+
+pub(crate) fn trusted_certificates(
+    store: &Store,
+) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let read = read(store, None).map_err(|reason| TlsError::store(store, reason))?;
     let mut certificates = read.certificates;
     certificates.extend(read.keys.into_iter().filter_map(|(_, chain)| chain.into_iter().next()));
@@ -79,8 +87,7 @@ pub(crate) fn trust(store: &Store) -> Result<Trust, TlsError> {
                       has marked as trusted; a PEM file needs no mark)";
         return Err(TlsError::store(store, reason));
     }
-    let revocations = Revocations::of(store, &certificates)?;
-    Trust::new(certificates, revocations).map_err(|why| TlsError::store(store, why))
+    Ok(certificates)
 }
 
 /// The file that `SSL_CERT_FILE` names, or else the operating system's.

@@ -390,3 +390,29 @@ fn a_damaged_java_store_is_refused_wherever_it_is_damaged() {
         assert!(read(&good[..place]).is_err(), "cut at {place}");
     }
 }
+
+#[test]
+fn stores_of_every_format_can_be_inlined() {
+    let path = |name| fixture(name).display().to_string();
+    for (keys, trusted) in
+        [("server.jks", "ca.jks"), ("server.p12", "ca.p12"), ("server-encrypted.pem", "ca.pem")]
+    {
+        let mut properties = std::collections::BTreeMap::from(
+            [
+                ("ssl.keystore.location", path(keys)),
+                ("ssl.keystore.password", "password".to_owned()),
+                ("ssl.truststore.location", path(trusted)),
+                ("ssl.truststore.password", "password".to_owned()),
+            ]
+            .map(|(key, value)| (key.to_owned(), value)),
+        );
+        inline::inline_stores(&mut properties).unwrap();
+        assert!(properties.values().all(|value| value.starts_with("-----BEGIN ")), "{keys}");
+        let value = |key: &str| properties.get(key).cloned();
+        let options = SslProperties(&value).connector_options().unwrap();
+        let key = stores::certified_key(&options.key_store.unwrap()).unwrap();
+        assert_eq!(key.cert[0], first_certificate("server.pem"));
+        let trusted = stores::trusted_certificates(&options.trust_store.unwrap()).unwrap();
+        assert_eq!(trusted, [first_certificate("ca.pem")]);
+    }
+}

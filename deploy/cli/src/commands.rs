@@ -15,6 +15,7 @@ pub(crate) mod groups;
 mod help;
 pub(crate) mod kafka_links;
 pub(crate) mod man;
+mod mirror;
 mod profiles;
 pub(crate) mod quotas;
 mod schemas;
@@ -101,6 +102,9 @@ pub(crate) enum Command {
     /// Show the state of the cluster, drain and remove brokers.
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
+    /// Copy a running Kafka or Ottla cluster, and move applications over or fail over.
+    #[command(subcommand)]
+    Mirror(Box<mirror::MirrorCommand>),
     /// Watch throughput, lag, partitions in trouble, and the busiest topics and clients.
     Top(top::ClusterTopArguments),
     /// Measure throughput and latency.
@@ -176,6 +180,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
         Command::Why(arguments) => block_on(why::run(&context()?, arguments)),
         Command::Transactions(command) => block_on(transactions::run(&context()?, command)),
         Command::Cluster(command) => block_on(cluster::run(&context()?, command)),
+        Command::Mirror(command) => block_on(mirror::run(&context()?, *command)),
         Command::Top(arguments) => block_on(top::run(&context()?, &arguments)),
         Command::Bench(command) => records::run_bench(&context()?, command),
         Command::Log(command) => records::run_log(global.local_output(), &command),

@@ -7,6 +7,7 @@ mod coordinators;
 mod goto;
 mod group;
 mod groups;
+mod mirrors;
 mod overview;
 mod record;
 mod schemas;
@@ -45,6 +46,7 @@ pub(crate) fn render<'a>(visit: &'a Visit, path: &[&'a str]) -> BoxFuture<'a, Ou
         ["brokers", id, tab] => brokers::one(visit, id, tab).boxed(),
         ["transactions"] => transactions::list(visit).boxed(),
         ["transactions", id] => transactions::one(visit, name_in(id)).boxed(),
+        ["mirrors"] => ready(mirrors::page(visit)),
         ["schemas"] => schemas::list(visit).boxed(),
         ["schemas", subject] => schemas::one(visit, name_in(subject)).boxed(),
         ["users"] => access::users(visit).boxed(),

@@ -3,7 +3,9 @@
 //! A snapshot gives suspects. Some are problems for certain, such as a broker that is down. For the
 //! others `why` decides, and for all it names the cause.
 
+use ottla_client::operations::mirror::{Phase, Progress};
 use ottla_client::operations::why::{Answer, Subject, Verdict};
+use ottla_common::mirror::status::LinkStatus;
 
 use crate::snapshot::{GroupRow, Snapshot, TopicRow};
 use crate::text::{count, count_of, duration};
@@ -58,6 +60,7 @@ pub(crate) fn suspects(snapshot: &Snapshot) -> Vec<Problem> {
     }
     found.extend(of_partitions(snapshot, true));
     found.extend(of_partitions(snapshot, false));
+    found.extend(snapshot.mirrors.iter().filter_map(of_mirror));
     let mut groups: Vec<(i64, Problem)> = Vec::new();
     for group in &snapshot.groups {
         groups.extend(of_group(group, snapshot).map(|found| (-group.lag.unwrap_or(0), found)));
@@ -85,6 +88,15 @@ fn of_partitions(snapshot: &Snapshot, is_outage: bool) -> Vec<Problem> {
         certain(Subject::Topic(name.to_owned()), is_outage, title, sentence)
     };
     topics.into_iter().map(of_topic).collect()
+}
+
+fn of_mirror(link: &LinkStatus) -> Option<Problem> {
+    let (title, state) = match Progress::of_link(link).phase {
+        Phase::Stopped => ("Mirror stopped", "has stopped copying partitions"),
+        Phase::Unreachable => ("Mirror cut off", "gets no answer from its source"),
+        _ => return None,
+    };
+    Some(certain(Subject::Cluster, false, title, format!("Mirror {} {state}.", link.name)))
 }
 
 fn of_group(group: &GroupRow, snapshot: &Snapshot) -> Option<Problem> {

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use ottla_client::cluster::TopicMetadata;
 use ottla_client::operations::rates::Rate;
+use ottla_common::mirror::status::LinkStatus;
 use ottla_common::types::TopicPartition;
 
 pub(crate) use reader::SnapshotReader;
@@ -30,6 +31,8 @@ pub(crate) struct Snapshot {
     pub groups: Vec<GroupRow>,
     /// By client id, the busiest first.
     pub clients: Vec<Rate>,
+    /// Empty on Kafka, and without Describe on the cluster.
+    pub mirrors: Vec<LinkStatus>,
     pub totals: Totals,
     /// Why groups or their offsets are missing.
     pub group_warnings: Vec<String>,

@@ -4,6 +4,7 @@
 //! tree of znodes.
 
 mod apply;
+mod mirror;
 mod upkeep;
 
 use std::collections::BTreeMap;

@@ -15,7 +15,7 @@ import traceback
 from servers import Failed
 from servers.ports import free_ports
 
-PORTS_PER_JOB = 8
+PORTS_PER_JOB = 10
 
 
 @dataclasses.dataclass

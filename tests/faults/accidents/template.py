@@ -16,6 +16,7 @@ from servers import Failed, power_cut, until
 
 from .clients import Clients
 from .ledger import COMPACTED, DELETED, PLAIN, TRANSACTIONAL, Ledger, Record, Unavailable
+from .mirror import Source
 from .site import BROKERS, COORDINATOR, SERVERS, Site, copy, read_tree
 
 STOPS = ["clean", "kill", "power"]
@@ -91,13 +92,14 @@ def build(arguments, stop, base, ports):
         if disk:
             site.prefixes = dict.fromkeys(SERVERS, in_another_boot(template.base))
         clients = Clients(site, template.ledger, TIMEOUT_S)
-        first_run(site, clients, template)
+        source = stack.enter_context(Source(site, template.ledger, ports[-2:], TIMEOUT_S))
+        first_run(site, clients, template, source)
         template.older_tree = halt(site, template, None)
         copy(site.data, template.older_data)
         if disk:
             power_cut.sync(disk.mount_point)
         # It must outlive the stop, or it might end its open transaction.
-        producer = second_run(site, clients, template)
+        producer = second_run(site, clients, template, source)
         template.usual_complaints = site.complaints()
         template.tree = halt(site, template, disk)
         del producer
@@ -142,13 +144,14 @@ def halt(site, template, disk):
     return tree
 
 
-def first_run(site, clients, template):
+def first_run(site, clients, template, source):
     start(site)
     admin = clients.admin()
     until(lambda: len(admin.list_topics(timeout=TIMEOUT_S).brokers) == len(BROKERS), "all brokers are registered")
     topics = [NewTopic(name, 2 if name == PLAIN else 1, 3, config=config) for name, config in CONFIGS.items()]
     for created in admin.create_topics(topics).values():
         created.result(TIMEOUT_S)
+    source.begin_mirror()
     # These only add kinds of znodes.
     site.run("users", "set", "alice", "--password-stdin", "--iterations", "4096", text="not a secret\n")
     site.run("acls", "add", "alice", "--topic", "other", "--operation", "Read")
@@ -161,10 +164,12 @@ def first_run(site, clients, template):
     site.run("coordinator", "backup", template.older_backup)
 
 
-def second_run(site, clients, template):
+def second_run(site, clients, template, source):
     """Changes a little of everything. Returns a producer with an open transaction."""
     start(site)
     eventually(clients.expect_whole)
+    eventually(lambda: clients.make_leader(BROKERS[template.leader]))
+    source.end_mirror(clients)
     eventually(lambda: clients.make_leader(BROKERS[template.leader]))
     admin = clients.admin()
     admin.delete_topics([DELETED])[DELETED].result(TIMEOUT_S)

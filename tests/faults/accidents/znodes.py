@@ -10,6 +10,9 @@ from .files import without_numbers
 from .ledger import COMPACTED, INTERNAL, PLAIN, TRANSACTIONAL
 from .site import BROKERS, COORDINATOR, read_tree
 
+# With a mistake in it, the address of a mirror's source would be that of a host outside of the test.
+ADDRESSES = ["bootstrap"]
+
 
 def kind_of(path):
     """The name of a target. Only configs are told apart by topic, since each protects its records in another way."""
@@ -30,7 +33,7 @@ def mistyped(value, chance, is_config):
     """A value of the same shape with one mistake. A config's number only grows: a smaller one would be an order to
     delete records."""
     if isinstance(value, dict):
-        key = chance.choice(sorted(key for key in value if can_be_mistyped(value[key])))
+        key = chance.choice(sorted(key for key in value if can_be_mistyped(value[key]) and key not in ADDRESSES))
         return {**value, key: mistyped(value[key], chance, is_config)}
     if isinstance(value, list):
         return [each + 10 if type(each) is int else mistyped(each, chance, is_config) for each in value]

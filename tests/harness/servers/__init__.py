@@ -5,6 +5,7 @@ package on its path.
     local       servers on the loopback interface: `ottla dev`, Apache Kafka, or any number of coordinators and brokers
     groups      `ottla dev` for the tests of consumer groups
     cluster     three coordinators and three brokers for fault tests, on a `network`, optionally `secure`
+    mirrors     a Kafka and an Ottla cluster, and a mirror between them
     load        the load generator of the fault tests
     registry    a client of the schema registry
     power_cut   disks that lose what was not synced

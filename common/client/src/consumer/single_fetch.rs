@@ -23,6 +23,24 @@ pub(crate) async fn single_fetch(
     isolation: Isolation,
     partition_bytes: i32,
 ) -> Result<Vec<Result<FetchedPartition, ClientError>>, ClientError> {
+    let mut results = Vec::new();
+    for (name, data) in raw_fetch(cluster, leader, positions, isolation, partition_bytes).await? {
+        let at = positions.binary_search_by(|(asked, _)| asked.cmp(&name));
+        if let Some((_, position)) = at.ok().and_then(|at| positions.get(at)) {
+            results.push(fetched(name, *position, data));
+        }
+    }
+    Ok(results)
+}
+
+/// Like [`single_fetch`], but returns the partitions as the broker has sent them.
+pub(crate) async fn raw_fetch(
+    cluster: &Cluster,
+    leader: BrokerId,
+    positions: &[(TopicPartition, i64)],
+    isolation: Isolation,
+    partition_bytes: i32,
+) -> Result<Vec<(TopicPartition, PartitionData)>, ClientError> {
     let mut topics: Vec<FetchTopic> = Vec::new();
     for (name, position) in positions {
         let partition = FetchPartition {
@@ -53,11 +71,7 @@ pub(crate) async fn single_fetch(
     let mut results = Vec::new();
     for topic in response.responses {
         for data in topic.partitions {
-            let name = TopicPartition::new(topic.topic.as_str(), data.partition_index);
-            let at = positions.binary_search_by(|(asked, _)| asked.cmp(&name));
-            if let Some((_, position)) = at.ok().and_then(|at| positions.get(at)) {
-                results.push(fetched(name, *position, data));
-            }
+            results.push((TopicPartition::new(topic.topic.as_str(), data.partition_index), data));
         }
     }
     Ok(results)

@@ -86,7 +86,7 @@ impl Profiles {
 }
 
 /// The file of a profile; `None` for a `default` without one.
-pub(crate) fn named(name: &str) -> anyhow::Result<Option<PathBuf>> {
+pub fn named(name: &str) -> anyhow::Result<Option<PathBuf>> {
     match Profiles::of_user() {
         Ok(profiles) if name == DEFAULT => Ok(profiles.existing(name).ok()),
         Err(_) if name == DEFAULT => Ok(None),

@@ -4,7 +4,7 @@ use maud::{Markup, html};
 
 use crate::links;
 use crate::ui;
-use crate::ui::frame::{Page, SECTIONS};
+use crate::ui::frame::{Page, sections};
 use crate::ui::icons::Icon;
 use crate::ui::listing::Listing;
 use crate::visit::Visit;
@@ -29,7 +29,7 @@ pub(crate) fn results(visit: &Visit) -> Markup {
     let groups = snapshot.groups.iter().filter(|it| *it.id != *typed);
     let groups = snapshot.group(typed).into_iter().chain(groups);
     add(Icon::Group, "Group", &mut groups.map(|it| &*it.id), links::group);
-    for section in SECTIONS.iter().filter(|section| filter.matches(section.label)) {
+    for section in sections(visit).filter(|section| filter.matches(section.label)) {
         found.push((section.icon, "Page", section.label.to_owned(), section.href.to_owned()));
     }
     for broker in snapshot.brokers.iter().filter(|_| !typed.is_empty()) {

@@ -3,12 +3,14 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use ottla_client::admin::Admin;
 use ottla_client::cluster::{
     ClusterMetadata, EARLIEST_TIMESTAMP, Isolation, LATEST_TIMESTAMP, TopicMetadata,
 };
+use ottla_client::operations::mirror;
 use ottla_client::operations::rates::{Rate, TrafficReading};
 use ottla_common::clock::{monotonic_ms, wall_time_ms};
 use ottla_common::kafka_client::ClientError;
@@ -24,6 +26,7 @@ use crate::limits::{DENIED_PAUSE_MS, DISKS_EVERY_MS};
 /// The time over which [`TopicRow::steady_rate`] averages.
 const STEADY_S: f64 = 30.0;
 const CLIENTS_MAX: usize = 20;
+const MIRRORS_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct SnapshotReader {
     admin: Admin,
@@ -67,6 +70,10 @@ impl SnapshotReader {
         let elapsed_s = self.read_offsets(&mut snapshot).await;
         if monotonic_ms() >= self.denied_until_ms {
             self.read_traffic(&mut snapshot).await;
+            if snapshot.has_traffic {
+                let links = mirror::links(&self.admin, MIRRORS_TIMEOUT).await;
+                snapshot.mirrors = links.unwrap_or_else(|_| previous.mirrors.clone());
+            }
             let has_changed = snapshot.topics.len() != previous.topics.len();
             if monotonic_ms() >= self.log_dirs_due_ms || has_changed {
                 self.read_log_dirs(&metadata).await;

@@ -22,7 +22,7 @@ const fn section(label: &'static str, href: &'static str, icon: Icon) -> Section
     Section { label, href, icon, heading: "" }
 }
 
-pub(crate) const SECTIONS: [Section; 11] = [
+pub(crate) const SECTIONS: [Section; 12] = [
     section("Overview", "/", Icon::Overview),
     section("Topics", "/topics", Icon::Topic),
     section("Groups", "/groups", Icon::Group),
@@ -30,11 +30,18 @@ pub(crate) const SECTIONS: [Section; 11] = [
     section("Transactions", "/transactions", Icon::Transaction),
     Section { heading: "Cluster", ..section("Brokers", "/brokers", Icon::Broker) },
     section("Coordinators", "/coordinators", Icon::Coordinator),
+    section("Mirrors", "/mirrors", Icon::Mirror),
     section("Deleted topics", "/deleted-topics", Icon::Trash),
     Section { heading: "Access", ..section("Users", "/users", Icon::User) },
     section("ACLs", "/acls", Icon::Shield),
     section("Quotas", "/quotas", Icon::Gauge),
 ];
+
+/// The sections that this cluster has a use for.
+pub(crate) fn sections(visit: &Visit) -> impl Iterator<Item = Section> {
+    let has_mirrors = !visit.snapshot().mirrors.is_empty();
+    SECTIONS.into_iter().filter(move |section| has_mirrors || section.href != "/mirrors")
+}
 
 const KEYS: [(&str, &str); 7] = [
     ("Ctrl K", "Go to a topic, group or page"),
@@ -132,12 +139,12 @@ fn sidebar(visit: &Visit, current: Option<&Section>) -> Markup {
             a.brand href="/" { (brand()) }
             a.goto href="/goto" data-open="goto" { (Icon::Search) "Go to…" kbd { "Ctrl K" } }
             nav #sections aria-label="Sections" data-live {
-                @for section in &SECTIONS {
+                @for section in sections(visit) {
                     @if !section.heading.is_empty() { p { (section.heading) } }
                     @let is_current = current.is_some_and(|it| it.href == section.href);
                     a href=(section.href) aria-current=[is_current.then_some("page")] {
                         (section.icon) (section.label)
-                        @if let Some(count) = count(section) { small { (compact(count as f64)) } }
+                        @if let Some(count) = count(&section) { small { (compact(count as f64)) } }
                     }
                 }
             }

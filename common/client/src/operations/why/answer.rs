@@ -101,10 +101,11 @@ pub enum Cause {
     DiskFull,
     Refused,
     PositionLost,
+    Mirror,
 }
 
 impl Cause {
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::NobodyConsumes,
         Self::TooSlow,
         Self::PollInterval,
@@ -120,6 +121,7 @@ impl Cause {
         Self::DiskFull,
         Self::Refused,
         Self::PositionLost,
+        Self::Mirror,
     ];
 
     /// For programs.
@@ -149,6 +151,7 @@ impl Cause {
             Self::DiskFull => ("disk_full", "Disk full or failed"),
             Self::Refused => ("refused", "Client refused or cannot get in"),
             Self::PositionLost => ("position_lost", "Position lost"),
+            Self::Mirror => ("mirror", "Held up by a mirror"),
         }
     }
 }

@@ -6,6 +6,7 @@
 mod clients;
 mod disks;
 mod members;
+mod mirrors;
 mod position;
 mod progress;
 mod replicas;
@@ -43,6 +44,7 @@ pub(super) fn diagnose(evidence: &Evidence) -> Answer {
         (None, Some(doubt)) => (Verdict::CannotTell, doubt),
         (None, None) => (Verdict::NothingWrong, all_is_well(evidence)),
     };
+    mirrors::mention(evidence, &mut finding);
     let mut also: Vec<Finding> = findings.collect();
     for finding in also.iter_mut().chain([&mut finding]) {
         finding.evidence.sort_by_key(|fact| fact.at_ms.unwrap_or(i64::MAX));
@@ -57,6 +59,8 @@ fn problems(evidence: &Evidence) -> Vec<Finding> {
         disks::failed,
         replicas::unavailable,
         clients::unreachable,
+        mirrors::halted,
+        mirrors::group_at_source,
         replicas::slow,
         position::lost,
         transactions::open,

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_common::mirror::status::LinkStatus;
 use ottla_common::types::TopicPartition;
 use ottla_history::report::{
     ClientName, ClusterEvent, DirReport, FlowReport, GroupReport, HistoryReport, IncidentReport,
@@ -33,6 +34,7 @@ pub(super) struct Evidence {
     pub incidents: Vec<IncidentReport>,
     /// From the broker with the longest uptime, the oldest first.
     pub events: Vec<ClusterEvent>,
+    pub mirrors: Vec<LinkStatus>,
     pub blind_spots: Vec<String>,
 }
 

@@ -21,7 +21,7 @@ use crate::admin::{Admin, ConfigResource, GroupMember, TransactionFilter};
 use crate::cluster::{EARLIEST_TIMESTAMP, Isolation, LATEST_TIMESTAMP, TopicMetadata};
 use crate::operations::history::{self, within};
 use crate::operations::lag::{Lags, Offsets, committed_offsets};
-use crate::operations::record_offsets;
+use crate::operations::{mirror, record_offsets};
 
 /// How many open transactions are looked up.
 const TRANSACTIONS_MAX: usize = 5;
@@ -101,6 +101,7 @@ impl Gathering<'_> {
         self.read_reassignments().await;
         self.read_dirs().await;
         self.read_transactions().await;
+        self.read_mirrors().await;
         samples::take(self.admin.cluster(), &mut self.evidence, self.time_limit).await;
         Ok(())
     }
@@ -375,6 +376,19 @@ impl Gathering<'_> {
             partition.min_in_sync = min_in_sync.map(|min| min.min(partition.replicas.len()));
             partition.retention_ms = limit("retention.ms");
             partition.has_size_limit = limit("retention.bytes").is_some();
+        }
+    }
+
+    /// Only Ottla has mirrors, and shows them to those who may describe the cluster.
+    async fn read_mirrors(&mut self) {
+        let mut histories = self.evidence.brokers.values().filter_map(|it| it.history.as_ref());
+        if histories.any(|history| history.is_privileged) {
+            match mirror::links(self.admin, self.time_limit).await {
+                Ok(links) => self.evidence.mirrors = links,
+                Err(error) => {
+                    self.evidence.blind_spots.push(format!("Mirrors were not checked ({error})."));
+                }
+            }
         }
     }
 

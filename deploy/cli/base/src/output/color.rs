@@ -37,15 +37,17 @@ fn painted(is_on: bool, color: Color, text: &dyn Display) -> String {
 /// The colour of a table's cell that names a state.
 pub(super) fn of_state(cell: &str) -> Option<Color> {
     Some(match cell {
-        "up" | "done" | "elected" | "Stable" => Color::Green,
+        "up" | "done" | "elected" | "Stable" | "caught up" | "promoted" => Color::Green,
         "draining"
         | "drained"
         | "moving"
+        | "copying"
+        | "paused"
         | "PreparingRebalance"
         | "CompletingRebalance"
         | "Assigning"
         | "Reconciling" => Color::Yellow,
-        "down" | "offline" | "unknown" | "Dead" => Color::Red,
+        "down" | "offline" | "unknown" | "Dead" | "stopped" | "unreachable" => Color::Red,
         "-" => Color::Dim,
         _ => return None,
     })

@@ -8,12 +8,12 @@ use ottla_client::admin::{Admin, ConfigResource, ConfigSource};
 use ottla_client::cluster::{EARLIEST_TIMESTAMP, Isolation, LATEST_TIMESTAMP};
 use ottla_client::operations::lag::Offsets;
 use ottla_client::operations::topics::{Partition, Topic, describe, leader};
-use ottla_client::operations::{configs, record_offsets};
+use ottla_client::operations::{configs, mirror, record_offsets};
 use ottla_common::types::{BrokerId, TopicPartition};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::output::{Color, Output, paint, size_text};
+use crate::output::{Color, Output, paint, printable, size_text};
 use crate::partitions::warn_of_failures;
 
 /// How long the leaders may take. The description matters most while one of them hangs.
@@ -36,12 +36,18 @@ pub(crate) async fn run(
 ) -> anyhow::Result<()> {
     let topics = describe(admin, names).await?;
     let logs = if with_logs { Logs::read(admin, &topics).await } else { Logs::default() };
+    // A user who may not describe the cluster sees no mirrors.
+    let links = match with_logs {
+        true => mirror::links(admin, LEADER_TIMEOUT).await.unwrap_or_default(),
+        false => Vec::new(),
+    };
     for (number, topic) in topics.iter().enumerate() {
         let name = topic.name.as_deref().unwrap_or_default();
         let configs = configs::describe(admin, ConfigResource::topic(name)).await?;
         let set = configs.iter().filter(|entry| entry.source != ConfigSource::Default);
         let set: Vec<(&str, &str)> =
             set.map(|entry| (entry.name.as_str(), configs::value_text(entry))).collect();
+        let mirrored = mirror::find_topic(&links, name);
         if output.json {
             let configs: serde_json::Map<String, Value> =
                 set.iter().map(|(key, value)| ((*key).to_owned(), (*value).into())).collect();
@@ -52,16 +58,31 @@ pub(crate) async fn run(
                 }
                 object
             });
-            output.value(&json!({
+            let mut object = json!({
                 "topic": name,
                 "id": topic.topic_id.to_string(),
                 "configs": configs,
                 "partitions": partitions.collect::<Vec<_>>(),
-            }))?;
+            });
+            if let Some((link, topic)) = mirrored {
+                object["mirror"] = json!({
+                    "name": link.name,
+                    "state": mirror::Progress::of_topic(link, topic).phase,
+                    "lag": topic.lag,
+                    "stopped": topic.stopped,
+                });
+            }
+            output.value(&object)?;
             continue;
         }
         let gap = if number == 0 { "" } else { "\n" };
         output.line(format_args!("{gap}{} ({})", paint(Color::Bold, name), topic.topic_id))?;
+        if let Some((link, topic)) = mirrored {
+            output.line(printable(&mirror::topic_sentence(link, topic)))?;
+            for sentence in mirror::stop_sentences(topic) {
+                output.line(paint(Color::Red, sentence))?;
+            }
+        }
         for (key, value) in set {
             output.line(format_args!("{key} = {value}"))?;
         }

@@ -1,0 +1,120 @@
+//! Sentences about a mirror, and the operator's next step. Pure.
+//!
+//! The names of links and topics have only letters, digits and `._-`, so commands need no quotes.
+
+use ottla_common::mirror::status::{LinkStatus, MirrorTopicStatus};
+use ottla_common::mirror::{MirrorState, StopReason};
+
+use super::progress::{Phase, Progress};
+
+/// A producer that has been idle for this long has probably moved.
+const PRODUCER_IDLE_MS: u64 = 10_000;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NextStep {
+    pub text: &'static str,
+    /// The words after `ottla`.
+    pub command: String,
+}
+
+pub fn next_step(link: &LinkStatus) -> NextStep {
+    let step = |text, verb: &str, flags: &str| NextStep {
+        text,
+        command: format!("mirror {verb} {}{flags}", link.name),
+    };
+    let progress = Progress::of_link(link);
+    let mut producers = link.topics.iter().flat_map(|topic| &topic.direct_producers);
+    let is_written = producers.any(|producer| producer.idle_ms < PRODUCER_IDLE_MS);
+    let is_read = link.groups.iter().any(|group| group.has_members_at_source);
+    let watch = |text| step(text, "status", " --watch");
+    match progress.phase {
+        Phase::Stopped => after_stop(link),
+        Phase::Paused => step("Continue to copy.", "resume", ""),
+        Phase::Unreachable => step(
+            "Check the source and the network. If the source is lost, see what a failover would \
+             lack.",
+            "failover",
+            " --dry-run",
+        ),
+        Phase::Draining => watch("Wait until the topics are open."),
+        Phase::Copying => watch("Wait until it has caught up."),
+        Phase::CaughtUp if link.settings.is_standby => {
+            step("Nothing, while the source runs. Compare the copy now and then.", "verify", "")
+        }
+        Phase::CaughtUp if is_written && link.settings.forwards => {
+            watch("Point the producers that still write to the source at this cluster.")
+        }
+        Phase::CaughtUp if is_written => watch("Stop the producers that write to the source."),
+        Phase::CaughtUp => step("Open the topics for writes in this cluster.", "promote", ""),
+        Phase::Promoted if progress.missing > 0 => step(
+            "Stop the producers that wrote to the source after the promotion, and send their \
+             records again.",
+            "status",
+            " --partitions",
+        ),
+        Phase::Promoted if is_read => {
+            watch("Point the groups that still read from the source at this cluster.")
+        }
+        Phase::Promoted => step("Once all applications have moved, remove the mirror.", "delete", ""),
+        Phase::FailedOver => step(
+            "Point the applications at this cluster. Remove the mirror, unless you will reverse it.",
+            "delete",
+            "",
+        ),
+        Phase::Empty => watch(
+            "Topics appear within seconds. If none does, check the patterns, and that the login \
+             may read the source's topics.",
+        ),
+    }
+}
+
+fn after_stop(link: &LinkStatus) -> NextStep {
+    let mut stops = link.topics.iter().filter(|topic| !topic.state.is_open());
+    let first = stops.find_map(|topic| Some((&topic.name, topic.stopped.first()?.reason)));
+    let name = &link.name;
+    let (text, command) = match first {
+        Some((topic, StopReason::Outdated)) => (
+            "Copy the topic again. If no key was deleted and no transaction ended meanwhile, \
+             \"ottla mirror resume\" is enough.",
+            format!("mirror recopy {name} {topic} --from-start"),
+        ),
+        Some((topic, StopReason::Truncated { .. } | StopReason::Recreated)) => (
+            "The copy has records that the source lacks. Keep them with \"ottla mirror failover\", \
+             or give them up and follow the source.",
+            format!("mirror recopy {name} {topic}"),
+        ),
+        Some((topic, StopReason::Gap { .. })) => (
+            "Save what you need of the copy, then let it start over where the source starts.",
+            format!("mirror recopy {name} {topic}"),
+        ),
+        Some((_, StopReason::InvalidBatch { .. })) | None => (
+            "Let another replica lead that partition at the source, then try again.",
+            format!("mirror resume {name}"),
+        ),
+    };
+    NextStep { text, command }
+}
+
+/// What its link means for those who use a topic.
+pub fn topic_sentence(link: &LinkStatus, topic: &MirrorTopicStatus) -> String {
+    let (name, source) = (&link.name, link.settings.bootstrap.join(","));
+    let phase = Progress::of_topic(link, topic).phase.word();
+    let writes = match topic.state {
+        MirrorState::Promoted | MirrorState::FailedOver => {
+            return format!("Was copied from {source} by mirror {name}, and is {phase}.");
+        }
+        MirrorState::Draining | MirrorState::Sealed => "wait",
+        MirrorState::Mirroring if link.settings.forwards => "are forwarded to the source",
+        MirrorState::Mirroring => "are refused",
+    };
+    format!("Is copied from {source} by mirror {name} ({phase}, lag {}); writes {writes}.", topic.lag)
+}
+
+/// One for each stopped partition, or one for the whole topic.
+pub fn stop_sentences(topic: &MirrorTopicStatus) -> Vec<String> {
+    let sentences = topic.stopped.iter().filter(|_| !topic.state.is_open()).map(|stop| {
+        let partition = stop.partition.map(|number| format!("-{number}")).unwrap_or_default();
+        format!("Copying of {}{partition} has stopped: {}.", topic.name, stop.reason)
+    });
+    sentences.collect()
+}

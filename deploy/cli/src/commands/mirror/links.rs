@@ -1,0 +1,160 @@
+//! `ottla mirror create`, `reverse`, `alter`, `pause`, `resume` and `delete`.
+
+use clap::Args;
+use ottla_cli_base::waiting::announced;
+use ottla_client::admin::Admin;
+use ottla_client::operations::mirror::{NextStep, Phase, Progress};
+use ottla_common::mirror::LinkSettings;
+use ottla_common::mirror::requests::{LinkChange, MirrorReply, MirrorRequest};
+use serde_json::json;
+
+use super::report::{advise, advise_to_watch, link, print_step, some_of};
+use super::settings::SettingArguments;
+use super::source::StoredSourceArguments;
+use crate::context::Context;
+use crate::output::{confirm, count_of, misuse};
+
+/// Flags of `ottla mirror create`.
+#[derive(Args, Debug)]
+pub(crate) struct CreateMirrorArguments {
+    /// A name for the mirror.
+    mirror: String,
+    /// Of the copies [default: as at the source, but at most the number of brokers]
+    #[arg(short, long, value_name = "COUNT", value_parser = clap::value_parser!(i16).range(1..))]
+    replication_factor: Option<i16>,
+    #[command(flatten)]
+    source: StoredSourceArguments,
+    #[command(flatten)]
+    settings: SettingArguments,
+}
+
+/// Flags of `ottla mirror reverse`.
+#[derive(Args, Debug)]
+pub(crate) struct ReverseMirrorArguments {
+    /// Do not ask before records that the other cluster lacks are moved to the trash.
+    #[arg(short, long)]
+    yes: bool,
+    #[command(flatten)]
+    link: CreateMirrorArguments,
+}
+
+/// Flags of `ottla mirror alter`.
+#[derive(Args, Debug)]
+pub(crate) struct AlterMirrorArguments {
+    /// The mirror. Settings without a flag stay; properties of the source replace all earlier ones.
+    mirror: String,
+    #[command(flatten)]
+    source: StoredSourceArguments,
+    #[command(flatten)]
+    settings: SettingArguments,
+}
+
+impl CreateMirrorArguments {
+    fn settings(&self, context: &Context) -> anyhow::Result<LinkSettings> {
+        let source = self.source.read(context)?;
+        let missing = || misuse("name the brokers of the source with --from HOST:PORT");
+        Ok(LinkSettings {
+            bootstrap: source.bootstrap.ok_or_else(missing)?,
+            properties: source.properties.unwrap_or_default(),
+            replication_factor: self.replication_factor,
+            ..self.settings.settings()?
+        })
+    }
+}
+
+async fn connect_source(admin: &Admin, request: &MirrorRequest) -> anyhow::Result<MirrorReply> {
+    let subject = || "the brokers to reach the source".to_owned();
+    Ok(announced(subject, admin.change_mirror(request)).await?)
+}
+
+pub(super) async fn create(
+    context: &Context,
+    arguments: &CreateMirrorArguments,
+) -> anyhow::Result<()> {
+    let (name, settings) = (&arguments.mirror, arguments.settings(context)?);
+    let source = settings.bootstrap.join(",");
+    let request = MirrorRequest::Create { name: name.clone(), settings, reverse: false };
+    connect_source(&context.admin().await?, &request).await?;
+    context.output.done(format_args!("Created mirror {name}; the brokers now copy from {source}"))?;
+    advise_to_watch(context.output, name)
+}
+
+pub(super) async fn reverse(
+    context: &Context,
+    arguments: &ReverseMirrorArguments,
+) -> anyhow::Result<()> {
+    let (name, settings) = (&arguments.link.mirror, arguments.link.settings(context)?);
+    let (admin, output) = (context.admin().await?, context.output);
+    let (source, here) = (settings.bootstrap.join(","), context.bootstrap_servers.join(","));
+    if !arguments.yes {
+        confirm(&format!(
+            "The topics of {here} that {source} has taken over become mirrors of it. Their records \
+             that it lacks move to the trash. Continue?"
+        ))?;
+    }
+    let request = MirrorRequest::Create { name: name.clone(), settings, reverse: true };
+    let topics = connect_source(&admin, &request).await?.topics;
+    if output.json {
+        return output.value(&json!({ "mirror": name, "topics": topics }));
+    }
+    let (count, names) = (count_of(topics.len(), "topic"), some_of(&topics));
+    output.line(format_args!("Created mirror {name}, and reversed {count}: {names}"))?;
+    let text = "See which records were cut off, and watch it catch up.";
+    print_step(output, &NextStep { text, command: format!("mirror status {name} --partitions") })
+}
+
+pub(super) async fn alter(
+    context: &Context,
+    arguments: &AlterMirrorArguments,
+) -> anyhow::Result<()> {
+    let (name, source) = (&arguments.mirror, arguments.source.read(context)?);
+    let admin = context.admin().await?;
+    let change = LinkChange {
+        bootstrap: source.bootstrap,
+        properties: source.properties,
+        ..arguments.settings.change(&link(&admin, name, false).await?.settings)?
+    };
+    if change == LinkChange::default() {
+        return Err(misuse("name a setting to change, such as --throttle 50MB"));
+    }
+    let has_patterns = change.topics.is_some();
+    connect_source(&admin, &MirrorRequest::Alter { name: name.clone(), change }).await?;
+    let note = if has_patterns { "; topics that it copies already stay in it" } else { "" };
+    context.output.done(format_args!("Changed mirror {name}{note}"))?;
+    advise(context.output, &admin, name).await
+}
+
+pub(super) async fn pause(context: &Context, name: &str) -> anyhow::Result<()> {
+    context.admin().await?.change_mirror(&MirrorRequest::Pause { name: name.to_owned() }).await?;
+    context.output.done(format_args!("Paused mirror {name}"))?;
+    let text = "Continue before the source deletes records that are not copied yet.";
+    print_step(context.output, &NextStep { text, command: format!("mirror resume {name}") })
+}
+
+pub(super) async fn resume(context: &Context, name: &str) -> anyhow::Result<()> {
+    context.admin().await?.change_mirror(&MirrorRequest::Resume { name: name.to_owned() }).await?;
+    context.output.done(format_args!("Resumed mirror {name}"))?;
+    advise_to_watch(context.output, name)
+}
+
+pub(super) async fn delete(context: &Context, name: &str, is_confirmed: bool) -> anyhow::Result<()> {
+    let admin = context.admin().await?;
+    let link = link(&admin, name, false).await?;
+    let progress = Progress::of_link(&link);
+    let readers = link.groups.iter().filter(|group| group.has_members_at_source);
+    let readers = some_of(readers.map(|group| &group.name));
+    if progress.phase == Phase::Promoted && (progress.missing > 0 || !readers.is_empty()) {
+        if progress.missing > 0 {
+            let missing = count_of(progress.missing, "offset");
+            eprintln!("Warning: the source has taken {missing} since the promotion");
+        }
+        if !readers.is_empty() {
+            eprintln!("Warning: offsets will no longer be copied for groups at the source: {readers}");
+        }
+        if !is_confirmed {
+            confirm("Delete the mirror?")?;
+        }
+    }
+    admin.change_mirror(&MirrorRequest::Delete { name: name.to_owned() }).await?;
+    context.output.done(format_args!("Deleted mirror {name}; its topics stay as ordinary ones"))
+}

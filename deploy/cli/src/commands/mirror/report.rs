@@ -1,0 +1,70 @@
+//! What the commands for mirrors share: looking up a link, and parts of their output.
+
+use anyhow::Context as _;
+use ottla_client::admin::Admin;
+use ottla_client::operations::mirror::{NextStep, next_step};
+use ottla_common::mirror::status::{LinkStatus, MirrorTopicStatus};
+
+use crate::output::{Color, Output, paint, printable};
+
+/// How many names a sentence lists.
+const NAMED_MAX: usize = 8;
+
+pub(super) async fn link(
+    admin: &Admin,
+    name: &str,
+    with_partitions: bool,
+) -> anyhow::Result<LinkStatus> {
+    let links = admin.describe_mirrors(Some(name), with_partitions).await?;
+    links.into_iter().next().with_context(|| format!("mirror {name} does not exist"))
+}
+
+/// The link's topics with these names; all if none is named.
+pub(super) fn chosen(link: &LinkStatus, names: &[String]) -> anyhow::Result<Vec<MirrorTopicStatus>> {
+    if let Some(name) = names.iter().find(|name| link.topics.iter().all(|it| it.name != **name)) {
+        let link = &link.name;
+        anyhow::bail!("mirror {link} has no topic {name}; \"ottla mirror status {link}\" lists them");
+    }
+    let is_chosen = |topic: &&MirrorTopicStatus| names.is_empty() || names.contains(&topic.name);
+    Ok(link.topics.iter().filter(is_chosen).cloned().collect())
+}
+
+pub(super) fn print_step(output: Output, step: &NextStep) -> anyhow::Result<()> {
+    let (next, command) = (paint(Color::Bold, "Next:"), printable(&step.command));
+    output.done(format_args!("\n{next} {}\n  ottla {command}", step.text))
+}
+
+/// Prints the next step after a change. The change is made, so a failure here is none of it.
+pub(super) async fn advise(output: Output, admin: &Admin, name: &str) -> anyhow::Result<()> {
+    if output.json {
+        return Ok(());
+    }
+    match link(admin, name, false).await {
+        Ok(link) => print_step(output, &next_step(&link)),
+        Err(_) => advise_to_watch(output, name),
+    }
+}
+
+pub(super) fn advise_to_watch(output: Output, name: &str) -> anyhow::Result<()> {
+    let command = format!("mirror status {name} --watch");
+    print_step(output, &NextStep { text: "Watch it catch up.", command })
+}
+
+/// `a, b, c and 4 more`.
+pub(super) fn some_of<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
+    let names: Vec<&str> = names.into_iter().map(String::as_str).collect();
+    let shown = printable(&names[..names.len().min(NAMED_MAX)].join(", ")).into_owned();
+    match names.len().saturating_sub(NAMED_MAX) {
+        0 => shown,
+        more => format!("{shown} and {more} more"),
+    }
+}
+
+pub(super) fn time_text(ms: u64) -> String {
+    match ms / 1000 {
+        0 => format!("{ms} ms"),
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ ..7200 => format!("{} min", seconds / 60),
+        seconds => format!("{} h {} min", seconds / 3600, seconds % 3600 / 60),
+    }
+}

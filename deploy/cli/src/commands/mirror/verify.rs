@@ -1,0 +1,101 @@
+//! `ottla mirror verify`: compares the copy with the source, and says what it has left out.
+
+use clap::Args;
+use indicatif::{ProgressBar, ProgressStyle};
+use ottla_cli_base::waiting::announced;
+use ottla_client::operations::mirror::NextStep;
+use ottla_client::operations::mirror::verify::{Tally, VerifiedPartition, Verifier};
+use serde_json::json;
+
+use super::report::{advise, chosen, link, print_step};
+use super::source::SourceArguments;
+use crate::context::Context;
+use crate::output::{Color, Output, count_of, paint, printable, size_text};
+
+/// Flags of `ottla mirror verify`.
+#[derive(Args, Debug)]
+pub(crate) struct VerifyMirrorArguments {
+    /// The mirror.
+    mirror: String,
+    /// The topics [default: all]
+    topics: Vec<String>,
+    #[command(flatten)]
+    source: SourceArguments,
+}
+
+pub(super) async fn run(context: &Context, arguments: &VerifyMirrorArguments) -> anyhow::Result<()> {
+    let (name, output, copy) = (&arguments.mirror, context.output, context.admin().await?);
+    let link = link(&copy, name, true).await?;
+    let topics = chosen(&link, &arguments.topics)?;
+    anyhow::ensure!(!topics.is_empty(), "mirror {name} has no topics, so nothing was compared");
+    let source = arguments.source.connect(&link).await?;
+    let bar = ProgressBar::new(topics.iter().map(|topic| topic.partition_count as u64).sum());
+    bar.set_style(ProgressStyle::with_template("Comparing [{bar:30}] {pos}/{len} partitions")?);
+    bar.tick();
+    let on_done = |_: &VerifiedPartition| bar.inc(1);
+    let comparing = Verifier { source: &source, copy: &copy }.verify(&topics, &on_done);
+    let results = match bar.is_hidden() {
+        true => announced(|| "the comparison of all records".to_owned(), comparing).await,
+        false => comparing.await,
+    };
+    bar.finish_and_clear();
+
+    let mut total = Tally::default();
+    results.iter().for_each(|result| total.add(&result.tally));
+    let differing = results.iter().filter(|it| it.difference.is_some()).count();
+    let failed = results.iter().filter(|it| it.failure.is_some()).count();
+    if output.json {
+        output.value(&json!({
+            "mirror": name,
+            "differing_partitions": differing,
+            "failed_partitions": failed,
+            "total": total,
+            "partitions": results,
+        }))?;
+    } else {
+        print(output, &results, &total)?;
+    }
+    if let Some(first) = results.iter().find(|it| it.difference.is_some()) {
+        let text = "Look at the record on both sides, and at the state of its partition.";
+        let command = format!("mirror status {name} --partitions");
+        print_step(output, &NextStep { text, command })?;
+        let count = count_of(differing, "partition");
+        anyhow::bail!("found differences in {count}, the first in topic {}", first.topic);
+    }
+    let count = count_of(failed, "partition");
+    anyhow::ensure!(failed == 0, "the comparison is incomplete: {count} could not be read");
+    output.done(match total.equal_records {
+        0 => "No record was compared.".to_owned(),
+        _ => paint(Color::Green, "No difference was found."),
+    })?;
+    advise(output, &copy, name).await
+}
+
+fn print(output: Output, results: &[VerifiedPartition], total: &Tally) -> anyhow::Result<()> {
+    output.line(format_args!(
+        "Equal in {}: {}; {} with the same bytes and checksums ({})",
+        count_of(results.len(), "partition"),
+        count_of(total.equal_records, "record"),
+        match total.equal_batches {
+            1 => "1 batch".to_owned(),
+            count => format!("{} batches", crate::output::count_text(count)),
+        },
+        size_text(total.equal_bytes as f64)
+    ))?;
+    for (count, noun, reason) in [
+        (total.uncopied_offsets, "offset", "that the mirror had not copied yet"),
+        (total.deleted_offsets, "offset", "that one side has deleted"),
+        (total.compacted_records, "record", "that only one side of a compacted topic has"),
+    ] {
+        if count > 0 {
+            output.line(format_args!("Not compared: {} {reason}", count_of(count, noun)))?;
+        }
+    }
+    for VerifiedPartition { topic, partition, difference, failure, .. } in results {
+        if let Some(text) = difference.as_ref().map(ToString::to_string).or(failure.clone()) {
+            let name = paint(Color::Red, format_args!("{topic}-{partition}"));
+            output.line(format_args!("{name}: {}", printable(&text)))?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,114 @@
+//! The mirrors of other clusters, each with its progress, its topics and the next step.
+
+use maud::{Markup, html};
+use ottla_client::operations::mirror::{Phase, Progress, next_step, stop_sentences};
+use ottla_common::mirror::status::LinkStatus;
+
+use crate::failure::Outcome;
+use crate::limits::PAGE_ROWS;
+use crate::ui::frame::Page;
+use crate::ui::icons::Icon;
+use crate::ui::listing::{digits, table, words};
+use crate::ui::{self, Tone};
+use crate::visit::Visit;
+use crate::{links, text};
+
+const NOTES_MAX: usize = 10;
+
+pub(super) fn page(visit: &Visit) -> Outcome<Page> {
+    super::check_snapshot(visit)?;
+    let mirrors = &visit.snapshot().mirrors;
+    let create = visit.command("mirror create old --from HOST:PORT").text();
+    let hint = "Ottla’s brokers can copy another cluster. Seeing that takes Describe on the cluster.";
+    let body = html! {
+        @if mirrors.is_empty() { (ui::empty(Icon::Mirror, "No mirrors", hint, Some(&create))) }
+        @for link in mirrors { (one(visit, link)) }
+    };
+    Ok(Page::new("Mirrors", body))
+}
+
+fn state(phase: Phase) -> Markup {
+    let tone = match phase {
+        Phase::Stopped | Phase::Unreachable => Tone::Bad,
+        Phase::Paused | Phase::FailedOver => Tone::Warning,
+        Phase::CaughtUp | Phase::Promoted => Tone::Good,
+        Phase::Copying | Phase::Draining | Phase::Empty => Tone::Neutral,
+    };
+    let (first, rest) = phase.word().split_at(1);
+    ui::status(tone, &(first.to_uppercase() + rest))
+}
+
+fn gauge(progress: &Progress) -> Markup {
+    html! { span.gauge { (ui::meter(progress.share, Tone::Neutral)) (progress.percent()) " %" } }
+}
+
+fn time(ms: Option<u64>) -> Markup {
+    ms.map_or_else(ui::unknown, |ms| html! { (text::duration(ms as i64)) })
+}
+
+fn rate(progress: &Progress) -> Markup {
+    ui::amount(Some(progress.bytes_per_second as f64), text::byte_rate)
+}
+
+fn one(visit: &Visit, link: &LinkStatus) -> Markup {
+    let (progress, next) = (Progress::of_link(link), next_step(link));
+    let stops = link.topics.iter().flat_map(stop_sentences).take(NOTES_MAX);
+    let missing = text::count_of(progress.missing as usize, "offset");
+    let partitions = format!("of {}", text::count_of(progress.partitions, "partition"));
+    let groups = format!("of {}", text::count_of(link.groups.len(), "group"));
+    let body = html! {
+        dl.figures {
+            (ui::figure("Copied", gauge(&progress), &partitions))
+            (ui::figure("Lag", ui::number(Some(progress.lag as i64)), ""))
+            (ui::figure("Rate", rate(&progress), ""))
+            (ui::figure("Time left", time(progress.time_left_ms), ""))
+            (ui::figure("Age of offsets", time(link.offsets_age_ms), &groups))
+        }
+        @for sentence in stops { (ui::note(Tone::Bad, &sentence)) }
+        @for sentence in link.problems.iter().take(NOTES_MAX) {
+            (ui::note(Tone::Warning, sentence))
+        }
+        @if progress.missing > 0 {
+            (ui::note(Tone::Bad, &format!("The open topics lack {missing} of the source.")))
+        }
+        (ui::note(Tone::Neutral, &format!("Next: {}", next.text)))
+        (ui::command(&visit.command(&next.command).text()))
+        @if !link.topics.is_empty() { (topics(link)) }
+    };
+    let title = format!("{} from {}", link.name, link.settings.bootstrap.join(","));
+    ui::section(&text::shortened(&title, 120), state(progress.phase), body)
+}
+
+/// Those that need attention first.
+fn topics(link: &LinkStatus) -> Markup {
+    let mut all: Vec<_> = link.topics.iter().map(|it| (it, Progress::of_topic(link, it))).collect();
+    all.sort_by_key(|(_, progress)| progress.phase);
+    let rows = html! {
+        @for (topic, progress) in all.iter().take(PAGE_ROWS) {
+            tr data-key=(topic.name) {
+                td { (ui::link(&links::topic(&topic.name), &topic.name)) }
+                td { (state(progress.phase)) }
+                td { (gauge(progress)) }
+                td.num { (ui::number(Some(topic.lag as i64))) }
+                td.num { (rate(progress)) }
+                td.num { (time(progress.time_left_ms)) }
+                td.num { (ui::number(Some(topic.direct_producers.len() as i64))) }
+            }
+        }
+    };
+    let columns = [
+        words("Topic"),
+        words("State"),
+        words("Copied"),
+        digits("Lag"),
+        digits("Rate"),
+        digits("Time left"),
+        digits("Producers at the source"),
+    ];
+    html! {
+        (table("Mirrored topics", &columns, rows))
+        @if all.len() > PAGE_ROWS {
+            p.faint { "And " (text::count_of(all.len() - PAGE_ROWS, "more topic")) "." }
+        }
+    }
+}
