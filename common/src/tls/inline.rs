@@ -24,7 +24,8 @@ const STORE_ALIASES: [&str; 6] = [
 /// A revocation list stays a file.
 pub fn inline_stores(properties: &mut BTreeMap<String, String>) -> Result<(), TlsError> {
     let value = |key: &str| properties.get(key).cloned();
-    let (keys, trusted) = (SslProperties(&value).key_store()?, SslProperties(&value).trust_store()?);
+    let (keys, trusted) =
+        (SslProperties(&value).key_store()?, SslProperties(&value).trust_store()?);
     let mut texts = Vec::new();
     if let Some(store) = &keys {
         let password = store.key_password.as_ref().unwrap_or(&store.password).expose();

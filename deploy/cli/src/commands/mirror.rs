@@ -16,7 +16,7 @@ use crate::context::Context;
 pub(crate) enum MirrorCommand {
     /// Start to copy a running cluster into this one, with the same offsets.
     Create(links::CreateMirrorArguments),
-    /// Show lag, rate and time left, what has stopped, who still uses the source, and the next step.
+    /// Show lag, rate and time left, what has stopped, and who still uses the source.
     Status(status::MirrorStatusArguments),
     /// Read both clusters and compare their batches. Fails if they differ.
     Verify(verify::VerifyMirrorArguments),

@@ -68,15 +68,25 @@ impl Site {
     /// Starts a console, and returns its page of mirrors once that has the expected text.
     async fn console_page(&self, expected: &str) -> String {
         let mut command = Command::new(&self.operator.ottla);
-        command.args(["console", "--json", "--listen", "127.0.0.1:0", "-b", &self.brokers.bootstrap()]);
+        command.args([
+            "console",
+            "--json",
+            "--listen",
+            "127.0.0.1:0",
+            "-b",
+            &self.brokers.bootstrap(),
+        ]);
         let mut console = command.stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
         let mut lines = BufReader::new(console.stdout.take().unwrap()).lines();
-        let ready: Value = serde_json::from_str(&lines.next_line().await.unwrap().unwrap()).unwrap();
+        let ready: Value =
+            serde_json::from_str(&lines.next_line().await.unwrap().unwrap()).unwrap();
         let address = ready["console"].as_str().unwrap().split('/').nth(2).unwrap();
-        let request = format!("GET /mirrors HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
+        let request =
+            format!("GET /mirrors HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
         let deadline = Instant::now() + TIMEOUT;
         loop {
-            let (mut stream, mut page) = (TcpStream::connect(address).await.unwrap(), String::new());
+            let (mut stream, mut page) =
+                (TcpStream::connect(address).await.unwrap(), String::new());
             stream.write_all(request.as_bytes()).await.unwrap();
             stream.read_to_string(&mut page).await.unwrap();
             if page.contains(expected) {

@@ -55,11 +55,13 @@ pub fn next_step(link: &LinkStatus) -> NextStep {
         Phase::Promoted if is_read => {
             watch("Point the groups that still read from the source at this cluster.")
         }
-        Phase::Promoted => step("Once all applications have moved, remove the mirror.", "delete", ""),
+        Phase::Promoted => {
+            step("Once all applications have moved, remove the mirror.", "delete", "")
+        }
         Phase::FailedOver => step(
-            "Point the applications at this cluster. Remove the mirror, unless you will reverse it.",
-            "delete",
-            "",
+            "Point the applications at this cluster. Keep the mirror if you will reverse it.",
+            "status",
+            " --partitions",
         ),
         Phase::Empty => watch(
             "Topics appear within seconds. If none does, check the patterns, and that the login \
@@ -107,7 +109,10 @@ pub fn topic_sentence(link: &LinkStatus, topic: &MirrorTopicStatus) -> String {
         MirrorState::Mirroring if link.settings.forwards => "are forwarded to the source",
         MirrorState::Mirroring => "are refused",
     };
-    format!("Is copied from {source} by mirror {name} ({phase}, lag {}); writes {writes}.", topic.lag)
+    format!(
+        "Is copied from {source} by mirror {name} ({phase}, lag {}); writes {writes}.",
+        topic.lag
+    )
 }
 
 /// One for each stopped partition, or one for the whole topic.

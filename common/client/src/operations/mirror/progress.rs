@@ -44,7 +44,8 @@ impl Phase {
     }
 
     fn of(link: &LinkStatus, topic: &MirrorTopicStatus) -> Self {
-        let is_close = topic.unknown_partitions == 0 && topic.lag <= topic.source_records_per_second;
+        let is_close =
+            topic.unknown_partitions == 0 && topic.lag <= topic.source_records_per_second;
         match topic.state {
             MirrorState::Promoted => Self::Promoted,
             MirrorState::FailedOver => Self::FailedOver,

@@ -273,7 +273,11 @@ impl<'a> Verifier<'a> {
             Ok(Err(it)) => Err(Difference::Damaged { side, offset, reason: it.to_string() }.into()),
             Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => {
                 let start = self.offset(side, name, EARLIEST_TIMESTAMP).await?;
-                if start > offset { Ok(Fetched::StartsAt(start)) } else { Err(failed(side, &error)) }
+                if start > offset {
+                    Ok(Fetched::StartsAt(start))
+                } else {
+                    Err(failed(side, &error))
+                }
             }
             Err(error) => Err(failed(side, &error)),
         }

@@ -92,14 +92,21 @@ pub(super) async fn promote(context: &Context, arguments: PromoteArguments) -> a
     advise(output, &admin, &name).await
 }
 
-pub(super) async fn failover(context: &Context, arguments: FailoverArguments) -> anyhow::Result<()> {
+pub(super) async fn failover(
+    context: &Context,
+    arguments: FailoverArguments,
+) -> anyhow::Result<()> {
     let FailoverArguments { mirror: name, topics, dry_run, yes } = arguments;
     let (admin, output) = (context.admin().await?, context.output);
     if !yes {
         let link = link(&admin, &name, true).await?;
         let closed = chosen(&link, &topics)?.into_iter().filter(|topic| !topic.state.is_open());
         let closed: Vec<OpenedTopic> = closed
-            .map(|it| OpenedTopic { name: it.name, partitions: it.partitions, ..Default::default() })
+            .map(|it| OpenedTopic {
+                name: it.name,
+                partitions: it.partitions,
+                ..Default::default()
+            })
             .collect();
         if !output.json {
             print_losses(output, &closed)?;
@@ -107,11 +114,14 @@ pub(super) async fn failover(context: &Context, arguments: FailoverArguments) ->
             output.value(&json!({ "mirror": name, "topics": closed }))?;
         }
         if !link.is_paused && link.source_silence_ms < RECENT_MS && !closed.is_empty() {
-            eprintln!("Warning: the source still answers, and \"ottla mirror promote\" loses nothing");
+            eprintln!(
+                "Warning: the source still answers, and \"ottla mirror promote\" loses nothing"
+            );
         }
         if dry_run {
             let command = format!("mirror failover {name} {}", topics.join(" ")).trim().to_owned();
-            let text = "Nothing was changed. Keep applications away from the source, and fail over.";
+            let text =
+                "Nothing was changed. Keep applications away from the source, and fail over.";
             return print_step(output, &NextStep { text, command });
         }
         let count = count_of(closed.len(), "topic");
@@ -152,7 +162,9 @@ fn print_losses(output: Output, topics: &[OpenedTopic]) -> anyhow::Result<()> {
     output.line(format_args!("\nKnown to be missing: {}.", count_of(missing, "offset")))?;
     if let Some(age_ms) = all().filter_map(|(_, it)| it.source_age_ms).max() {
         let age = time_text(age_ms);
-        output.line(format_args!("Also missing: all that the source took since it was seen, up to {age} ago."))?;
+        output.line(format_args!(
+            "Also missing: all that the source took since it was seen, up to {age} ago."
+        ))?;
     }
     match all().filter(|(_, it)| it.lag().is_none()).count() {
         0 => Ok(()),
@@ -172,13 +184,18 @@ fn print_repairs(output: Output, topics: &[OpenedTopic]) -> anyhow::Result<()> {
             ))?;
             if !it.ended_in.is_empty() {
                 let others = some_of(&it.ended_in);
-                output.line(format_args!("  If it was committed, only its part in {others} is visible."))?;
+                output.line(format_args!(
+                    "  If it was committed, only its part in {others} is visible."
+                ))?;
             }
         }
         for it in clamped {
             output.line(format_args!(
                 "Set group {} back from offset {} to {} in {name}-{}.",
-                printable(&it.group), it.from, it.to, it.partition
+                printable(&it.group),
+                it.from,
+                it.to,
+                it.partition
             ))?;
         }
     }
@@ -206,6 +223,10 @@ pub(super) async fn recopy(context: &Context, arguments: RecopyArguments) -> any
     if output.json {
         return output.value(&json!({ "mirror": name, "topics": topics }));
     }
-    output.line(format_args!("Copying {} again: {}", count_of(topics.len(), "topic"), some_of(&topics)))?;
+    output.line(format_args!(
+        "Copying {} again: {}",
+        count_of(topics.len(), "topic"),
+        some_of(&topics)
+    ))?;
     advise_to_watch(output, &name)
 }

@@ -75,7 +75,9 @@ pub(super) async fn create(
     let source = settings.bootstrap.join(",");
     let request = MirrorRequest::Create { name: name.clone(), settings, reverse: false };
     connect_source(&context.admin().await?, &request).await?;
-    context.output.done(format_args!("Created mirror {name}; the brokers now copy from {source}"))?;
+    context
+        .output
+        .done(format_args!("Created mirror {name}; the brokers now copy from {source}"))?;
     advise_to_watch(context.output, name)
 }
 
@@ -137,7 +139,11 @@ pub(super) async fn resume(context: &Context, name: &str) -> anyhow::Result<()> 
     advise_to_watch(context.output, name)
 }
 
-pub(super) async fn delete(context: &Context, name: &str, is_confirmed: bool) -> anyhow::Result<()> {
+pub(super) async fn delete(
+    context: &Context,
+    name: &str,
+    is_confirmed: bool,
+) -> anyhow::Result<()> {
     let admin = context.admin().await?;
     let link = link(&admin, name, false).await?;
     let progress = Progress::of_link(&link);
@@ -149,7 +155,9 @@ pub(super) async fn delete(context: &Context, name: &str, is_confirmed: bool) ->
             eprintln!("Warning: the source has taken {missing} since the promotion");
         }
         if !readers.is_empty() {
-            eprintln!("Warning: offsets will no longer be copied for groups at the source: {readers}");
+            eprintln!(
+                "Warning: offsets will no longer be copied for groups at the source: {readers}"
+            );
         }
         if !is_confirmed {
             confirm("Delete the mirror?")?;

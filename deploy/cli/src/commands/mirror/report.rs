@@ -20,10 +20,15 @@ pub(super) async fn link(
 }
 
 /// The link's topics with these names; all if none is named.
-pub(super) fn chosen(link: &LinkStatus, names: &[String]) -> anyhow::Result<Vec<MirrorTopicStatus>> {
+pub(super) fn chosen(
+    link: &LinkStatus,
+    names: &[String],
+) -> anyhow::Result<Vec<MirrorTopicStatus>> {
     if let Some(name) = names.iter().find(|name| link.topics.iter().all(|it| it.name != **name)) {
         let link = &link.name;
-        anyhow::bail!("mirror {link} has no topic {name}; \"ottla mirror status {link}\" lists them");
+        anyhow::bail!(
+            "mirror {link} has no topic {name}; \"ottla mirror status {link}\" lists them"
+        );
     }
     let is_chosen = |topic: &&MirrorTopicStatus| names.is_empty() || names.contains(&topic.name);
     Ok(link.topics.iter().filter(is_chosen).cloned().collect())

@@ -32,7 +32,7 @@ pub(super) struct SettingArguments {
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "on")]
     #[arg(hide_possible_values = true)]
     standby: Option<bool>,
-    /// Pass writes on to the source until the topic is promoted [default: on, but not for a standby]
+    /// Pass writes on to the source until the topic is promoted [default: on; for a standby off]
     #[arg(long, value_name = "on|off", value_parser = BoolishValueParser::new())]
     #[arg(hide_possible_values = true)]
     forwarding: Option<bool>,
@@ -117,7 +117,9 @@ fn checked(pattern: &str) -> anyhow::Result<String> {
     let is_shells = !pattern.contains('\\') && pattern.match_indices('*').any(is_wildcard);
     if is_shells {
         let meant = pattern.replace(".*", "*").replace('*', ".*");
-        return Err(misuse(format!("{pattern:?}: patterns are regular expressions; write '{meant}'")));
+        return Err(misuse(format!(
+            "{pattern:?}: patterns are regular expressions; write '{meant}'"
+        )));
     }
     name_pattern::compile(pattern).map_err(|reason| misuse(format!("{pattern:?}: {reason}")))?;
     Ok(pattern.to_owned())

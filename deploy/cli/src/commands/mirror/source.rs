@@ -62,22 +62,26 @@ impl SourceArguments {
 
     fn bootstrap(&self, properties: &Properties) -> anyhow::Result<Option<Vec<String>>> {
         let flag = self.from.clone().map(|list| (list, "--from"));
-        let list = flag.or_else(|| Some((properties.get("bootstrap.servers")?, "bootstrap.servers")));
+        let list =
+            flag.or_else(|| Some((properties.get("bootstrap.servers")?, "bootstrap.servers")));
         list.map(|(list, place)| checked_addresses(&list, 9092, place)).transpose()
     }
 
     /// Connects to the source of a link from this machine.
     pub(super) async fn connect(&self, link: &LinkStatus) -> anyhow::Result<Admin> {
         let protocol = link.settings.properties.0.get(PROTOCOL).map_or("PLAINTEXT", |it| it.trim());
-        if !protocol.eq_ignore_ascii_case("PLAINTEXT") && !self.has_properties() && self.from.is_none()
+        if !protocol.eq_ignore_ascii_case("PLAINTEXT")
+            && !self.has_properties()
+            && self.from.is_none()
         {
             return Err(misuse(format!(
-                "the source needs {protocol}, and brokers do not reveal their login; give yours with \
-                 --from-config FILE or --from-profile PROFILE"
+                "the source needs {protocol}, and brokers do not reveal their login; give yours \
+                 with --from-config FILE or --from-profile PROFILE"
             )));
         }
         let properties = self.properties()?;
-        let servers = self.bootstrap(&properties)?.unwrap_or_else(|| link.settings.bootstrap.clone());
+        let servers =
+            self.bootstrap(&properties)?.unwrap_or_else(|| link.settings.bootstrap.clone());
         let mut defaults = ClusterOptions::default();
         "ottla-cli".clone_into(&mut defaults.client.client_id);
         let options = properties.cluster_options(defaults)?;

@@ -69,7 +69,10 @@ fn print_none(output: Output) -> anyhow::Result<()> {
     print_step(output, &NextStep { text: "Copy another cluster into this one.", command })
 }
 
-pub(super) async fn run(context: &Context, arguments: &MirrorStatusArguments) -> anyhow::Result<()> {
+pub(super) async fn run(
+    context: &Context,
+    arguments: &MirrorStatusArguments,
+) -> anyhow::Result<()> {
     let (admin, output) = (context.admin().await?, context.output);
     if arguments.watch {
         return until_quit(watch(output, &admin, arguments)).await;
@@ -102,7 +105,8 @@ async fn watch(
 ) -> anyhow::Result<()> {
     let clears = !output.json && std::io::stdout().is_terminal();
     loop {
-        let links = admin.describe_mirrors(arguments.mirror.as_deref(), arguments.partitions).await?;
+        let links =
+            admin.describe_mirrors(arguments.mirror.as_deref(), arguments.partitions).await?;
         // Moves the cursor to the top left and clears the screen.
         output.done(if clears { "\x1b[H\x1b[J" } else { "" })?;
         print_all(output, &links, if clears { WATCHED_ROWS_MAX } else { usize::MAX })?;
@@ -168,7 +172,12 @@ fn print_head(output: Output, link: &LinkStatus) -> anyhow::Result<()> {
         let missing = count_of(progress.missing, "offset");
         figures.push(paint(Color::Red, format_args!("open topics lack {missing} of the source")));
     }
-    output.line(format_args!("{} {}%  {}", bar(&progress), progress.percent(), figures.join(", ")))?;
+    output.line(format_args!(
+        "{} {}%  {}",
+        bar(&progress),
+        progress.percent(),
+        figures.join(", ")
+    ))?;
     let patterns = |what: &str, filter: &NameFilter| {
         let mut text = format!("{what} {}", some_of(&filter.include));
         if !filter.exclude.is_empty() {
@@ -251,8 +260,8 @@ fn print_users(output: Output, link: &LinkStatus, rows_max: usize) -> anyhow::Re
     output.line(format_args!("\nOffsets of {groups} are copied{}.", age.unwrap_or_default()))?;
     for (place, is_here) in [("at the source", false), ("here", true)] {
         let groups = link.groups.iter();
-        let groups =
-            groups.filter(|it| if is_here { it.has_members_here } else { it.has_members_at_source });
+        let groups = groups
+            .filter(|it| if is_here { it.has_members_here } else { it.has_members_at_source });
         let names = some_of(groups.map(|group| &group.name));
         if !names.is_empty() {
             output.line(format_args!("With members {place}: {names}"))?;

@@ -23,7 +23,10 @@ pub(crate) struct VerifyMirrorArguments {
     source: SourceArguments,
 }
 
-pub(super) async fn run(context: &Context, arguments: &VerifyMirrorArguments) -> anyhow::Result<()> {
+pub(super) async fn run(
+    context: &Context,
+    arguments: &VerifyMirrorArguments,
+) -> anyhow::Result<()> {
     let (name, output, copy) = (&arguments.mirror, context.output, context.admin().await?);
     let link = link(&copy, name, true).await?;
     let topics = chosen(&link, &arguments.topics)?;

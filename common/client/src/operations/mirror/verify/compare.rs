@@ -201,7 +201,11 @@ fn origin(header: &BatchHeader) -> impl PartialEq {
 
 fn check(side: Side, batch: &RecordBatch) -> Result<(), Difference> {
     let offset = batch.header.base_offset;
-    batch.validate().map_err(|error| Difference::Damaged { side, offset, reason: error.to_string() })
+    batch.validate().map_err(|error| Difference::Damaged {
+        side,
+        offset,
+        reason: error.to_string(),
+    })
 }
 
 /// The records of a batch that lie in the window, by offset.
