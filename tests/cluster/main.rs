@@ -7,6 +7,7 @@ mod cli;
 mod clients;
 mod controller;
 mod ensemble;
+mod mirror;
 mod operations;
 mod replication;
 mod security;

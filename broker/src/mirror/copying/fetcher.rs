@@ -111,9 +111,11 @@ impl Fetcher {
             }
             self.check(&connection, copies).await?;
             let response = self.fetch(&connection, &mut session, copies).await?;
-            // Nothing is appended after a pause or a stop that this broker knows of.
-            if assignments.has_changed().is_err() {
-                return Ok(());
+            // The next assignment may be a moment away, and a pause holds from its answer on.
+            if self.link.value().is_none_or(|link| link.is_paused) {
+                session = Session::default();
+                sleep(RECONNECT_PAUSE).await;
+                continue;
             }
             if let Some((response, fetched)) = response {
                 let out_of_range = self.take(response, &fetched, copies);

@@ -1,0 +1,99 @@
+//! A source that loses or replaces records stops the copy, until an operator decides.
+
+use ottla_client::producer::ProducerOptions;
+use ottla_common::cluster_tree::MirroredTopic;
+use ottla_common::coordination::client::{Client, ClientConfig};
+use ottla_common::mirror::StopReason;
+use ottla_common::mirror::requests::MirrorRequest;
+use ottla_protocol::ErrorCode;
+
+use super::pair::{
+    LIMITS, LINK, Side, TOPIC, pair, partition, pause, promote, resume, retry, send,
+};
+
+fn recopy(from_start: bool) -> MirrorRequest {
+    MirrorRequest::Recopy { name: LINK.to_owned(), topics: vec![TOPIC.to_owned()], from_start }
+}
+
+async fn stop_reason(mirror: &Side) -> StopReason {
+    mirror.topic_status(TOPIC, |topic| !topic.stopped.is_empty()).await.stopped[0].reason
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_copy_keeps_what_the_source_has_lost_in_an_unclean_election() {
+    let (mut source, mirror) = (Side::start(2).await, Side::start(2).await);
+    source.create(TOPIC, 1, &[("unclean.leader.election.enable", "true")]).await;
+    mirror.link(source.settings()).await;
+    source.write(0, 0..10).await;
+    source.brokers.stop_broker(2).await.unwrap();
+    source.write(0, 10..20).await;
+    mirror.until_copied(&source, TOPIC).await;
+    source.brokers.stop_broker(1).await.unwrap();
+    source.brokers.start_broker(2).await.unwrap();
+    let producer = source.producer_with(ProducerOptions::default()).await;
+    for value in 100..115 {
+        send(&producer, 0, value).await.await.unwrap();
+    }
+    assert_eq!(stop_reason(&mirror).await, StopReason::Truncated { offset: 10 });
+    assert_eq!(mirror.values(0).await, Vec::from_iter(0..20));
+    assert_eq!(mirror.refusal(promote(LIMITS)).await.0, ErrorCode::PolicyViolation);
+
+    assert_eq!(mirror.change(recopy(false)).await.topics, [TOPIC]);
+    mirror.until_copied(&source, TOPIC).await;
+    mirror.stop().await;
+    source.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_copy_stays_when_the_source_deletes_what_it_needs_or_the_whole_topic() {
+    let (source, mirror) = pair(2, 1).await;
+    source.write(0, 0..10).await;
+    mirror.until_copied(&source, TOPIC).await;
+    mirror.change(pause()).await;
+    source.write(0, 10..20).await;
+    source.write(0, 20..30).await;
+    source.admin.delete_records(&[(partition(0), 20)]).await.remove(0).1.unwrap();
+    mirror.change(resume()).await;
+    assert_eq!(stop_reason(&mirror).await, StopReason::Gap { source_start_offset: 20 });
+    assert_eq!(mirror.values(0).await, Vec::from_iter(0..10));
+    mirror.change(recopy(false)).await;
+    mirror.until_copied(&source, TOPIC).await;
+
+    source.admin.delete_topics(&[TOPIC]).await.unwrap().remove(0).1.unwrap();
+    assert_eq!(mirror.refusal(recopy(true)).await.0, ErrorCode::PolicyViolation);
+    source.create(TOPIC, 1, &[]).await;
+    let producer = source.producer_with(ProducerOptions::default()).await;
+    send(&producer, 0, 100).await.await.unwrap();
+    assert_eq!(stop_reason(&mirror).await, StopReason::Recreated);
+    assert_eq!(mirror.values(0).await, Vec::from_iter(20..30));
+    mirror.change(recopy(false)).await;
+    mirror.until_copied(&source, TOPIC).await;
+    assert_eq!(mirror.admin.deleted_topics(Some(TOPIC)).await.unwrap().len(), 1);
+    mirror.stop().await;
+    source.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_compacted_topic_that_was_not_copied_for_too_long_is_copied_again_on_request() {
+    let (source, mirror) = (Side::start(1).await, Side::start(1).await);
+    source.create(TOPIC, 1, &[("cleanup.policy", "compact")]).await;
+    source.write(0, 0..10).await;
+    mirror.link(source.settings()).await;
+    mirror.until_copied(&source, TOPIC).await;
+    let config = ClientConfig::new(vec![mirror.brokers.coordinator.to_string()], "test");
+    let (tree, path) = (Client::connect(config).await.unwrap(), MirroredTopic::path(TOPIC));
+    // As if a day had passed.
+    retry(async || {
+        let (data, stat) = tree.get(&path).await.unwrap().unwrap();
+        let mut topic = MirroredTopic::decode(&data).unwrap();
+        *topic.outdated_at_ms.as_mut().ok_or("no deadline yet".to_owned())? = 1;
+        tree.set(&path, topic.encode(), Some(stat.version)).await.map_err(|it| it.to_string())
+    })
+    .await;
+    assert_eq!(stop_reason(&mirror).await, StopReason::Outdated);
+    source.write(0, 10..20).await;
+    mirror.change(recopy(true)).await;
+    mirror.until_copied(&source, TOPIC).await;
+    mirror.stop().await;
+    source.stop().await;
+}
