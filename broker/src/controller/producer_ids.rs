@@ -9,8 +9,8 @@
 //! node alone cannot prevent that, since it may be restored from a backup, and neither can this
 //! broker's logs, since they do not hold every ID. So a block also never begins below the clock.
 //!
-//! A mirror's logs hold the IDs of another cluster. So a cluster with a link takes its blocks from a
-//! random range of its own, and does not continue above IDs of other ranges.
+//! A mirror's logs hold the IDs of another cluster. So a cluster with a link takes its blocks from
+//! a random range of its own, and does not continue above IDs of other ranges.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 

@@ -36,10 +36,17 @@ const ROUND_PAUSE: Duration = Duration::from_millis(10);
 /// For each broker of the source. With two, one fetches while the other appends.
 const FETCHERS: usize = 2;
 
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct FetcherKey {
+    /// Of the source.
+    broker: i32,
+    number: usize,
+}
+
 struct Planner {
     link: Arc<Link>,
-    /// By broker of the source and number. A fetcher ends when its sender is dropped.
-    fetchers: BTreeMap<(i32, usize), watch::Sender<Assignment>>,
+    /// A fetcher ends when its sender is dropped.
+    fetchers: BTreeMap<FetcherKey, watch::Sender<Assignment>>,
     findings: mpsc::UnboundedSender<Found>,
     /// This broker's share of the link's throttle.
     rate: Arc<AtomicU64>,
@@ -103,6 +110,7 @@ impl Planner {
         };
         // Before the poll, which takes long if the source is down: a pause must not wait for it.
         found.extend(self.assign(&source));
+        findings::confirm(&link, &source, &mut found).await;
         findings::record(&link, found).await;
         let led = link.local.led(&link.local.image.load(), &link.name);
         let names: BTreeSet<Arc<str>> =
@@ -130,7 +138,7 @@ impl Planner {
         };
         self.rate.store(share_of_throttle(&image, &link.name, value), Ordering::Relaxed);
         let (mut found, now_ms) = (Vec::new(), wall_time_ms());
-        let mut assigned: BTreeMap<(i32, usize), BTreeMap<_, _>> = BTreeMap::new();
+        let mut assigned: BTreeMap<FetcherKey, BTreeMap<_, _>> = BTreeMap::new();
         for Led { partition, leader_epoch, mirror } in link.local.led(&image, &link.name) {
             let name = partition.topic_partition().clone();
             let at_source = source.topic(&name.topic).filter(|topic| {
@@ -176,7 +184,8 @@ impl Planner {
                 may_cut,
                 follows_start: !value.settings.is_standby,
             };
-            assigned.entry((leader.broker, spread % FETCHERS)).or_default().insert(name, copy);
+            let key = FetcherKey { broker: leader.broker, number: spread % FETCHERS };
+            assigned.entry(key).or_default().insert(name, copy);
         }
         self.fetchers.retain(|key, _| assigned.contains_key(key));
         for (key, partitions) in assigned {
@@ -185,7 +194,7 @@ impl Planner {
         found
     }
 
-    fn hand_over(&mut self, key: (i32, usize), assignment: Assignment) {
+    fn hand_over(&mut self, key: FetcherKey, assignment: Assignment) {
         if let Some(sender) = self.fetchers.get(&key) {
             if !sender.borrow().is_same(&assignment) {
                 sender.send_replace(assignment);
@@ -196,8 +205,8 @@ impl Planner {
         self.fetchers.insert(key, sender);
         let fetcher = Fetcher {
             link: Arc::clone(&self.link),
-            broker: key.0,
-            duty: format!("fetcher {}-{}", key.0, key.1),
+            broker: key.broker,
+            duty: format!("fetcher {}-{}", key.broker, key.number),
             findings: self.findings.clone(),
             rate: Arc::clone(&self.rate),
             throttle: Arc::clone(&self.throttle),

@@ -129,8 +129,7 @@ impl Mirrors {
                 .unzip();
             all.push(Answers { asked, receiver });
             let (Some(link), Some(source)) = (link.clone(), &source) else { continue };
-            let sent =
-                send(&link, source, (leader, Lane::Forwarding(lane % LANES)), &batches).await;
+            let sent = send(&link, source, leader, lane, &batches).await;
             let permit = Arc::clone(permit);
             // A task, since the reply is not polled while earlier ones of its connection wait.
             tasks::spawn(async move {
@@ -160,10 +159,11 @@ impl Mirrors {
 async fn send(
     link: &Link,
     source: &Source,
-    (leader, lane): (i32, Lane),
+    leader: i32,
+    lane: u16,
     batches: &[Batch],
 ) -> Result<Pending<ProduceRequest>, ClientError> {
-    let connection = source.to(leader, lane).await?;
+    let connection = source.to(leader, Lane::Forwarding(lane % LANES)).await?;
     let own = link.local.image.load().mirrors.producer_id_range;
     let topics = by_topic(batches.iter().map(|Batch { partition, records }| {
         if let Ok(header) = BatchHeader::parse(records) {

@@ -8,7 +8,7 @@
 use ottla_common::cluster_tree::PartitionState;
 use ottla_metadata::image::PartitionImage;
 
-use crate::replication::divergence::{LogEnd, cut_offset, divergence};
+use crate::replication::divergence::{DivergingEpoch, LogEnd, cut_offset, divergence};
 
 /// A copy's leader epoch is raised when the source's comes this close, and then this far above it,
 /// so that most elections at the source need no write here (as in KIP-1279).
@@ -41,10 +41,10 @@ pub fn own_epoch(leader_epoch: i32) -> i32 {
 /// copy's own. If records are cut there, the source has to be asked again.
 pub fn diverges_at(
     end: LogEnd,
-    answer: (i32, i64),
+    answer: DivergingEpoch,
     end_of: impl FnOnce(i32) -> (i32, i64),
 ) -> Option<i64> {
-    let diverging = divergence(end, |_| answer)?;
+    let diverging = divergence(end, |_| (answer.epoch, answer.end_offset))?;
     cut_offset(diverging, end_of).filter(|offset| *offset < end.offset)
 }
 
@@ -85,10 +85,11 @@ mod tests {
     fn a_copy_diverges_where_the_source_has_less_of_its_epochs() {
         // The copy has epoch 2 up to offset 10, and epoch 5 up to 20.
         let end_of = |epoch| if epoch < 5 { (2, 10) } else { (5, 20) };
-        let at = |answer| diverges_at(LogEnd { offset: 20, epoch: 5 }, answer, end_of);
-        assert_eq!((at((5, 20)), at((5, 90))), (None, None));
-        assert_eq!(at((5, 14)), Some(14));
-        assert_eq!(at((4, 30)), Some(10));
-        assert_eq!(at((-1, -1)), None, "logs of old formats have no epochs");
+        let end = LogEnd { offset: 20, epoch: 5 };
+        let at = |epoch, end_offset| diverges_at(end, DivergingEpoch { epoch, end_offset }, end_of);
+        assert_eq!((at(5, 20), at(5, 90)), (None, None));
+        assert_eq!(at(5, 14), Some(14));
+        assert_eq!(at(4, 30), Some(10));
+        assert_eq!(at(-1, -1), None, "logs of old formats have no epochs");
     }
 }

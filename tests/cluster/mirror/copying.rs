@@ -3,8 +3,12 @@
 use ottla_client::admin::{ConfigChange, ConfigResource, NewPartitions};
 use ottla_client::operations::configs;
 use ottla_client::producer::ProducerOptions;
+use ottla_common::http::Method;
+use ottla_common::http_client::HttpClient;
 use ottla_common::kafka_client::{ClientOptions, Connection};
+use ottla_common::mirror::requests::{LinkChange, MirrorRequest};
 use ottla_common::mirror::{LinkSettings, NameFilter};
+use ottla_common::tls::ConnectorOptions;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::compression::Compression;
 use ottla_protocol::messages::join_group::JoinGroupRequest;
@@ -15,7 +19,7 @@ use ottla_protocol::messages::offset_for_leader_epoch::request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 
-use super::pair::{GROUP, Side, TOPIC, pair, partition, pause, resume, retry, send, until};
+use super::pair::{GROUP, LINK, Side, TOPIC, pair, partition, pause, resume, retry, send, until};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn batches_keep_their_bytes_while_brokers_fail_on_both_sides() {
@@ -117,6 +121,35 @@ async fn a_compacted_log_is_copied_with_its_gaps() {
     assert!(
         values.len() < written as usize && values.ends_with(&Vec::from_iter(written - 10..written))
     );
+    mirror.stop().await;
+    source.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_metrics_show_the_lag_of_a_throttled_link() {
+    let http = [("http.listen", "127.0.0.1:0")];
+    let mirror = Side::start_with(1, &http, ClientOptions::default()).await;
+    let source = Side::start(1).await;
+    source.create(TOPIC, 1, &[]).await;
+    for first in [0, 1000, 2000] {
+        source.write(0, first..first + 1000).await;
+    }
+    // The first batch takes hours to pay for.
+    mirror.link(LinkSettings { throttle: Some(1), ..source.settings() }).await;
+    let status = mirror.topic_status(TOPIC, |topic| topic.partitions[0].end_offset > 0).await;
+    assert!(status.lag >= 1000, "{status:?}");
+    let url = format!("http://{}/metrics", mirror.brokers.broker(1).http_address.unwrap());
+    let client = HttpClient::new(ConnectorOptions::default(), 1 << 24);
+    let page = client.send(Method::GET, &url, &[], Default::default()).await.unwrap().body;
+    let page = String::from_utf8_lossy(&page);
+    let lag = format!("ottla_mirror_lag_records{{link=\"move\",topic=\"orders\"}} {}", status.lag);
+    let copied =
+        format!("ottla_mirror_copied_records_total{{link=\"move\"}} {}", 3000 - status.lag);
+    assert!(page.contains(&lag) && page.contains(&copied), "{page}");
+
+    let change = LinkChange { throttle: Some(0), ..LinkChange::default() };
+    mirror.change(MirrorRequest::Alter { name: LINK.to_owned(), change }).await;
+    mirror.until_copied(&source, TOPIC).await;
     mirror.stop().await;
     source.stop().await;
 }

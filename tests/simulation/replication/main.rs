@@ -1,5 +1,6 @@
-//! `cargo dev sim --replication`: runs seeds in the simulator of a replicated partition, or with
-//! `--transactions` in that of transactions, and reports violated invariants.
+//! `cargo dev sim --replication`: runs seeds in the simulator of a replicated partition, with
+//! `--mirrors` of one that copies another cluster's, or with `--transactions` in the simulator of
+//! transactions, and reports violated invariants.
 
 mod transactions;
 mod world;
@@ -11,7 +12,7 @@ use std::time::{Duration, Instant};
 use clap::Parser;
 
 use transactions::TransactionWorld;
-use world::{BrokenInvariant, ReplicationWorld};
+use world::{BrokenInvariant, MirrorWorld, ReplicationWorld};
 
 /// A world in which a seed decides everything.
 trait Simulation: Sized {
@@ -111,6 +112,9 @@ struct Arguments {
     /// Run transactions over several partitions instead
     #[arg(long)]
     transactions: bool,
+    /// Make the partition a mirror of another cluster
+    #[arg(long, conflicts_with = "transactions")]
+    mirrors: bool,
     /// Number of seeds to run
     #[arg(long, default_value_t = 1_000)]
     seeds: u64,
@@ -135,6 +139,7 @@ fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let is_well = match arguments.transactions {
         true => simulate::<TransactionWorld>(&arguments),
+        false if arguments.mirrors => simulate::<MirrorWorld>(&arguments),
         false => simulate::<ReplicationWorld>(&arguments),
     };
     if is_well { ExitCode::SUCCESS } else { ExitCode::FAILURE }
@@ -231,6 +236,11 @@ mod tests {
     #[test]
     fn random_seeds_violate_no_invariant() {
         run_random_seeds::<ReplicationWorld>();
+    }
+
+    #[test]
+    fn random_mirrors_violate_no_invariant() {
+        run_random_seeds::<MirrorWorld>();
     }
 
     #[test]

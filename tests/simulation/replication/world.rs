@@ -16,6 +16,7 @@ mod brokers;
 mod coordinator;
 mod faults;
 mod invariants;
+mod mirror;
 mod proof;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,6 +41,8 @@ use ottla_storage::formats::leader_epochs::LeaderEpochs;
 
 use crate::{ReplicationBug, Simulation};
 use faults::FaultRates;
+pub(crate) use mirror::MirrorWorld;
+use mirror::{Copier, MirrorEvent, MirrorRun};
 
 /// Durations, in milliseconds.
 const TICK: u64 = 10;
@@ -185,6 +188,7 @@ struct Broker {
     images_until: u64,
     /// The tree's zxid when this process started. A registration up to it is an earlier process's.
     born_at: Option<i64>,
+    copier: Copier,
 }
 
 #[derive(Clone, Debug)]
@@ -262,6 +266,7 @@ enum Event {
     Start(usize),
     Fault,
     MajorityIsBack,
+    Mirror(MirrorEvent),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -318,6 +323,8 @@ pub(crate) struct ReplicationWorld {
     tree: Tree,
     settings: PartitionSettings,
     bug: Option<ReplicationBug>,
+    /// The source and the operator, with `--mirrors`.
+    mirror: Option<MirrorRun>,
     /// Nothing fails in this run.
     is_calm: bool,
     faults_until: u64,
@@ -373,6 +380,7 @@ impl Simulation for ReplicationWorld {
             has_lost_disk: false,
             images_until: 0,
             born_at: None,
+            copier: Copier::default(),
         });
         let state = PartitionState { isr: ids.clone(), ..PartitionState::default() };
         let tree = Tree {
@@ -394,6 +402,7 @@ impl Simulation for ReplicationWorld {
             tree,
             settings,
             bug,
+            mirror: None,
             is_calm: seed.is_multiple_of(CALM_SEEDS),
             faults_until: rng.u64(3_000..8_000),
             rates: FaultRates::draw(&mut rng),
@@ -489,6 +498,7 @@ impl ReplicationWorld {
             | Event::Image { to: at, .. }
             | Event::Fetched { to: at, .. }
             | Event::Proposed { to: at, .. }
+            | Event::Mirror(MirrorEvent::Copied { to: at, .. })
             | Event::ReadBack { to: at, .. } => self.brokers.get(*at),
             Event::Fetch { to, .. } | Event::Left { to, .. } => {
                 self.brokers.iter().find(|broker| broker.id == *to)
@@ -498,6 +508,7 @@ impl ReplicationWorld {
             | Event::Elect { .. }
             | Event::Start(_)
             | Event::Fault
+            | Event::Mirror(_)
             | Event::MajorityIsBack => None,
         };
         broker?.paused_until.checked_sub(self.now).filter(|pause| *pause > 0)
@@ -548,6 +559,7 @@ impl ReplicationWorld {
             Event::Start(at) => self.start(at),
             Event::Fault => self.inject_fault(),
             Event::MajorityIsBack => self.regain_majority(),
+            Event::Mirror(event) => self.handle_mirror(event),
         }
         Ok(())
     }

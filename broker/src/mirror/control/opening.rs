@@ -23,7 +23,7 @@ use super::peers::Ask;
 use super::reports::partition_status;
 use super::{no_link, select, timed_out};
 use crate::controller::admin::AdminError;
-use crate::mirror::following::offsets::Ends;
+use crate::mirror::following::offsets::CopyEnds;
 use crate::mirror::link::{Led, Link};
 use crate::mirror::tree::TopicEdit;
 use crate::mirror::{Mirrors, rules};
@@ -167,7 +167,7 @@ impl Mirrors {
             }
             sealed.insert(key, report);
         }
-        let (image, mut ends, mut missing) = (self.local.image.load(), Ends::new(), Ok(()));
+        let (image, mut ends, mut missing) = (self.local.image.load(), CopyEnds::new(), Ok(()));
         for name in topics {
             let count = image.topic(&name).map_or(0, |topic| topic.partitions.len());
             let of_partitions = (0_i32..).take(count).map(|number| {

@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 use super::opening::SealedPartition;
 use super::reports::LinkReport;
 use crate::mirror::Mirrors;
-use crate::mirror::following::offsets::{self, Ends};
+use crate::mirror::following::offsets::{self, CopyEnds};
 
 const PEER_TAG: u32 = 10_201;
 
@@ -53,7 +53,7 @@ pub(super) enum Ask {
         topics: Vec<String>,
     },
     Clamp {
-        ends: Ends,
+        ends: CopyEnds,
     },
 }
 

@@ -34,7 +34,7 @@ use crate::mirror::tree::TopicEdit;
 const WAIT_POLL: Duration = Duration::from_millis(100);
 const DRAIN_POLL: Duration = Duration::from_millis(10);
 
-type Ends = BTreeMap<TopicPartition, i64>;
+type SourceEnds = BTreeMap<TopicPartition, i64>;
 
 struct Promotion<'a> {
     mirrors: &'a Arc<Mirrors>,
@@ -139,7 +139,7 @@ impl Promotion<'_> {
     }
 
     /// `goal` has the source's ends at some moment. The copy is close if it reaches them soon.
-    async fn is_close(&self, goal: &mut Option<(Instant, Ends)>) -> Result<(), String> {
+    async fn is_close(&self, goal: &mut Option<(Instant, SourceEnds)>) -> Result<(), String> {
         let (set_at, ends) = match goal {
             Some(goal) => goal,
             None => goal.insert((Instant::now(), self.source_ends().await?)),
@@ -163,7 +163,7 @@ impl Promotion<'_> {
             return Err(format!("{who} still writes to {topic} at the source; move it first"));
         }
         survey.check_transactions()?;
-        match took <= millis(self.limits.pause_ms).max(WAIT_POLL * 10) / 2 {
+        match took <= millis(self.limits.pause_ms).max(WAIT_POLL * 20) / 2 {
             true => Ok(()),
             false => Err(format!("the mirror is {} ms behind the source", took.as_millis())),
         }
@@ -253,7 +253,7 @@ impl Promotion<'_> {
     }
 
     /// The high watermarks of all partitions, by new metadata.
-    async fn source_ends(&self) -> Result<Ends, String> {
+    async fn source_ends(&self) -> Result<SourceEnds, String> {
         let source = self.link.source()?;
         let (at_source, image) =
             (source.refresh(Some(&self.topics)).await?, self.link.local.image.load());

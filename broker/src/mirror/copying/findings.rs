@@ -1,6 +1,6 @@
 //! Writes to the tree what a leader has found out about its copies.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_common::mirror::{CutRecords, StopReason};
@@ -8,6 +8,7 @@ use ottla_common::types::{TopicId, TopicPartition};
 use tracing::warn;
 
 use crate::mirror::link::Link;
+use crate::mirror::source::Source;
 use crate::mirror::tree::TopicEdit;
 
 #[derive(Clone, Copy, Debug)]
@@ -28,6 +29,24 @@ pub(super) struct Found {
     pub id: TopicId,
     pub leader_epoch: i32,
     pub finding: Finding,
+}
+
+/// Drops the findings that a new topic of the same name may have caused. Only Fetch names topics by
+/// ID, so a replaced topic can look like a truncated one.
+pub(super) async fn confirm(link: &Link, source: &Source, found: &mut Vec<Found>) {
+    let is_doubtful = |found: &Found| matches!(found.finding, Finding::Stop(_) | Finding::Cut(_));
+    let names = found.iter().filter(|it| is_doubtful(it)).map(|it| Arc::clone(&it.name.topic));
+    let names: Vec<Arc<str>> = names.collect::<BTreeSet<_>>().into_iter().collect();
+    if names.is_empty() {
+        return;
+    }
+    let at_source = source.refresh(Some(&names)).await.unwrap_or_default();
+    let image = link.local.image.load();
+    found.retain(|found| {
+        let both = at_source.get(&found.name.topic).zip(image.mirrors.topic(&found.name.topic));
+        !is_doubtful(found)
+            || both.is_some_and(|(there, here)| !there.replaces(here.source_topic_id))
+    });
 }
 
 /// What cannot be written is found again.

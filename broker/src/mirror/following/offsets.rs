@@ -309,14 +309,14 @@ pub(in crate::mirror) async fn admits(link: &Link, group: &str) -> bool {
 }
 
 /// By topic and partition number: where copying has ended, and the leader epoch before that.
-pub(in crate::mirror) type Ends = BTreeMap<String, Vec<(i64, i32)>>;
+pub(in crate::mirror) type CopyEnds = BTreeMap<String, Vec<(i64, i32)>>;
 
 /// Sets the offsets of one shard that lie beyond `ends` back to them. Returns them with their
 /// topics.
 pub(in crate::mirror) async fn clamp(
     local: &Local,
     number: i32,
-    ends: &Ends,
+    ends: &CopyEnds,
 ) -> Result<Vec<(String, ClampedOffset)>, ErrorCode> {
     let written = local.groups.write(number, |shard, turn| {
         let (image, mut clamped) = (local.image.load(), Vec::new());

@@ -14,6 +14,7 @@ use ottla_protocol::messages::offset_for_leader_epoch::request::{
 };
 
 use super::{Lane, Source};
+use crate::replication::divergence::DivergingEpoch;
 use crate::replication::outcome::LATEST;
 
 const CONSUMER: i32 = -1;
@@ -81,7 +82,7 @@ pub(in crate::mirror) async fn list(
 pub(in crate::mirror) async fn ends_of_epochs(
     connection: &Connection,
     partitions: &BTreeMap<TopicPartition, (i32, i32)>,
-) -> Result<Answered<(i32, i64)>, ClientError> {
+) -> Result<Answered<DivergingEpoch>, ClientError> {
     let asked = by_topic(partitions.iter().map(|(name, (current, epoch))| {
         let partition = OffsetForLeaderPartition {
             partition: name.partition,
@@ -105,7 +106,8 @@ pub(in crate::mirror) async fn ends_of_epochs(
     for topic in connection.send(&request).await?.topics {
         for found in topic.partitions {
             let name = TopicPartition::new(topic.topic.as_str(), found.partition);
-            answers.insert(name, checked(found.error_code, (found.leader_epoch, found.end_offset)));
+            let end = DivergingEpoch { epoch: found.leader_epoch, end_offset: found.end_offset };
+            answers.insert(name, checked(found.error_code, end));
         }
     }
     Ok(answers)

@@ -137,7 +137,7 @@ impl Partition {
         }
     }
 
-    /// Runs `act` if this broker leads the copy in `leader_epoch`, and its log ends at `end_offset`.
+    /// Runs `act` if this broker leads the copy in `leader_epoch`, with its end at `end_offset`.
     fn copying<T>(
         &self,
         leader_epoch: i32,

@@ -44,6 +44,7 @@ impl ReplicationWorld {
         broker.last_answer = None;
         broker.proofs.clear();
         broker.controls = None;
+        broker.copier = Copier::default();
         // A broker sees the tree before it registers.
         broker.born_at = Some(self.tree.zxid);
         let id = broker.id;
@@ -87,6 +88,7 @@ impl ReplicationWorld {
         self.send(id.0, -1, Event::Heartbeat { from: at, process, sent });
         self.fetch(at);
         self.produce(at);
+        self.copy(at);
         self.check_leadership_status(at)?;
         // A broker checks its ISRs in rounds, so a follower's report often comes first.
         if !self.is_calm || self.rng.u8(..4) == 0 {
@@ -114,6 +116,7 @@ impl ReplicationWorld {
             self.leave(at, state);
         }
         let truncates = self.has_bug(ReplicationBug::TruncateToHighWatermark);
+        let mirror_bug = self.mirror_bug();
         let broker = &mut self.brokers[at];
         broker.image = image;
         let born_at = *broker.born_at.get_or_insert(broker.image.zxid.0);
@@ -148,6 +151,7 @@ impl ReplicationWorld {
         if !is_named || !is_current_registration {
             let was_other = known != state.leader_epoch;
             broker.waiting.clear();
+            broker.follow_as_mirror(was_other);
             let leader = state.leader.filter(|_| !is_named);
             broker.role = Role::Follower { epoch: state.leader_epoch, leader };
             if was_other {
@@ -170,8 +174,9 @@ impl ReplicationWorld {
                     Role::Leader { since, .. } => *since,
                     Role::Follower { .. } => state.leader_epoch,
                 };
+                broker.begin_epoch(&state, since, mirror_bug);
                 let end = broker.log.end();
-                broker.log.epochs.assign(state.leader_epoch, end);
+                broker.waiting.retain(|(awaited, ..)| *awaited <= end);
                 let beginning = Beginning {
                     broker_id: broker.id,
                     epoch_start_offset: end,
@@ -199,6 +204,7 @@ impl ReplicationWorld {
         let status = self.leadership_status(at);
         let Role::Leader { leadership, .. } = &self.brokers[at].role else { return };
         if status == LeadershipStatus::Replaced
+            || self.brokers[at].is_copy()
             || leadership.in_sync_count() < min_insync
             || self.now > self.faults_until + 1_500
             || (self.is_calm && self.now / BURST % 2 == 1)
@@ -209,6 +215,7 @@ impl ReplicationWorld {
         for _ in 0..self.rng.u8(0..3) {
             self.next_value += 1;
             let value = self.next_value;
+            self.note_own_write(value);
             let broker = &mut self.brokers[at];
             broker.log.append(Record { epoch, value });
             let end = broker.log.end();
@@ -342,13 +349,14 @@ impl ReplicationWorld {
         let is_news =
             reported.is_none_or(|(epoch, ends, _)| (epoch, ends) != (request.epoch, request.ends));
         let last_report_ms = reported.filter(|_| self.has_bug(ReplicationBug::IdleTimeIsLag));
+        let shared_end = self.brokers[at].end_for_follower(request.last_epoch, self.mirror_bug());
         let broker = &mut self.brokers[at];
         let Role::Leader { leadership, .. } = &mut broker.role else { return Ok(()) };
         let is_same =
             leadership.leader_epoch() == request.epoch && leadership.successor().is_none();
         let log = &broker.log;
         let end = LogEnd { offset: request.ends.log_end_offset, epoch: request.last_epoch };
-        let is_prefix = is_prefix(end, log.end(), |epoch| log.end_of(epoch));
+        let is_prefix = is_prefix(end, log.end(), |_| shared_end);
         let fetch = FollowerFetch {
             broker_id: follower,
             broker_epoch: request.broker_epoch,
@@ -363,8 +371,7 @@ impl ReplicationWorld {
             let _ = leadership.fetched(fetch, broker.log.end(), durability);
         }
         if is_same {
-            let log = &broker.log;
-            answer = if let Some(diverging) = divergence(end, |epoch| log.end_of(epoch)) {
+            answer = if let Some(diverging) = divergence(end, |_| shared_end) {
                 Answer::Diverging(diverging)
             } else {
                 let start = usize::try_from(request.ends.log_end_offset).unwrap_or(0);
@@ -419,7 +426,7 @@ impl ReplicationWorld {
             }
             Answer::Records(from, records, high_watermark) => {
                 for (offset, record) in (from..).zip(records) {
-                    if offset == broker.log.end() {
+                    if offset == broker.log.end() && record.epoch <= epoch {
                         broker.log.append(record);
                     }
                 }
@@ -447,11 +454,13 @@ impl ReplicationWorld {
             Some(offset) => offset,
             None => return Ok(()),
         };
+        let is_lossy = offset < high_watermark && !self.may_cut_committed(at, offset);
+        let log = &mut self.brokers[at].log;
         log.truncate(offset);
         if cuts_once {
             log.epochs.assign(request_epoch, offset);
         }
-        if offset < high_watermark {
+        if is_lossy {
             let what =
                 format!("{} truncates to {offset}, below {high_watermark}", self.brokers[at].id);
             return Err(BrokenInvariant {

@@ -315,11 +315,13 @@ impl ReplicationWorld {
             leader_epoch: state.leader_epoch,
             isr: state.isr.clone(),
             elr: state.elr.clone(),
+            unclean_epoch: state.unclean_epoch,
             controller_epoch: state.controller_epoch,
             state_version: self.tree.version,
             state_mzxid: Zxid(self.tree.mzxid),
             ..PartitionImage::default()
         };
+        self.show_mirror(&mut image);
         let name: Arc<str> = "t".into();
         let topic = TopicImage {
             name: name.clone(),

@@ -4,7 +4,8 @@ use super::*;
 
 impl ReplicationWorld {
     /// The leader is in the ISR, every member of the ISR or ELR is a replica and occurs once, and
-    /// the leader epoch increases by at most one, and by exactly one if the leader changes.
+    /// the leader epoch increases by at most one, and by exactly one if the leader changes. A
+    /// mirror raises it by more.
     pub(super) fn check_state(&mut self, state: &PartitionState) {
         let before = &self.tree.state;
         let is_replica = |id: &BrokerId| self.brokers.iter().any(|broker| broker.id == *id);
@@ -13,7 +14,8 @@ impl ReplicationWorld {
             && all().collect::<BTreeSet<_>>().len() == state.isr.len() + state.elr.len()
             && state.leader.is_none_or(|leader| state.isr.contains(&leader));
         let rises = state.leader_epoch - before.leader_epoch;
-        let is_step = rises == 1 || (rises == 0 && state.leader == before.leader);
+        let is_raise = rises > 1 && self.mirror.is_some();
+        let is_step = rises == 1 || is_raise || (rises == 0 && state.leader == before.leader);
         if !is_well_formed || !is_step {
             let what = format!("{before:?} is followed by {state:?}");
             self.violation = Some(BrokenInvariant { invariant: "states are well formed", what });
@@ -49,8 +51,12 @@ impl ReplicationWorld {
             return Err(BrokenInvariant { invariant: "the high watermark never goes back", what });
         }
         broker.log.high_watermark = offset;
-        for (place, record) in broker.log.records.iter().enumerate().take(offset).skip(known) {
+        let records = &self.brokers[at].log.records;
+        for (place, record) in records.iter().enumerate().take(offset).skip(known) {
             match self.seen.get(place) {
+                // A deposed leader may learn late that records were committed before their cut.
+                Some(_) if self.is_given_up(record.value) => {}
+                Some(value) if self.is_given_up(*value) => self.seen[place] = record.value,
                 Some(value) if *value != record.value => {
                     let what = format!("{id} shows {} at {place}, not {value}", record.value);
                     return Err(BrokenInvariant { invariant: "all readers see the same", what });
@@ -71,7 +77,9 @@ impl ReplicationWorld {
             for (offset, value) in self.acknowledged.iter().rev().take(BATCH) {
                 let place = usize::try_from(*offset).unwrap_or(usize::MAX);
                 let held = broker.log.records.get(place).map(|record| record.value);
-                if held != Some(*value) || place >= broker.log.flushed {
+                if (held != Some(*value) || place >= broker.log.flushed)
+                    && !self.is_given_up(*value)
+                {
                     let what = format!(
                         "{id} is in the ISR {:?} but has {held:?} at {offset} instead of {value}, \
                          {} on disk",
@@ -115,7 +123,7 @@ impl ReplicationWorld {
         for (offset, value) in &self.acknowledged {
             let place = usize::try_from(*offset).unwrap_or(usize::MAX);
             let held = leader.log.records.get(place).map(|record| record.value);
-            if held != Some(*value) {
+            if held != Some(*value) && !self.is_given_up(*value) {
                 let what = format!("{value} was acknowledged at {offset}, but {held:?} is there");
                 return fail("acknowledged records are kept", what);
             }
@@ -131,7 +139,7 @@ impl ReplicationWorld {
     }
 
     /// The partition's state and every broker's log.
-    fn summary(&self) -> String {
+    pub(super) fn summary(&self) -> String {
         let logs = self.brokers.iter().map(|broker| {
             let role = match &broker.role {
                 Role::Leader { leadership, .. } => format!("leads {}", leadership.leader_epoch()),

@@ -21,7 +21,7 @@ use crate::mirror::copying::findings::Finding;
 use crate::mirror::copying::session::FetchPosition;
 use crate::mirror::progress::Progress;
 use crate::mirror::rules;
-use crate::replication::divergence::LogEnd;
+use crate::replication::divergence::{DivergingEpoch, LogEnd};
 use crate::replication::partition::Partition;
 use crate::replication::partition::mirroring::{CopyError, Cut};
 
@@ -152,7 +152,7 @@ impl PartitionCopy {
     }
 
     /// Takes the source's answer to [`PartitionCopy::question`].
-    pub(super) fn check(&mut self, epoch: i32, answer: (i32, i64)) -> Result<(), Setback> {
+    pub(super) fn check(&mut self, epoch: i32, answer: DivergingEpoch) -> Result<(), Setback> {
         let Assigned { partition, source_epoch, source_id, .. } = &self.assigned;
         let end = LogEnd { offset: self.asked_at, epoch };
         // The source's leader has confirmed an epoch that is older than the copy's records. With
