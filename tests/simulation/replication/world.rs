@@ -115,6 +115,7 @@ impl Log {
         self.epochs.truncate_from_end(len(&self.records));
         self.flushed = self.flushed.min(offset);
         self.high_watermark = self.high_watermark.min(offset);
+        self.checkpoint = self.checkpoint.min(offset);
         self.cuts += 1;
     }
 

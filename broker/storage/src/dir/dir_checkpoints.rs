@@ -157,7 +157,7 @@ impl CheckpointFiles {
 
     /// To be called before a log is truncated to `offset`. If the recovery point on disk were
     /// higher, the records written there next would not be checked after a crash. They are not
-    /// compacted either.
+    /// compacted either, nor committed if committed records were cut.
     pub(crate) fn lower_recovery_point(
         &self,
         topic_partition: &TopicPartition,
@@ -169,6 +169,12 @@ impl CheckpointFiles {
         {
             *cleaned = offset;
             self.write(CLEANER_FILE, &current.cleaner_offsets)?;
+        }
+        if let Some(committed) = current.high_watermarks.get_mut(topic_partition)
+            && *committed > offset
+        {
+            *committed = offset;
+            self.write(HIGH_WATERMARK_FILE, &current.high_watermarks)?;
         }
         match current.recovery_points.get_mut(topic_partition) {
             Some(recovery_point) if *recovery_point > offset => *recovery_point = offset,
