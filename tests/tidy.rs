@@ -51,6 +51,7 @@ const TYPE_FOLDERS: &[&str] = &[
     "common/protocol/src/",
     "common/src/",
     "coordinator/src/",
+    "broker/adopt/src/",
     "broker/groups/src/",
     "broker/metadata/src/",
     "broker/storage/src/",

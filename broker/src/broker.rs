@@ -9,6 +9,7 @@
 //! | join | `joining` | registers, campaigns for the controller, waits for elections |
 //! | serve | `listeners` | accepts clients, which find a broker that knows the cluster |
 
+mod adoption;
 mod coordination;
 mod deletions;
 mod joining;

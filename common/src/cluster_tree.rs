@@ -12,6 +12,7 @@
 //! | `/cluster/history` | [`TreeHistory`] |
 //! | `/cluster/restored` | none; see [`RESTORED_PATH`] |
 //! | `/cluster/producer_id_range` | [`ProducerIdRange`] |
+//! | `/cluster/adoption` | [`AdoptionPhase`] |
 //! | `/brokers/ids/<id>` | [`BrokerRegistration`] |
 //! | `/brokers/directories/<id>` | [`BrokerDirectories`] |
 //! | `/brokers/logs/<id>-<page>` | [`LogReport`] |
@@ -39,6 +40,7 @@
 
 pub mod access;
 mod acls;
+mod adoption;
 mod brokers;
 mod configs;
 mod logs;
@@ -57,6 +59,7 @@ use serde::{Deserialize, Serialize};
 use crate::acl::{PatternType, ResourcePattern};
 use crate::types::{BrokerId, TopicId, Uuid, Zxid};
 pub use acls::ResourceAcls;
+pub use adoption::AdoptionPhase;
 pub use brokers::{BrokerDirectories, BrokerRegistration, Endpoint, SupportedFeature};
 pub use configs::{ConfigKind, ConfigOverrides};
 pub use logs::{AwaitedLog, LogHistory, LogPosition, LogReport, ReportedLog};
@@ -514,6 +517,7 @@ pub enum TreePath {
     History,
     /// See [`RESTORED_PATH`].
     Restored,
+    Adoption,
     Broker(BrokerId),
     /// By broker and page number.
     LogReport(BrokerId, u32),
@@ -569,6 +573,7 @@ impl TreePath {
             ["cluster", "inter_broker_secret", "", ..] => Some(Self::InterBrokerSecret),
             ["cluster", "history", "", ..] => Some(Self::History),
             ["cluster", "restored", "", ..] => Some(Self::Restored),
+            ["cluster", "adoption", "", ..] => Some(Self::Adoption),
             ["brokers", "ids", id, "", ..] => id.parse().ok().map(|id| Self::Broker(BrokerId(id))),
             ["brokers", "topics", topic, "", ..] if !topic.is_empty() => {
                 Some(Self::Topic(topic.to_owned()))

@@ -1,5 +1,6 @@
 //! `ottla dev` and the command line, as processes.
 
+mod adoption;
 mod dev;
 mod import;
 mod operators;

@@ -90,6 +90,22 @@ const STORAGE: Order = &[
     ("log_manager", &["flush", "recovery"]),
 ];
 
+const ADOPT: Order = &[
+    ("findings", &[]),
+    ("cluster", &["findings"]),
+    ("folders", &["findings"]),
+    ("kraft", &["cluster", "folders"]),
+    ("node", &["folders"]),
+    ("tree", &["cluster"]),
+    ("state", &["kraft", "tree"]),
+    ("comparison", &["state"]),
+    ("plan", &["comparison"]),
+    ("inspection", &["node", "plan"]),
+    ("take_over", &["inspection"]),
+    ("give_back", &["node", "state"]),
+    ("tests", &["give_back", "take_over"]),
+];
+
 const BROKER: Order = &[
     ("error", &[]),
     ("history", &[]),
@@ -164,6 +180,7 @@ pub(crate) const MODULES: &[(&str, Order)] = &[
     ("common/src/", COMMON),
     ("coordinator/src/", COORDINATOR),
     ("broker/storage/src/", STORAGE),
+    ("broker/adopt/src/", ADOPT),
     ("broker/src/", BROKER),
     ("deploy/cli/base/src/", CLI_BASE),
     ("deploy/cli/src/", CLI),

@@ -15,6 +15,7 @@
 //! - [`reference`]: generates the documentation of all configs
 //! - [`relations`]: constraints between broker configs
 //! - [`dynamic`]: validates changes at run time
+//! - [`portability`]: which configs can move between Kafka and Ottla
 //! - [`loggers`]: the log levels
 //! - [`quotas`]: client quotas, and validation of their changes
 
@@ -30,6 +31,7 @@ mod java_pattern;
 pub(crate) mod keys;
 pub mod listeners;
 pub mod loggers;
+pub mod portability;
 pub mod principal_mapping;
 pub mod quotas;
 pub mod reference;

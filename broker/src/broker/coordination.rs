@@ -12,8 +12,8 @@ use ottla_metadata::config::broker::BrokerConfig;
 use ottla_metadata::previous_registration::{IdHolder, PreviousRegistration};
 use ottla_storage::dir::lock_files;
 
-use super::live;
 use super::waiting::CoordinatorWait;
+use super::{adoption, live};
 use crate::error::Error;
 
 /// What a broker learns from the coordinator before it opens its logs.
@@ -29,6 +29,7 @@ pub(crate) async fn meet_cluster(
 ) -> Result<ClusterFacts, Error> {
     let client = coordinator.client;
     coordinator.until_answered(async || client.connected().await).await?;
+    adoption::refuse_unfinished(config, coordinator).await?;
     refuse_taken_id(config, coordinator).await?;
     let cluster_id = coordinator.until_answered(async || agree_on_cluster(client).await).await?;
     coordinator.until_answered(async || ensure_secret(client).await).await?;

@@ -20,7 +20,7 @@
 //! | `journal.a`, `journal.b` | recent batches of all logs; none after a clean stop | `journal` |
 //! | `journal.pending` | batches of logs that a replay could not write to | `journal` |
 //! | `journal.damaged`, `journal.kept` | a damaged journal file, for operators | `journal` |
-//! | `adopted-from-kafka` | made by an operator: Kafka's logs may be opened | `ownership` |
+//! | `adopted-from-kafka` | left by `ottla adopt`: Kafka's logs may be opened | `ownership` |
 //! | `space-reserve` | empty; holds disk space for when the disk is full | [`disk::reserve`] |
 //! | `trash-0.ottla-delete/` | discarded logs and parts of logs, for a while | [`disk::trash`] |
 //! | `<topic>-<partition>/` | a log | |

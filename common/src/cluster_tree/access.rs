@@ -11,12 +11,19 @@ use crate::coordination::protocol::{
 };
 
 /// These nodes, and all below them, are hidden from everyone else.
-const SECRET_PATHS: [&str; 5] =
-    [InterBrokerSecret::PATH, "/config/brokers", "/config/users", "/delegation_token", "/mirrors"];
+const SECRET_PATHS: [&str; 6] = [
+    "/adoption",
+    InterBrokerSecret::PATH,
+    "/config/brokers",
+    "/config/users",
+    "/delegation_token",
+    "/mirrors",
+];
 
 /// The cluster's children of the root, besides those in [`PARENT_PATHS`]. Any others belong to
 /// applications that share the ensemble.
-const TOP_PATHS: [&str; 7] = [
+const TOP_PATHS: [&str; 8] = [
+    "/adoption",
     "/controller",
     "/controller_epoch",
     "/delegation_token",

@@ -1,6 +1,7 @@
 //! The commands of `ottla`, one file for each. Those that handle records are in `ottla_cli_base`.
 
 pub(crate) mod acls;
+mod adopt;
 mod apply;
 pub(crate) mod broker;
 pub(crate) mod cluster;
@@ -56,6 +57,8 @@ pub(crate) enum Command {
     /// Run a coordinator member, manage the ensemble, read and write znodes.
     #[command(subcommand)]
     Coordinator(coordinator::CoordinatorCommand),
+    /// Take over the folders of a stopped Kafka cluster, or give them back.
+    Adopt(adopt::AdoptArguments),
     /// Write records to a topic.
     Produce(records::ProduceArguments),
     /// Read records from topics.
@@ -155,6 +158,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
             ottla_coordinator::serve::run(&arguments)
         }
         Command::Coordinator(command) => block_on(coordinator::run(&context()?, command)),
+        Command::Adopt(arguments) => block_on(adopt::run(&context()?, arguments)),
         Command::Produce(arguments) => records::run_produce(&context()?, &arguments),
         Command::Consume(arguments) => records::run_consume(&context()?, &arguments),
         Command::Search(arguments) => records::run_search(&context()?, &arguments),

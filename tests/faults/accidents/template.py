@@ -14,6 +14,7 @@ from confluent_kafka.admin import NewTopic
 
 from servers import Failed, power_cut, until
 
+from . import adoption
 from .clients import Clients
 from .ledger import COMPACTED, DELETED, PLAIN, TRANSACTIONAL, Ledger, Record, Unavailable
 from .mirror import Source
@@ -145,6 +146,7 @@ def halt(site, template, disk):
 
 
 def first_run(site, clients, template, source):
+    adoption.adopt(site)
     start(site)
     admin = clients.admin()
     until(lambda: len(admin.list_topics(timeout=TIMEOUT_S).brokers) == len(BROKERS), "all brokers are registered")

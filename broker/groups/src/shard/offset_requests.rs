@@ -4,6 +4,7 @@
 //! They add records to the turn (the current call); offsets change when those are replayed.
 
 use ottla_common::types::TopicId;
+use ottla_metadata::features::GROUP_VERSION;
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::limits::GROUPS_PER_SHARD_MAX;
 use ottla_protocol::error_code::ErrorCode;
@@ -115,6 +116,8 @@ impl GroupShard {
             retention_ms => now_ms.saturating_add(retention_ms),
         };
         let metadata_size_max = self.settings.offset_metadata_max_bytes;
+        // A cluster that was adopted at level 0 may return to a Kafka that cannot read topic IDs.
+        let has_topic_ids = turn.image().features.level(GROUP_VERSION) > 0;
         let results = (0..).zip(commit.offsets).map(|(number, offset)| {
             if let Some(Err(error)) = checked.and_then(|checked| checked.get(number)) {
                 return *error;
@@ -130,7 +133,7 @@ impl GroupShard {
                 metadata: offset.metadata.into(),
                 commit_timestamp: now_ms,
                 expire_timestamp,
-                topic_id: offset.topic_id,
+                topic_id: if has_topic_ids { offset.topic_id } else { TopicId::ZERO },
                 ..OffsetCommitValue::default()
             };
             write(&GroupRecord::Offset(key, Some(value)), turn);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use ottla_common::acl::ResourcePattern;
 use ottla_common::cluster_tree::{
-    BrokerRegistration, ClusterId, ConfigKind, ConfigOverrides, ControllerEpoch,
+    AdoptionPhase, BrokerRegistration, ClusterId, ConfigKind, ConfigOverrides, ControllerEpoch,
     ControllerRegistration, DelegationToken, DeletedTopic, FinalizedFeatures, InterBrokerSecret,
     InvalidValue, LogReport, PartitionState, ProducerIdBlock, ProducerIdRange, QuotaEntity,
     RESTORED_PATH, ResourceAcls, TopicAssignment, TrashedTopic, TreeHistory, TreePath,
@@ -180,12 +180,22 @@ impl ImageBuilder {
                             again the configs that have changed since, then remove the znode)";
                 self.note_flaw(&TreePath::Restored, RESTORED_PATH, Some(what.to_owned()));
             }
+            TreePath::Adoption => self.set_adoption(AdoptionPhase::decode(data)?),
             TreePath::History => {
                 let value = TreeHistory::decode(data)?;
                 self.image.history = Guarded { value, node_version: stat.version };
             }
         }
         Ok(())
+    }
+
+    /// Until the operator has seen that all configs arrived, they are in doubt like flawed ones.
+    fn set_adoption(&mut self, phase: AdoptionPhase) {
+        if phase != AdoptionPhase::Confirmed {
+            let what = "says that the cluster was adopted from Kafka (check it, then run \"ottla \
+                        adopt confirm\")";
+            self.note_flaw(&TreePath::Adoption, AdoptionPhase::PATH, Some(what.to_owned()));
+        }
     }
 
     fn set_broker(&mut self, id: BrokerId, registration: BrokerRegistration, stat: &Stat) {

@@ -34,9 +34,9 @@ impl Scope {
             | TreePath::MirroredTopic(name)
             | TreePath::PartitionState { topic: name, .. }
             | TreePath::Config { kind: ConfigKind::Topics, name } => Self::Topic(name.clone()),
-            TreePath::Config { kind: ConfigKind::Brokers, .. } | TreePath::Restored => {
-                Self::AllTopics
-            }
+            TreePath::Config { kind: ConfigKind::Brokers, .. }
+            | TreePath::Restored
+            | TreePath::Adoption => Self::AllTopics,
             _ => Self::NoTopic,
         }
     }

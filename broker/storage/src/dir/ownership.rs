@@ -11,8 +11,22 @@ use crate::error::StorageError;
 use crate::formats::checkpoints::{PARTITION_METADATA_FILE, TOPIC_ID_CHECKSUM_KEY};
 use crate::formats::meta_properties;
 
-/// An operator creates this file to hand a directory over.
-pub(crate) const ADOPTION_FILE: &str = "adopted-from-kafka";
+/// Hands a directory over. `ottla adopt` writes a note into it; an operator may create it empty.
+pub const ADOPTION_FILE: &str = "adopted-from-kafka";
+
+/// What a broker leaves in a directory that would be outdated once Kafka has used it.
+pub const OWN_FILES: [&str; 3] = [ADOPTION_FILE, INVENTORY_FILE, GENERATION_FILE];
+
+/// Whether a broker has run on this directory.
+pub fn was_used(file_system: &FileSystem, dir: &Path) -> bool {
+    file_system.exists(&dir.join(GENERATION_FILE))
+}
+
+/// Whether `ottla adopt` has prepared this directory, and no broker has run on it yet.
+pub fn is_newly_adopted(file_system: &FileSystem, dir: &Path) -> bool {
+    let note = text_of(file_system, &dir.join(ADOPTION_FILE));
+    note.is_some_and(|note| !note.is_empty()) && !was_used(file_system, dir)
+}
 
 /// Reads only. A directory that cannot be read passes, and fails when it is opened.
 ///
@@ -25,9 +39,8 @@ pub fn refuse_foreign(file_system: &FileSystem, dirs: &[PathBuf]) -> Result<(), 
         if let Some(log) = logs.find(|log| has_foreign_records(file_system, &dir.join(&log.name))) {
             let what = format!(
                 "this log directory holds logs of Apache Kafka, such as {}, and was left \
-                 unchanged. Give this broker an empty directory (log.dirs). To take the logs over, \
-                 make a backup and create an empty file {ADOPTION_FILE} in the directory; only \
-                 topics that this cluster has under the same IDs are served",
+                 unchanged. To take the cluster over, run \"ottla adopt\"; otherwise give this \
+                 broker an empty directory (log.dirs)",
                 log.name
             );
             return Err(StorageError::WrongDirectory { path: dir.clone(), what });

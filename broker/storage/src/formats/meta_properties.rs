@@ -1,6 +1,6 @@
 //! `meta.properties`: which broker and cluster a log directory belongs to. Version 1, as Kafka 4
 //! writes it, has `cluster.id`, `node.id` and `directory.id`. Version 0 of older Kafka versions
-//! (`broker.id`) is read too.
+//! (`broker.id`) is read too, and so is [`ADOPTED_VERSION`].
 
 use std::path::Path;
 
@@ -10,6 +10,10 @@ use crate::disk::files::FileSystem;
 use crate::error::StorageError;
 
 pub const FILE: &str = "meta.properties";
+
+/// Version 1 under a name that Kafka refuses. After an adoption its metadata is outdated, and it
+/// would set aside the logs of topics that were created since.
+pub const ADOPTED_VERSION: &str = "adopted";
 
 /// Everything may be missing in a directory that was never used.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -59,7 +63,7 @@ impl MetaProperties {
             }
         }
         match version.as_deref() {
-            Some("0" | "1") => Ok(Some(properties)),
+            Some("0" | "1" | ADOPTED_VERSION) => Ok(Some(properties)),
             Some(other) => Err(wrong(format!("its version is {other:?}, not 0 or 1"))),
             None => Err(wrong(
                 "it has no version; restore it, or delete it if the directory is this broker's"

@@ -53,8 +53,8 @@ pub(super) fn refuse_old_format(file: &DataFile, position: u64) -> Result<(), St
             path: path.to_owned(),
             what: format!(
                 "it has messages of format v{format} (before Kafka 0.11) at byte {position}, which \
-                 this broker cannot serve and leaves unchanged. Copy the records with a consumer \
-                 from a Kafka broker, and move the partition's folder away"
+                 this broker cannot serve and leaves unchanged. To convert them, give the cluster \
+                 back with \"ottla adopt --back\" and run \"ottla adopt --convert\""
             ),
         }),
     }

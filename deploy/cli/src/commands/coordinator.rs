@@ -9,7 +9,7 @@ mod leaders;
 mod recovery;
 mod secret;
 mod znodes;
-mod zookeeper_client;
+pub(crate) mod zookeeper_client;
 
 use std::time::Duration;
 
@@ -133,7 +133,7 @@ pub(crate) async fn connect(context: &Context) -> anyhow::Result<Client> {
 }
 
 /// TLS and credentials, from the `coordinator.*` keys of the client properties.
-fn login(context: &Context) -> anyhow::Result<CoordinatorLogin> {
+pub(crate) fn login(context: &Context) -> anyhow::Result<CoordinatorLogin> {
     CoordinatorLogin::from_properties(&|key| context.properties.get(key))
         .map_err(anyhow::Error::msg)
 }

@@ -1,0 +1,128 @@
+//! Makes the metadata of one product fit the other, and says what does not.
+
+use ottla_common::cluster_tree::{ConfigKind, TreePath};
+use ottla_common::scram::{ScramCredential, ScramMechanism};
+use ottla_common::types::SHARE_GROUP_STATE;
+use ottla_metadata::config::Overrides;
+use ottla_metadata::config::portability::{TopicConfigFit, is_unknown_to_kafka, topic_config_fit};
+use ottla_metadata::features::{FEATURES, GROUP_VERSION, TRANSACTION_VERSION};
+
+use super::Cluster;
+use crate::findings::Findings;
+
+/// The features whose levels mean the same in both products.
+pub(crate) const SHARED_FEATURES: [&str; 2] = [GROUP_VERSION, TRANSACTION_VERSION];
+
+/// Kafka 3.6 split this key, and 4.0 removed it.
+const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
+const TIMESTAMP_BOUNDS: [&str; 2] =
+    ["message.timestamp.before.max.ms", "message.timestamp.after.max.ms"];
+
+pub(crate) const UNSERVED_GROUPS: &str = "the cluster has share or streams groups, which Ottla \
+    does not serve. Their records are kept for the way back; do not reuse their names meanwhile";
+
+impl Cluster {
+    pub(crate) fn fit_to_ottla(&mut self, findings: &mut Findings) {
+        self.refuse_reassignments(findings);
+        if self.topics.contains_key(SHARE_GROUP_STATE) {
+            findings.warning(UNSERVED_GROUPS);
+        }
+        let mut dropped = Vec::new();
+        for (path, configs) in &mut self.configs {
+            match TreePath::parse(path) {
+                Some(TreePath::Config { kind: ConfigKind::Topics, name }) => {
+                    dropped.extend(fit_topic(&name, configs, findings));
+                }
+                Some(TreePath::Config { kind: ConfigKind::Brokers, name }) => {
+                    let encrypted = configs.iter().filter(|it| it.1.contains("encryptedPassword:"));
+                    findings.problem_of(
+                        &format!("dynamic configs of broker {name} are encrypted"),
+                        &encrypted.map(|(key, _)| key.clone()).collect::<Vec<_>>(),
+                        "Move them to server.properties, and delete the dynamic ones",
+                    );
+                }
+                _ => {}
+            }
+        }
+        findings.warning_of("Ottla does not know these configs", &dropped, "They are left out");
+        // An absent level is 0 in Kafka, and the default here.
+        let kafkas = std::mem::take(&mut self.features);
+        for feature in FEATURES.iter().filter(|it| SHARED_FEATURES.contains(&it.name)) {
+            let (name, highest) = (feature.name, feature.levels.1);
+            let level = kafkas.get(name).copied().unwrap_or(0);
+            if level > highest {
+                findings
+                    .problem(format!("{name} is {level}, and Ottla supports {highest} at most"));
+            }
+            self.features.insert(name.to_owned(), level);
+        }
+    }
+
+    pub(crate) fn fit_to_kafka(&mut self, findings: &mut Findings) {
+        self.refuse_reassignments(findings);
+        let mut dropped = Vec::new();
+        for (path, configs) in &mut self.configs {
+            let Some(TreePath::Config { kind, name }) = TreePath::parse(path) else { continue };
+            configs.retain(|key, _| {
+                let is_unknown = is_unknown_to_kafka(kind, key);
+                dropped.extend(is_unknown.then(|| format!("{key} of {name}")));
+                !is_unknown
+            });
+            // Kafka refuses a credential with a further field.
+            for (_, text) in
+                configs.iter_mut().filter(|it| ScramMechanism::from_name(it.0).is_some())
+            {
+                if let Some(credential) = ScramCredential::decode(text) {
+                    *text = credential.encode();
+                }
+            }
+        }
+        findings.warning_of("Kafka does not know these configs", &dropped, "They are left out");
+        let leaderless =
+            self.partitions().filter(|(.., it)| it.isr.is_empty() && it.elr.is_empty());
+        findings.problem_of(
+            "no replica of these partitions is known to have all records",
+            &leaderless.map(|(topic, number, _)| format!("{topic}-{number}")).collect::<Vec<_>>(),
+            "Start the brokers, and give them leaders first",
+        );
+        // Not every Kafka knows eligible replicas, but all of them elect from the ISR.
+        for partition in self.partitions_mut() {
+            let eligible = std::mem::take(&mut partition.elr);
+            if partition.isr.is_empty() {
+                partition.isr = eligible;
+            }
+            partition.leader_epoch = partition.leader_epoch.saturating_add(1);
+        }
+    }
+
+    fn refuse_reassignments(&self, findings: &mut Findings) {
+        let moving = self.partitions().filter(|(.., it)| it.adding.len() + it.removing.len() > 0);
+        findings.problem_of(
+            "partitions are being reassigned",
+            &moving.map(|(topic, number, _)| format!("{topic}-{number}")).collect::<Vec<_>>(),
+            "Let that finish, or cancel it",
+        );
+    }
+}
+
+/// Returns what was left out. Brokers delete nothing in a topic with an unknown or invalid config.
+fn fit_topic(topic: &str, configs: &mut Overrides, findings: &mut Findings) -> Vec<String> {
+    if let Some(bound) = configs.remove(TIMESTAMP_DIFFERENCE) {
+        for key in TIMESTAMP_BOUNDS {
+            configs.entry(key.to_owned()).or_insert_with(|| bound.clone());
+        }
+    }
+    let mut dropped = Vec::new();
+    configs.retain(|key, value| match topic_config_fit(key, value) {
+        TopicConfigFit::Fits => true,
+        TopicConfigFit::Unknown => {
+            dropped.push(format!("{key} of {topic}"));
+            false
+        }
+        TopicConfigFit::Refused(reason) => {
+            findings.problem(format!("topic {topic} has {key}={value}: {reason}. Change it first"));
+            true
+        }
+    });
+    dropped
+}

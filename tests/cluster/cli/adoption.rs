@@ -1,0 +1,212 @@
+//! `ottla adopt` on the folders of a real Kafka 4.4 with three brokers and a controller, which
+//! `tests/released/adoption/record.sh` has archived. `tests/compat/adopt` runs Kafka itself.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use ottla_broker::broker::{Broker, RunningBroker};
+use ottla_common::config::Settings;
+use ottla_common::shutdown::Shutdown;
+use ottla_common::types::TopicPartition;
+use ottla_coordinator::server::{Config, Server};
+use ottla_metadata::config::BrokerConfig;
+use ottla_tests::process::{ottla_binary, run};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+const BROKERS: [i32; 3] = [1, 2, 3];
+const CONTROLLER: i32 = 9;
+const NODES: [i32; 4] = [1, 2, 3, CONTROLLER];
+
+/// Enough for a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+struct Site {
+    data: PathBuf,
+    coordinator: String,
+    brokers: Vec<RunningBroker>,
+    shutdown: Shutdown,
+    _dir: TempDir,
+}
+
+impl Site {
+    /// `stage` is `kafka`, or `adopted` for the same cluster after an earlier build's adoption.
+    async fn unpack(stage: &str) -> Self {
+        let (dir, shutdown) = (tempfile::tempdir().unwrap(), Shutdown::new());
+        let archive = format!("{}/released/adoption/{stage}.tar.zst", env!("CARGO_MANIFEST_DIR"));
+        let archive = zstd::Decoder::new(fs::File::open(archive).unwrap()).unwrap();
+        tar::Archive::new(archive).unpack(dir.path()).unwrap();
+        let data = dir.path().join(stage);
+        let config =
+            Config { listen: "127.0.0.1:0".into(), ..Config::new(data.join("coordinator")) };
+        let coordinator = Server::start(config, shutdown.clone()).await.unwrap().client_address;
+        let coordinator = coordinator.to_string();
+        let site = Self { data, coordinator, brokers: Vec::new(), shutdown, _dir: dir };
+        NODES.into_iter().for_each(|node| site.write_file(node));
+        site
+    }
+
+    fn file(&self, node: i32) -> PathBuf {
+        self.data.join(format!("{node}.properties"))
+    }
+
+    fn write_file(&self, node: i32) {
+        let (data, coordinator) = (self.data.display(), &self.coordinator);
+        let role = if node == CONTROLLER { "controller" } else { "broker" };
+        let dirs =
+            if node == 2 { format!("{data}/2a,{data}/2b") } else { format!("{data}/{node}") };
+        let text = format!(
+            "process.roles={role}\nnode.id={node}\nlog.dirs={dirs}\n\
+             listeners=PLAINTEXT://127.0.0.1:0\ncoordinator.connect={coordinator}\n\
+             log.retention.check.interval.ms=100\nlog.journal.bytes=2097152\n"
+        );
+        fs::write(self.file(node), text).unwrap();
+    }
+
+    /// What the command printed: its output, or after a failure its errors too.
+    async fn ottla(&self, line: &str, input: &'static str) -> Result<String, String> {
+        let mut command = Command::new(ottla_binary().unwrap());
+        command.args(line.split(' ')).current_dir(&self.data);
+        command.env("OTTLA_COORDINATORS", &self.coordinator);
+        if let Some(address) = self.brokers.first().and_then(|it| it.addresses.values().next()) {
+            command.env("OTTLA_BOOTSTRAP_SERVER", address.to_string());
+        }
+        let output =
+            tokio::task::spawn_blocking(move || run(command, input)).await.unwrap().unwrap();
+        let [out, errors] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
+        if output.status.success() { Ok(out.into()) } else { Err(format!("{out}{errors}")) }
+    }
+
+    async fn adopt(&self, nodes: &[i32], flags: &str) -> Result<Value, String> {
+        let files = nodes.iter().map(|node| format!(" --config {node}.properties"));
+        let line = format!("adopt --json{} {flags}", files.collect::<String>());
+        Ok(serde_json::from_str(&self.ottla(line.trim(), "").await?).unwrap())
+    }
+
+    async fn start_broker(&self, node: i32) -> Result<RunningBroker, String> {
+        let mut settings = Settings::new();
+        settings.add_file(&self.file(node)).unwrap();
+        let started =
+            Broker::start(BrokerConfig::from_settings(&settings).unwrap(), Shutdown::new());
+        started.await.map_err(|error| error.to_string())
+    }
+
+    async fn start(&mut self, nodes: &[i32]) {
+        let started = join_all(nodes.iter().map(|node| self.start_broker(*node))).await;
+        self.brokers = started.into_iter().map(Result::unwrap).collect();
+    }
+
+    async fn expect_refusal(&self, node: i32, text: &str) {
+        let refusal = self.start_broker(node).await.err().unwrap();
+        assert!(refusal.contains(text), "{refusal}");
+    }
+
+    /// Repeats a command until it succeeds, as after a start.
+    async fn eventually(&self, line: &str) -> String {
+        let deadline = tokio::time::Instant::now() + TIMEOUT;
+        loop {
+            match self.ottla(line, "").await {
+                Ok(printed) => return printed,
+                Err(error) => assert!(tokio::time::Instant::now() < deadline, "{line}: {error}"),
+            }
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+    }
+
+    async fn stop_brokers(&mut self) {
+        while let Some(broker) = self.brokers.pop() {
+            broker.stop().await;
+        }
+    }
+
+    async fn stop(mut self) {
+        self.stop_brokers().await;
+        self.shutdown.finish(TIMEOUT).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn machines_are_adopted_one_by_one_and_given_back() {
+    let mut site = Site::unpack("kafka").await;
+    site.expect_refusal(3, "holds logs of Apache Kafka").await;
+    assert_eq!(site.adopt(&[3], "").await.unwrap()["awaited"], json!([1, 2, CONTROLLER]));
+    site.expect_refusal(3, "is not complete").await;
+    assert_eq!(site.adopt(&[3], "--back").await.unwrap()["returned"], json!([3]));
+    site.expect_refusal(3, "holds logs of Apache Kafka").await;
+
+    let machines = NODES.map(|node| [node]);
+    for done in join_all(machines.iter().map(|nodes| site.adopt(nodes, "--wait"))).await {
+        assert_eq!(done.unwrap()["phase"], "held");
+    }
+    site.start(&BROKERS).await;
+    site.eventually("adopt verify").await;
+    site.ottla("topics create later", "").await.unwrap();
+    site.ottla("produce later", "written by Ottla\n").await.unwrap();
+    assert!(site.adopt(&[1], "--back").await.unwrap_err().contains("is running"));
+    site.stop_brokers().await;
+
+    assert_eq!(site.adopt(&[1, 2], "--back").await.unwrap()["awaited"], json!([3, CONTROLLER]));
+    site.expect_refusal(3, "was given back").await;
+    assert!(site.adopt(&[1], "").await.unwrap_err().contains("on its way back"));
+    assert_eq!(site.adopt(&NODES, "--back").await.unwrap()["returned"], json!([3, CONTROLLER]));
+    assert_eq!(site.adopt(&NODES, "").await.unwrap()["summary"]["users"], 1);
+    site.start(&BROKERS).await;
+    site.eventually("adopt verify").await;
+    let read = site.eventually("consume later --from-beginning --exit-at-end").await;
+    assert_eq!(read, "written by Ottla\n");
+    site.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_earlier_adoption_deletes_nothing_until_it_is_confirmed() {
+    let mut site = Site::unpack("adopted").await;
+    site.start(&BROKERS).await;
+    site.eventually("configs set topic trimmed retention.ms=1").await;
+    let parts = site.brokers[0].parts().clone();
+    let log = parts.replicas.logs().any_log(&TopicPartition::new("trimmed", 0)).unwrap();
+    let until = async |condition: &dyn Fn() -> bool| {
+        let wait = async {
+            while !condition() {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        tokio::time::timeout(TIMEOUT, wait).await.unwrap();
+    };
+    until(&|| log.config().retention_ms == 1).await;
+    assert!(!log.config().cleanup_delete && log.log_start_offset() == 37);
+
+    site.eventually("adopt confirm").await;
+    until(&|| log.log_start_offset() > 37).await;
+    let differences = site.ottla("adopt verify", "").await.unwrap_err();
+    assert!(differences.contains("trimmed"), "{differences}");
+    site.stop_brokers().await;
+    assert_eq!(site.adopt(&NODES, "--back").await.unwrap()["phase"], "returned");
+    site.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_could_lose_records_is_refused() {
+    let site = Site::unpack("kafka").await;
+    let (mark, properties) =
+        (site.data.join("1/.kafka_cleanshutdown"), site.data.join("3/meta.properties"));
+    let before = fs::read(&properties).unwrap();
+    fs::remove_file(mark).unwrap();
+    fs::create_dir(site.data.join("2b/plain-0.0123-future")).unwrap();
+    let refusal = site.adopt(&NODES, "").await.unwrap_err();
+    assert!(refusal.contains("cleanly") && refusal.contains("is moving"), "{refusal}");
+    assert_eq!(fs::read(&properties).unwrap(), before);
+
+    let refusal = site.adopt(&[3], "--without 1,2,9").await.unwrap_err();
+    assert!(refusal.contains("metadata of a controller"), "{refusal}");
+    site.adopt(&[3], "--back").await.unwrap();
+    let refusal = site.adopt(&[CONTROLLER], "--without 1,2,3").await.unwrap_err();
+    assert!(refusal.contains("--unclean"), "{refusal}");
+    // Broker 3 was stopped last, so it has everything.
+    assert_eq!(site.adopt(&[3], "--without 1,2").await.unwrap()["phase"], "held");
+    site.ottla("coordinator delete /cluster/adoption", "").await.unwrap();
+    site.expect_refusal(3, "no readable /cluster/adoption").await;
+    site.stop().await;
+}
