@@ -166,6 +166,7 @@ async fn an_earlier_adoption_deletes_nothing_until_it_is_confirmed() {
     site.start(&BROKERS).await;
     site.eventually("configs set topic trimmed retention.ms=1").await;
     let parts = site.brokers[0].parts().clone();
+    assert!(parts.replicas.logs().any_log(&TopicPartition::new("__cluster_metadata", 0)).is_none());
     let log = parts.replicas.logs().any_log(&TopicPartition::new("trimmed", 0)).unwrap();
     let until = async |condition: &dyn Fn() -> bool| {
         let wait = async {

@@ -23,6 +23,9 @@ use crate::log::Log;
 use crate::log_manager_config::LogManagerConfig;
 use crate::recovery;
 
+/// The metadata log in a directory that was adopted from Kafka. No topic can have this name.
+const KRAFT_FOLDER: &str = "__cluster_metadata-0";
+
 /// The outcome of opening one log.
 struct OpenedLog {
     topic_partition: TopicPartition,
@@ -121,7 +124,7 @@ fn list_folders(file_system: &FileSystem, loaded: &mut LoadedDir) -> Result<Fold
     let dir = loaded.dir.path();
     let mut folders = Folders::default();
     let entries = file_system.list(dir).map_err(StorageError::io("list", dir))?;
-    for entry in entries.into_iter().filter(|entry| entry.is_folder) {
+    for entry in entries.into_iter().filter(|it| it.is_folder && it.name != KRAFT_FOLDER) {
         let (name, path) = (entry.name.as_str(), dir.join(&entry.name));
         if name == TRASH_FOLDER {
             let trashed = loaded.dir.trash().unsettled().into_iter();
