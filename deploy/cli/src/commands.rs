@@ -158,7 +158,9 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
             ottla_coordinator::serve::run(&arguments)
         }
         Command::Coordinator(command) => block_on(coordinator::run(&context()?, command)),
-        Command::Adopt(arguments) => block_on(adopt::run(&context()?, arguments)),
+        Command::Adopt(arguments) => {
+            block_on(adopt::run(&context()?, global.coordinators.as_deref(), arguments))
+        }
         Command::Produce(arguments) => records::run_produce(&context()?, &arguments),
         Command::Consume(arguments) => records::run_consume(&context()?, &arguments),
         Command::Search(arguments) => records::run_search(&context()?, &arguments),

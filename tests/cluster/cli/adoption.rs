@@ -165,9 +165,11 @@ async fn an_earlier_adoption_deletes_nothing_until_it_is_confirmed() {
     let mut site = Site::unpack("adopted").await;
     site.start(&BROKERS).await;
     site.eventually("configs set topic trimmed retention.ms=1").await;
-    let parts = site.brokers[0].parts().clone();
-    assert!(parts.replicas.logs().any_log(&TopicPartition::new("__cluster_metadata", 0)).is_none());
-    let log = parts.replicas.logs().any_log(&TopicPartition::new("trimmed", 0)).unwrap();
+    let log_of = |broker: &RunningBroker, topic: &str| {
+        broker.parts().replicas.logs().any_log(&TopicPartition::new(topic, 0))
+    };
+    assert!(log_of(&site.brokers[0], "__cluster_metadata").is_none());
+    let logs: Vec<_> = site.brokers.iter().map(|it| log_of(it, "trimmed").unwrap()).collect();
     let until = async |condition: &dyn Fn() -> bool| {
         let wait = async {
             while !condition() {
@@ -176,11 +178,11 @@ async fn an_earlier_adoption_deletes_nothing_until_it_is_confirmed() {
         };
         tokio::time::timeout(TIMEOUT, wait).await.unwrap();
     };
-    until(&|| log.config().retention_ms == 1).await;
-    assert!(!log.config().cleanup_delete && log.log_start_offset() == 37);
+    until(&|| logs.iter().all(|log| log.config().retention_ms == 1)).await;
+    assert!(logs.iter().all(|log| !log.config().cleanup_delete && log.log_start_offset() == 37));
 
     site.eventually("adopt confirm").await;
-    until(&|| log.log_start_offset() > 37).await;
+    until(&|| logs.iter().all(|log| log.log_start_offset() > 37)).await;
     let differences = site.ottla("adopt verify", "").await.unwrap_err();
     assert!(differences.contains("trimmed"), "{differences}");
     site.stop_brokers().await;

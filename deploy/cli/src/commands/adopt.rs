@@ -38,7 +38,7 @@ in any order, as the user that owns the folders. The last run imports the metada
 \"ottla broker\" with the same files. No record is copied. A run that was interrupted can be \
 repeated.
 
-Nothing is deleted or compacted until \"ottla adopt confirm\". The way back stays open after that.")]
+Nothing is deleted or compacted until \"ottla adopt confirm\". You can still go back then.")]
 pub(crate) struct AdoptArguments {
     #[command(subcommand)]
     command: Option<AdoptCommand>,
@@ -98,11 +98,19 @@ enum AdoptCommand {
     },
 }
 
-pub(crate) async fn run(context: &Context, arguments: AdoptArguments) -> anyhow::Result<()> {
+/// `coordinators` is the flag of that name.
+pub(crate) async fn run(
+    context: &Context,
+    coordinators: Option<&str>,
+    arguments: AdoptArguments,
+) -> anyhow::Result<()> {
     let AdoptArguments { source, back, convert, unclean, wait, without, .. } = &arguments;
     let Some(command) = &arguments.command else {
         let nodes = source.nodes()?;
-        let client = connect(context, &nodes).await?;
+        // As for a broker, the flag overrides the file.
+        let named = coordinators.map(str::to_owned).or(setting(&nodes, "coordinator.connect"));
+        let members = named.map_or(context.coordinators.clone(), |list| addresses(&list, 2181));
+        let client = connect(&context.with_coordinators(members), &nodes).await?;
         let result = Box::pin(change(context, &client, &nodes, &arguments)).await;
         client.close().await;
         return result;
@@ -232,12 +240,10 @@ fn setting(nodes: &[KafkaNode], key: &str) -> Option<String> {
     settings.required(key).ok()
 }
 
-/// Uses the brokers' addresses and login where their files have them: they must be able to change
-/// the znodes that this creates.
+/// Uses the brokers' login if their files have one: they must be able to change the znodes that
+/// this creates.
 async fn connect(context: &Context, nodes: &[KafkaNode]) -> anyhow::Result<Client> {
-    let in_files = setting(nodes, "coordinator.connect").map(|list| addresses(&list, 2181));
-    let members = in_files.unwrap_or_else(|| context.coordinators.clone());
-    let mut config = ClientConfig::new(members, "ottla adopt");
+    let mut config = ClientConfig::new(context.coordinators.clone(), "ottla adopt");
     let brokers = CoordinatorLogin::from_properties(&|key| setting(nodes, key));
     config.login = brokers.map_err(anyhow::Error::msg)?;
     if config.login.digest.is_none() && config.login.tls.is_none() {
@@ -252,7 +258,8 @@ async fn connect(context: &Context, nodes: &[KafkaNode]) -> anyhow::Result<Clien
         return Ok(client);
     }
     bail!(
-        "cannot reach Ottla's coordinators at {}: {} (start them first; --coordinators names others)",
+        "cannot reach Ottla's coordinators at {}: {} (start them first; --coordinators names \
+         others)",
         client.addresses(),
         client.connect_errors().as_deref().unwrap_or("no answer")
     )
