@@ -62,7 +62,8 @@ class Story:
             if (message := consumer.poll(0.1)) is None:
                 continue
             if not message.error():
-                records.append((message.partition(), message.offset(), message.timestamp()[1], message.key().decode(),
+                # librdkafka reports a missing timestamp as 0 in format 0, and as -1 in a batch.
+                records.append((message.partition(), message.offset(), max(message.timestamp()[1], 0), message.key().decode(),
                                 message.value().decode()))
             elif message.error().code() == KafkaError._PARTITION_EOF:
                 ended.add(message.partition())
