@@ -75,6 +75,11 @@ class Bench:
             except Failed as failed:
                 raise Failed("\n".join([str(failed), *target.lines()[-15:]])) from None
 
+    def create(self, topic, partitions):
+        """Creates a topic at the source, with some records. Kafka refuses them until it knows that it leads."""
+        until(lambda: self.source.attempt("bench", "produce", topic, "-p", partitions, "--records", 1000).returncode == 0,
+              f"{topic} can be written to", pause_s=0.5)
+
     def mirror(self, target, topic, topics=1):
         target.ottla("mirror", "create", "bench", "--from", self.source.bootstrap, "--topics", topic, "-r", len(target.ports))
         target.until_copied("bench", topics)
@@ -106,7 +111,7 @@ def start_mirror_maker(bench, target):
 def throughput(bench):
     source, topics = bench.source, {"Ottla": "by-ottla", "MirrorMaker 2": "by-mirror-maker"}
     for topic in topics.values():
-        source.ottla("bench", "produce", topic, "-p", PARTITIONS, "--records", 1000)
+        bench.create(topic, PARTITIONS)
     with bench.target(1) as target, consumer_of(source) as at_source, consumer_of(target) as in_copy:
         bench.mirror(target, topics["Ottla"])
         maker = start_mirror_maker(bench, target)
@@ -169,7 +174,7 @@ def promote(bench):
 
 
 def offsets(bench):
-    bench.source.ottla("bench", "produce", "committed", "-p", 1, "--records", 1000)
+    bench.create("committed", 1)
     with bench.target(3) as target, consumer_of(bench.source, "moving") as committer, consumer_of(target, "moving") as reader:
         def age_ms(offset):
             committer.commit(offsets=[TopicPartition("committed", 0, offset)], asynchronous=False)

@@ -61,10 +61,11 @@ def verify(target, *topics):
     return target.ottla("mirror", "verify", MIRROR, *topics)["total"]
 
 
-def ends(cluster):
+def offsets(cluster, topics, which):
+    """The starts (-2) or the ends (-1) of the topics' partitions."""
     consumer = Consumer({**QUIET, "bootstrap.servers": cluster.bootstrap, "group.id": "comparison"})
     try:
-        asked = [TopicPartition(topic, partition, -1) for topic in TOPICS for partition in range(PARTITIONS)]
+        asked = [TopicPartition(topic, partition, which) for topic in topics for partition in range(PARTITIONS)]
         return {(each.topic, each.partition): each.offset for each in consumer.offsets_for_times(asked, TIMEOUT_S)}
     finally:
         consumer.close()
@@ -101,7 +102,10 @@ def copy(source, target, is_full):
     yield f"verify under load, after kills on both sides: {total['equal_records']:,} records are equal"
 
     load.stop()
-    until(lambda: ends(source) == ends(target), "both sides end at the same offsets", TIMEOUT_S, pause_s=0.5)
+    # Once more, since a Kafka that is killed forgets a start that it has not written to its checkpoint.
+    source.ottla("topics", "trim", TRIMMED, "--before", "73", "--yes")
+    until(lambda: all(offsets(source, *asked) == offsets(target, *asked) for asked in ((TOPICS, -1), ([TRIMMED], -2))),
+          "both sides start and end at the same offsets", TIMEOUT_S, pause_s=0.5)
     total = verify(target)
     # All but the compacted topic, and the start of the trimmed one.
     if total["uncopied_offsets"] or total["equal_records"] < load.sent * 0.94:
@@ -156,7 +160,7 @@ def cut_over(source, target, applications):
     move_all(applications[-1:], "consume", target)
 
     def have_written(name):
-        return sum(each["end_offset"] for each in target.ottla("topics", "describe", name)["partitions"]) > at_promotion[name] + 100
+        return sum(offsets(target, [name], -1).values()) > at_promotion[name] + 100
 
     until(lambda: all(map(have_written, names)), "the producers write to the promoted topics", TIMEOUT_S, pause_s=0.5)
     for application in applications:

@@ -12,6 +12,18 @@
       <artifactId>kafka_2.12</artifactId>
       <version>2.1.1</version>
     </dependency>
+    <!-- Its own 3.4.13 cannot resolve addresses on Java 14 and later. -->
+    <dependency>
+      <groupId>org.apache.zookeeper</groupId>
+      <artifactId>zookeeper</artifactId>
+      <version>3.4.10</version>
+      <exclusions>
+        <exclusion>
+          <groupId>*</groupId>
+          <artifactId>*</artifactId>
+        </exclusion>
+      </exclusions>
+    </dependency>
     <dependency>
       <groupId>org.slf4j</groupId>
       <artifactId>slf4j-simple</artifactId>

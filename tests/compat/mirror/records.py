@@ -119,7 +119,9 @@ def digests(bootstrap, topics, isolation, partitions=PARTITIONS, has_epochs=True
     for message in read(bootstrap, topics, isolation, partitions):
         entry = found.setdefault((message.topic(), message.partition()), [0, hashlib.sha256()])
         entry[0] += 1
-        entry[1].update(repr((message.offset(), message.timestamp()[1], message.key(), message.value(), message.headers(),
+        # For a record without a timestamp, librdkafka reports 0 in format 0, and -1 in format 2.
+        timestamp = max(message.timestamp()[1], 0)
+        entry[1].update(repr((message.offset(), timestamp, message.key(), message.value(), message.headers(),
                               has_epochs and message.leader_epoch())).encode())
     return {partition: (count, digest.hexdigest()) for partition, (count, digest) in found.items()}
 

@@ -9,6 +9,8 @@ mod status;
 mod verify;
 
 use clap::Subcommand;
+use ottla_common::kafka_client::ClientError;
+use ottla_protocol::error_code::ErrorCode;
 
 use crate::context::Context;
 
@@ -53,6 +55,24 @@ pub(crate) enum MirrorCommand {
 }
 
 pub(crate) async fn run(context: &Context, command: MirrorCommand) -> anyhow::Result<()> {
+    dispatch(context, command).await.map_err(without_code)
+}
+
+/// The brokers explain a refusal in whole sentences, to which its error code adds nothing. That of
+/// a missing right stays, since it draws advice.
+fn without_code(error: anyhow::Error) -> anyhow::Error {
+    let outermost = error.chain().next().and_then(|it| it.downcast_ref::<ClientError>());
+    match outermost {
+        Some(ClientError::Refused { code, message: Some(message), .. })
+            if *code != ErrorCode::ClusterAuthorizationFailed =>
+        {
+            anyhow::anyhow!("{message}")
+        }
+        _ => error,
+    }
+}
+
+async fn dispatch(context: &Context, command: MirrorCommand) -> anyhow::Result<()> {
     match command {
         MirrorCommand::Create(arguments) => links::create(context, &arguments).await,
         MirrorCommand::Status(arguments) => status::run(context, &arguments).await,

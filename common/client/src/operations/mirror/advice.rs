@@ -103,14 +103,14 @@ pub fn topic_sentence(link: &LinkStatus, topic: &MirrorTopicStatus) -> String {
     let phase = Progress::of_topic(link, topic).phase.word();
     let writes = match topic.state {
         MirrorState::Promoted | MirrorState::FailedOver => {
-            return format!("Was copied from {source} by mirror {name}, and is {phase}.");
+            return format!("It was copied from {source} by mirror {name}, and is {phase}.");
         }
         MirrorState::Draining | MirrorState::Sealed => "wait",
         MirrorState::Mirroring if link.settings.forwards => "are forwarded to the source",
         MirrorState::Mirroring => "are refused",
     };
     format!(
-        "Is copied from {source} by mirror {name} ({phase}, lag {}); writes {writes}.",
+        "It is copied from {source} by mirror {name} ({phase}, lag {}); writes {writes}.",
         topic.lag
     )
 }

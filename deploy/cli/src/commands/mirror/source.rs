@@ -124,7 +124,9 @@ impl StoredSourceArguments {
         };
         let (mut used, mut unused): (BTreeMap<_, _>, BTreeMap<_, _>) =
             properties.pairs().into_iter().partition(|(key, _)| is_used(key));
-        unused.remove("bootstrap.servers");
+        // A profile also has the keys of the clients of other services.
+        let others = ["bootstrap.servers", "coordinator.", "schema.registry."];
+        unused.retain(|key, _| !others.iter().any(|other| key.starts_with(other)));
         if !unused.is_empty() {
             let keys: Vec<String> = unused.into_keys().collect();
             eprintln!("Warning: properties without effect on a mirror: {}", keys.join(", "));

@@ -250,7 +250,7 @@ fn print_users(output: Output, link: &LinkStatus, rows_max: usize) -> anyhow::Re
         let last = format!("{} ago", time_text(it.idle_ms));
         [producer.into(), topic.name.as_str().into(), it.records.into(), last.into()]
     });
-    let head = ["producer at the source", "topic", "records", "last copied"];
+    let head = ["producer at the source", "topic", "records", "last write"];
     print_table(output, head, rows.collect(), rows_max)?;
     if link.groups.is_empty() {
         return Ok(());

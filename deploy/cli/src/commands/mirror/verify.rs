@@ -76,7 +76,7 @@ pub(super) async fn run(
 
 fn print(output: Output, results: &[VerifiedPartition], total: &Tally) -> anyhow::Result<()> {
     output.line(format_args!(
-        "Equal in {}: {}; {} with the same bytes and checksums ({})",
+        "Read {} on both sides\nEqual: {}; {} with the same bytes and checksums ({})",
         count_of(results.len(), "partition"),
         count_of(total.equal_records, "record"),
         match total.equal_batches {
