@@ -1,5 +1,5 @@
-//! Serves the schema registry over HTTP at `schema.registry.listen`: authenticates a request, and has
-//! `schemas` answer it with that principal's rights.
+//! Serves the schema registry over HTTP at `schema.registry.listen`: authenticates a request, and
+//! has `schemas` answer it with that principal's rights.
 
 mod access;
 mod login;

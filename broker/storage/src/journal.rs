@@ -79,7 +79,7 @@ struct Laps {
     /// Files without commits.
     spare: Vec<JournalFile>,
     last_number: u64,
-    /// Of the commits since [`Journal::is_maintenance_due`].
+    /// Of the commits since [`Journal::plan_maintenance`].
     recent_bytes: u64,
     has_files: bool,
     /// Set after an error, until [`Journal::resume`].
@@ -214,14 +214,14 @@ impl Journal {
         self.laps.lock().is_paused = false;
     }
 
-    /// While this holds, [`Journal::is_maintenance_due`] has to be asked now and then.
+    /// While this holds, [`Journal::plan_maintenance`] has to be called now and then.
     pub(crate) fn needs_attention(&self) -> bool {
         self.laps.lock().needs_attention()
     }
 
     /// Whether to call [`Journal::maintain`] now. Ends the current lap if its time has come.
     /// `elapsed` is the time since the last call.
-    pub(crate) fn is_maintenance_due(&self, elapsed: Duration, size_max: u64) -> bool {
+    pub(crate) fn plan_maintenance(&self, elapsed: Duration, size_max: u64) -> bool {
         let mut laps = self.laps.lock();
         let seconds = elapsed.as_secs_f64().max(f64::EPSILON);
         let bytes_max = self.lap_bytes_max(size_max);

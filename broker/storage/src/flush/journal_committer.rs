@@ -203,7 +203,7 @@ impl JournalCommitter {
             // After a pause the rate is not known yet, and counts as that of a burst.
             let elapsed =
                 asked_at.replace(Instant::now()).map_or(Duration::ZERO, |at| at.elapsed());
-            if journal.is_maintenance_due(elapsed, self.journal_bytes_max)
+            if journal.plan_maintenance(elapsed, self.journal_bytes_max)
                 && let Err(error) = journal.maintain()
             {
                 self.dir.fail(&error);

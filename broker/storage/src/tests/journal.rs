@@ -418,7 +418,7 @@ fn many_small_entries_end_a_lap_before_its_file_is_full() {
 fn a_burst_syncs_no_segment_until_it_is_over() {
     let (_dir, faults, broker) = start();
     let journal = broker.manager.dirs()[0].journal();
-    let is_due_after = |elapsed| journal.is_maintenance_due(elapsed, JOURNAL_BYTES_MAX);
+    let is_due_after = |elapsed| journal.plan_maintenance(elapsed, JOURNAL_BYTES_MAX);
     // One file and a little of the other.
     (0..36).for_each(|round| broker.write(round % 3, NOW_MS));
     assert!(journal.needs_attention() && !is_due_after(std::time::Duration::ZERO));
