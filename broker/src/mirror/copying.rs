@@ -115,7 +115,8 @@ impl Planner {
         let led = link.local.led(&link.local.image.load(), &link.name);
         let names: BTreeSet<Arc<str>> =
             led.iter().map(|it| Arc::clone(&it.partition.topic_partition().topic)).collect();
-        if Instant::now() >= self.next_poll() || !names.is_subset(&self.polled) {
+        let is_due = self.polled_at.is_none() || Instant::now() >= self.next_poll();
+        if is_due || !names.is_subset(&self.polled) {
             if std::mem::take(&mut self.is_poll_wanted) {
                 source.ask_elsewhere();
             }
