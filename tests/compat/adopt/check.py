@@ -9,6 +9,7 @@ import tempfile
 import time
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient, ScramCredentialInfo, ScramMechanism, UserScramCredentialUpsertion
 
 from servers import Failed, until
 from servers.adoption import KAFKA, TIMEOUT_S, Site
@@ -115,6 +116,12 @@ class Story:
         expect("what librdkafka's group read", sorted(values), sorted(self.unread))
         self.unread = []
 
+    def create_user(self, name):
+        """In ZooKeeper mode only the controller takes this request, and librdkafka finds it."""
+        admin, info = AdminClient(self.config), ScramCredentialInfo(ScramMechanism.SCRAM_SHA_256, 4096)
+        upsertion = UserScramCredentialUpsertion(name, info, f"password of {name}".encode())
+        admin.alter_user_scram_credentials([upsertion])[name].result(TIMEOUT_S)
+
     def may_write(self, user, topic):
         login = {"bootstrap.servers": self.site.sasl, "security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "SCRAM-SHA-256",
                  "sasl.username": user, "sasl.password": f"password of {user}"}
@@ -128,7 +135,7 @@ class Story:
         """Changes a little of everything, and leaves a transaction open. Returns its producer, which must stay alive."""
         site = self.site
         self.create(f"of-{name}", 2, "retention.ms=-1")
-        site.run("users", "set", name, "--password-stdin", "--iterations", "4096", text=f"password of {name}\n")
+        self.create_user(name)
         site.run("acls", "add", name, "--topic", "plain", "--operation", "Write")
         site.run("quotas", "set", "--user", name, "--client-id", "a client", "producer_byte_rate=5000000")
         self.until_in_sync()
