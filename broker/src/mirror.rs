@@ -25,11 +25,13 @@ pub mod rules;
 mod source;
 mod tree;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use ottla_common::shutdown::Shutdown;
 use ottla_protocol::ErrorCode;
+use ottla_protocol::wire::KafkaString;
 use parking_lot::Mutex;
 
 use crate::replication::peer::Dialler;
@@ -116,6 +118,17 @@ impl Mirrors {
             }
         });
         task.await.ok().flatten()
+    }
+
+    /// Those of these missing topics that a link is going to create. If a client's request created
+    /// one first, its records would be split between the clusters.
+    pub(crate) async fn to_be_mirrored(
+        self: &Arc<Self>,
+        names: &[KafkaString],
+    ) -> BTreeSet<Arc<str>> {
+        let links = self.links();
+        let asked: Vec<_> = links.iter().map(|link| following::wanted(link, names)).collect();
+        join_all(asked).await.into_iter().flatten().collect()
     }
 
     /// Decides whether a member may join a group; see [`following::offsets::admits`].

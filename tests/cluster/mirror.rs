@@ -1,6 +1,7 @@
 //! One cluster mirrors another.
 
 mod copying;
+mod guards;
 mod opening;
 mod pair;
 mod rights;

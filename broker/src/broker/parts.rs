@@ -122,6 +122,7 @@ pub(crate) async fn build(
         replicas: replicas.clone(),
         admin: admin.clone(),
         groups: groups.clone(),
+        has_authorizer: config.authorization.is_enabled,
     };
     let mirrors = Mirrors::start(local, dialler.for_purpose("mirrors"), background);
     let parts = Parts::new(

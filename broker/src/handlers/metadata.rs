@@ -107,7 +107,8 @@ fn topics_to_create(context: &Context, request: &MetadataRequest) -> Vec<KafkaSt
 async fn create(context: &Context, names: Vec<KafkaString>) -> Created {
     let mut created = Created { coming: names.iter().cloned().collect(), refused: Vec::new() };
     let creating = async {
-        for name in names {
+        let mirrored = context.parts.mirrors.to_be_mirrored(&names).await;
+        for name in names.into_iter().filter(|name| !mirrored.contains(name.as_str())) {
             match context.parts.admin.auto_create_topic(&name).await {
                 Ok(_) => context.audit(Operation::Create, Resource::Topic(&name), || Value::Null),
                 Err(error) if error.code == ErrorCode::TopicAlreadyExists => {}

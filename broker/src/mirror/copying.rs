@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use ottla_common::clock::{Clock, wall_time_ms};
 use ottla_common::cluster_tree::MirrorLink;
+use ottla_common::mirror::StopReason;
 use ottla_common::types::TopicPartition;
 use ottla_metadata::image::MetadataImage;
 use tokio::sync::{mpsc, watch};
@@ -172,7 +173,13 @@ impl Planner {
                 find(Finding::Agrees);
             }
             let is_outdated = mirror.outdated_at_ms.is_some_and(|at_ms| at_ms <= now_ms);
-            if leader.broker < 0 || is_outdated || mirror.stop_of(name.partition).is_some() {
+            let is_stopped = is_outdated || mirror.stop_of(name.partition).is_some();
+            let stall = progress.stall(!is_stopped && mirror.outdated_at_ms.is_some());
+            if outdates(&link, &image, &name.topic, stall) {
+                find(Finding::Stop(StopReason::Outdated));
+                continue;
+            }
+            if leader.broker < 0 || is_stopped {
                 continue;
             }
             let spread = usize::from(partition.topic_id().0[15]) + name.partition as usize;
@@ -214,6 +221,14 @@ impl Planner {
         };
         self.link.spawn(fetcher.run(assignments));
     }
+}
+
+/// Whether a compacted partition was not fetched for too long. The controller sees only a source
+/// that does not answer at all, not a missing right or leader, or a full disk here.
+fn outdates(link: &Link, image: &MetadataImage, topic: &str, stall: Duration) -> bool {
+    let stall_ms = i64::try_from(stall.as_millis()).unwrap_or(i64::MAX);
+    stall_ms >= rules::OUTDATED_AFTER_MIN_MS
+        && stall_ms >= link.local.dynamic.topic(image, topic).delete_retention_ms
 }
 
 /// The link's throttle, divided among the brokers that copy.

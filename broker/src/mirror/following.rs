@@ -9,7 +9,8 @@ mod topics;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::sleep;
+use ottla_protocol::wire::KafkaString;
+use tokio::time::{sleep, timeout};
 
 use super::link::Link;
 use crate::controller::internal_topics::InternalTopic;
@@ -18,6 +19,28 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Configs, ACLs and quotas change rarely and are large, so not every poll reads them.
 const SLOW_POLLS: u64 = 4;
+
+/// How long the creation of a topic on demand waits for a source.
+const QUESTION_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// For how long the last answer of a source stands in for one that is late.
+const ANSWER_AGE_MAX: Duration = Duration::from_secs(30);
+
+/// Those of these topics that the link selects and its source has.
+pub(super) async fn wanted(link: &Link, names: &[KafkaString]) -> Vec<Arc<str>> {
+    let (Some(value), Ok(source)) = (link.value().filter(|it| !it.is_paused), link.source()) else {
+        return Vec::new();
+    };
+    let [selection, _] = link.selections(&value);
+    let mut names: Vec<Arc<str>> = names.iter().map(|name| name.as_str().into()).collect();
+    names.retain(|name| selection.has(name));
+    if !names.is_empty() {
+        let _ = timeout(QUESTION_TIMEOUT, source.refresh(Some(&names))).await;
+    }
+    let is_known = source.answered_at().is_some_and(|at| at.elapsed() < ANSWER_AGE_MAX);
+    names.retain(|name| is_known && source.topic(name).is_some());
+    names
+}
 
 pub(super) async fn run(link: Arc<Link>) {
     for count in 0_u64.. {

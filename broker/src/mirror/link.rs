@@ -43,6 +43,7 @@ pub(crate) struct Local {
     pub replicas: Arc<ReplicaManager>,
     pub admin: Arc<ClusterAdmin>,
     pub groups: Groups,
+    pub has_authorizer: bool,
 }
 
 /// A partition of a mirrored topic that this broker leads.

@@ -34,8 +34,20 @@ pub(super) struct SourceOffsets {
 #[derive(Default)]
 pub(super) struct Progress(Mutex<Seen>);
 
+/// A time that is the present by default.
+struct Since(Instant);
+
+impl Default for Since {
+    fn default() -> Self {
+        Self(Instant::now())
+    }
+}
+
 #[derive(Default)]
 struct Seen {
+    led_since: Since,
+    /// When the source last answered a fetch, or none was due.
+    stalled_since: Since,
     source: Option<SourceOffsets>,
     /// The source's end when this leader first looked. Later batches are news.
     first_end: Option<i64>,
@@ -64,11 +76,26 @@ impl Progress {
     /// The source has answered a fetch from the log's end without an error.
     pub(super) fn confirm(&self, leader_epoch: i32, now: Instant) {
         let seen = &mut *self.0.lock();
-        seen.agreed_in = Some(leader_epoch);
+        (seen.agreed_in, seen.stalled_since) = (Some(leader_epoch), Since(now));
         if let Some(source) = &mut seen.source {
             source.seen_at = now;
             seen.roll(now);
         }
+    }
+
+    /// For how long the source's end has not been seen.
+    pub(super) fn silence(&self) -> Duration {
+        let seen = self.0.lock();
+        seen.source.map_or(seen.led_since.0, |source| source.seen_at).elapsed()
+    }
+
+    /// For how long fetches have failed. Unless it `is_counted`, the time starts over.
+    pub(super) fn stall(&self, is_counted: bool) -> Duration {
+        let since = &mut self.0.lock().stalled_since;
+        if !is_counted {
+            *since = Since::default();
+        }
+        since.0.elapsed()
     }
 
     pub(super) fn doubt(&self) {
@@ -181,6 +208,17 @@ fn fingerprint(header: &BatchHeader) -> Fingerprint {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_fetch_ends_a_stall() {
+        let (progress, minute) = (Progress::default(), Duration::from_secs(60));
+        tokio::time::advance(minute).await;
+        assert_eq!(progress.silence(), minute);
+        progress.saw(None, 10);
+        assert_eq!((progress.silence(), progress.stall(true)), (Duration::ZERO, minute));
+        progress.confirm(0, Instant::now());
+        assert_eq!(progress.stall(true), Duration::ZERO);
+    }
 
     #[test]
     fn only_batches_that_were_not_forwarded_have_direct_producers() {

@@ -18,6 +18,10 @@ const EPOCH_DISTANCE: i32 = 10;
 /// The elections that the source may hold unseen, until it mirrors this cluster in turn.
 const OWN_EPOCH_DISTANCE: i32 = 1000;
 
+/// The shortest interruption that makes a compacted topic outdated, whatever its
+/// `delete.retention.ms`. It bounds how often the deadline is written.
+pub(super) const OUTDATED_AFTER_MIN_MS: i64 = 60_000;
+
 /// Whether a leader may append a batch. Followers drop batches above the leader's epoch, and
 /// clients ignore a leader whose epoch is below one that they have seen.
 pub fn may_append(leader_epoch: i32, batch_epoch: i32) -> bool {

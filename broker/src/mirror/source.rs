@@ -70,6 +70,7 @@ struct Known {
 type Slot = tokio::sync::Mutex<Option<Connection>>;
 
 pub(super) struct Source {
+    pub made_at: Instant,
     bootstrap: Vec<String>,
     options: ClientOptions,
     known: Mutex<Known>,
@@ -86,7 +87,14 @@ impl Source {
         cluster_id: Option<String>,
     ) -> Self {
         let known = Mutex::new(Known { cluster_id, ..Known::default() });
-        Self { bootstrap, options, known, slots: Mutex::default(), preferred: AtomicUsize::new(0) }
+        Self {
+            made_at: Instant::now(),
+            bootstrap,
+            options,
+            known,
+            slots: Mutex::default(),
+            preferred: AtomicUsize::new(0),
+        }
     }
 
     pub(super) fn cluster_id(&self) -> Option<String> {
@@ -110,9 +118,19 @@ impl Source {
         address.ok_or(ClientError::UnknownBroker { broker })
     }
 
-    /// A connection that nothing else uses.
+    /// A connection that nothing else uses. A cluster that was built again at the same addresses
+    /// must neither receive forwarded writes nor supply offsets, so each connection is checked.
     pub(super) async fn connect(&self, address: &str) -> Result<Connection, ClientError> {
-        Connection::connect(address, &self.options).await
+        let connection = Connection::connect(address, &self.options).await?;
+        let Some(expected) = self.cluster_id() else { return Ok(connection) };
+        let request = MetadataRequest { topics: Some(Vec::new()), ..MetadataRequest::default() };
+        let response = connection.send(&request).await?;
+        let reason = match response.cluster_id.as_deref().unwrap_or_default() {
+            found if found == expected => return Ok(connection),
+            "" => "it has no metadata yet".to_owned(),
+            found => format!("it belongs to cluster {found:?}, not to {expected:?}"),
+        };
+        Err(ClientError::Connect { address: address.to_owned(), reason })
     }
 
     pub(super) async fn to(&self, broker: i32, lane: Lane) -> Result<Connection, ClientError> {

@@ -10,7 +10,7 @@ use ottla_common::config::Secret;
 use ottla_common::coordination::client::{Client, ClientConfig};
 use ottla_common::coordination::protocol::CreateMode;
 use ottla_common::kafka_client::{ClientOptions, ClientSecurity, SaslLogin, SaslMechanism};
-use ottla_common::mirror::requests::MirrorRequest;
+use ottla_common::mirror::requests::{LinkChange, MirrorRequest};
 use ottla_common::mirror::{LinkSettings, NameFilter, SourceProperties};
 use ottla_common::types::BrokerId;
 use ottla_protocol::ErrorCode;
@@ -78,6 +78,9 @@ async fn a_link_logs_in_keeps_its_password_and_copies_the_changes_of_rights() {
     assert_eq!(mirror.refusal(with("wrong")).await.0, ErrorCode::InvalidConfig);
     mirror.change(with("sesame")).await;
     mirror.until_copied(&source, TOPIC).await;
+    let change = LinkChange { bootstrap: Some(mirror.settings().bootstrap), ..Default::default() };
+    let refused = mirror.refusal(MirrorRequest::Alter { name: LINK.to_owned(), change }).await.1;
+    assert!(refused.contains("login is not sent to a new address"), "{refused}");
     let bob = Admin::new(connect(&mirror.brokers, login("bob")).await);
     let denied = [bob.change_mirror(&pause()).await.err(), bob.list_mirrors().await.err()];
     assert_eq!(denied.map(|it| it?.code()), [Some(ErrorCode::ClusterAuthorizationFailed); 2]);

@@ -91,7 +91,8 @@ async fn a_compacted_topic_that_was_not_copied_for_too_long_is_copied_again_on_r
     })
     .await;
     assert_eq!(stop_reason(&mirror).await, StopReason::Outdated);
-    source.write(0, 10..20).await;
+    // Producers that have moved are still forwarded.
+    mirror.write(0, 10..20).await;
     mirror.change(recopy(true)).await;
     mirror.until_copied(&source, TOPIC).await;
     mirror.stop().await;

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_common::mirror::MirrorState;
+use ottla_common::mirror::{MirrorState, StopReason};
 use ottla_common::types::TopicId;
 use ottla_metadata::image::{MetadataImage, TopicImage};
 use ottla_protocol::ErrorCode;
@@ -179,8 +179,8 @@ fn prepare(
         "which does not forward writes"
     } else if checked.is_transactional || request.transactional_id.is_some() {
         "and transactions cannot be forwarded"
-    } else if mirror.stop.is_some() {
-        "which has stopped copying it"
+    } else if mirror.stop == Some(StopReason::Recreated) {
+        "whose source now has another topic of this name"
     } else {
         return Ok((mirror.link.clone(), Batch { partition, records: checked.bytes }));
     };

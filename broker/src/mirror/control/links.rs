@@ -236,6 +236,17 @@ impl Mirrors {
 
     pub(super) async fn alter(&self, name: &str, change: LinkChange) -> Result<(), AdminError> {
         let mut link = MirrorLink::clone(&*link_in(&self.local.image.load(), name)?);
+        let LinkSettings { bootstrap, properties, .. } = &link.settings;
+        let is_elsewhere = change.bootstrap.iter().flatten().any(|it| !bootstrap.contains(it));
+        // The login is sent before the other side shows which cluster it is.
+        if is_elsewhere
+            && change.properties.is_none()
+            && properties.0.keys().any(|key| key.starts_with("sasl."))
+        {
+            return Err(invalid(
+                "The stored login is not sent to a new address. Give the login with the address.",
+            ));
+        }
         apply(&change, &mut link.settings);
         check_settings(&link.settings)?;
         if change.bootstrap.is_some() || change.properties.is_some() {

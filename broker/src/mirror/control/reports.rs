@@ -66,7 +66,8 @@ impl Mirrors {
 
 fn report(link: &Link) -> LinkReport {
     let (image, round) = (link.local.image.load(), link.groups.last());
-    let answered_at = link.source().ok().and_then(|source| source.answered_at());
+    let source = link.source().ok();
+    let answered_at = source.as_ref().map(|source| source.answered_at().unwrap_or(source.made_at));
     let mut report = LinkReport {
         name: link.name.to_string(),
         is_copying: link.value().is_some_and(|value| !value.is_paused)
@@ -83,6 +84,15 @@ fn report(link: &Link) -> LinkReport {
     for led in link.local.led(&image, &link.name) {
         let (name, progress) = (led.partition.topic_partition(), link.progress(&led.partition));
         report.stopped_partitions += usize::from(led.mirror.stop_of(name.partition).is_some());
+        // Any broker answers for the metadata. A lag of 0 means nothing while a leader is silent.
+        let at_source = source.as_ref().and_then(|source| source.topic(&name.topic));
+        if led.mirror.state.is_copying()
+            && led.mirror.stop_of(name.partition).is_none()
+            && at_source.is_some_and(|it| !it.replaces(led.mirror.source_topic_id))
+        {
+            let silence_ms = u64::try_from(progress.silence().as_millis()).unwrap_or(u64::MAX);
+            report.source_silence_ms = report.source_silence_ms.max(silence_ms);
+        }
         let topic = report.topics.entry(name.topic.to_string()).or_default();
         topic.rates.iter_mut().zip(progress.rates()).for_each(|(sum, rate)| *sum += rate);
         topic.direct_producers.extend(progress.direct_producers());

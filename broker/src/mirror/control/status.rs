@@ -16,6 +16,9 @@ use super::{check_brokers, link_in};
 use crate::controller::admin::AdminError;
 use crate::mirror::Mirrors;
 
+/// An older end of a source's partition says nothing about the lag now.
+const SOURCE_AGE_MAX_MS: u64 = 20_000;
+
 impl Mirrors {
     pub(super) fn list(&self) -> MirrorReply {
         let image = self.local.image.load();
@@ -114,7 +117,9 @@ fn merge_topic(topic: &mut MirrorTopicStatus, reports: &[&TopicReport]) {
         let status = status.unwrap_or(MirrorPartitionStatus { partition, ..Default::default() });
         if let (Some(lag), Some(end)) = (status.lag(), status.source_end_offset) {
             let start = status.source_start_offset.unwrap_or(status.start_offset);
-            topic.unknown_partitions -= 1;
+            let is_current =
+                topic.state.is_open() || status.source_age_ms < Some(SOURCE_AGE_MAX_MS);
+            topic.unknown_partitions -= usize::from(is_current);
             topic.lag = topic.lag.saturating_add(lag);
             let records = u64::try_from(end.saturating_sub(start)).unwrap_or(0);
             topic.source_records = topic.source_records.saturating_add(records);

@@ -88,6 +88,9 @@ fn apply(edit: &mut TopicEdit<'_>, link: &str, found: &Found) {
     match found.finding {
         Finding::LowEpoch(epoch) => edit.raise(number, epoch, false),
         Finding::Stop(StopReason::Recreated) => mirror.stop = Some(StopReason::Recreated),
+        Finding::Stop(StopReason::Outdated) => {
+            mirror.stop = mirror.stop.or(Some(StopReason::Outdated));
+        }
         Finding::Stop(reason) => {
             mirror.stopped.insert(number, reason);
             mirror.may_cut.remove(&number);

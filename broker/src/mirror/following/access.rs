@@ -107,6 +107,10 @@ async fn copy_acls(
     if acls.len() > MIRROR_ACCESS_RULES_MAX / 4 * 3 {
         return problems.push(format!("the source has too many ACLs to copy ({})", acls.len()));
     }
+    if !acls.is_empty() && !link.local.has_authorizer {
+        let text = "the source's ACLs have no effect here: authorizer.class.name is not set";
+        problems.push(text.to_owned());
+    }
     let now: BTreeSet<u64> = acls.iter().map(|acl| acl_hash(&acl.pattern, &acl.entry)).collect();
     if now == *copied {
         return;

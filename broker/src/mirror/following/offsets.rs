@@ -4,7 +4,7 @@
 //! Offsets are stored as the source has them, even beyond the end of a lagging copy; a failover
 //! clamps them. A group that has members here is never changed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -98,15 +98,28 @@ async fn round(link: &Link, before: Round, started_at: Instant) -> Round {
         shards: local.groups.partitions(),
         ..Round::default()
     };
-    let has_topics = image.mirrors.topics_of(&link.name).any(|(_, mirror)| is_followed(mirror));
+    let has_topics =
+        image.mirrors.topics_of(&link.name).any(|(_, it)| it.state != MirrorState::FailedOver);
     let value = link.value().filter(|it| !it.is_paused && !it.settings.groups.include.is_empty());
-    let count = local.groups.partition_count().filter(|_| has_topics && !round.shards.is_empty());
-    let (Some(value), Some(count)) = (value, count) else { return round };
+    let Some(value) = value.filter(|_| has_topics) else { return round };
+    let Some(count) = local.groups.partition_count() else {
+        return Round { complete_at: Some(link.started_at), ..round };
+    };
+    if round.shards.is_empty() {
+        return round;
+    }
     let ([_, selection], shards) = (link.selections(&value), round.shards.clone());
     let is_wanted =
         |name: &str| shards.contains(&partition_for(name, count)) && selection.has(name);
     let (at_source, mut failure) = match link.source() {
-        Ok(source) => read(&source, &is_wanted).await,
+        Ok(source) => {
+            let (mut groups, failure) = read(&source, &is_wanted).await;
+            let is_interrupted = before.failure.is_some()
+                || before.complete_at.is_none_or(|at| at.elapsed() >= ROUND_INTERVAL * 3);
+            let replaced =
+                if is_interrupted { drop_replaced(link, &source, &mut groups).await } else { None };
+            (groups, failure.or(replaced))
+        }
         Err(problem) => (SourceGroups::new(), Some(problem)),
     };
     let (mut followed, mut commits) = (BTreeMap::new(), Vec::new());
@@ -171,6 +184,37 @@ async fn read(
     (all, failure)
 }
 
+/// Removes the offsets in topics that the source has created again, unless the controller has
+/// stopped them already. Offsets name their topics without IDs. Returns why some were removed.
+async fn drop_replaced(link: &Link, source: &Source, groups: &mut SourceGroups) -> Option<String> {
+    let image = link.local.image.load();
+    let source_id = |name: &str| {
+        let mirror = image.mirrors.topic(name).filter(|it| *it.link == *link.name)?;
+        (mirror.state == MirrorState::Mirroring && mirror.stop.is_none())
+            .then_some(mirror.source_topic_id)
+    };
+    let names = groups.values().flat_map(|group| group.offsets.keys());
+    let names: BTreeSet<Arc<str>> = names.map(|name| Arc::clone(&name.topic)).collect();
+    let mut names: Vec<Arc<str>> = names.into_iter().filter(|it| source_id(it).is_some()).collect();
+    if names.is_empty() {
+        return None;
+    }
+    let at_source = match source.refresh(Some(&names)).await {
+        Ok(at_source) => at_source,
+        Err(problem) => {
+            groups.clear();
+            return Some(problem);
+        }
+    };
+    names.retain(|name| {
+        at_source.get(name).zip(source_id(name)).is_some_and(|(it, id)| it.replaces(id))
+    });
+    for group in groups.values_mut() {
+        group.offsets.retain(|name, _| !names.contains(&name.topic));
+    }
+    names.first().map(|name| format!("the source has created topic {name} again"))
+}
+
 struct GroupCopy<'a> {
     link: &'a str,
     image: &'a MetadataImage,
@@ -187,7 +231,7 @@ impl GroupCopy<'_> {
     ) -> Result<Followed, ErrorCode> {
         let has_members_here = shard.group(self.name).is_some_and(|group| !group.is_empty());
         let all = group.offsets.into_iter();
-        let offsets: BTreeMap<_, _> =
+        let mut offsets: BTreeMap<_, _> =
             all.filter_map(|(name, it)| self.storable(name, it)).collect();
         let mut due = Vec::new();
         for (name, offset) in offsets.iter().filter(|_| !has_members_here) {
@@ -197,6 +241,13 @@ impl GroupCopy<'_> {
             }
         }
         commit(self.name, &due, self.image, shard, turn)?;
+        // Kept while a topic is sealed, to tell what the source has changed once it is promoted.
+        for (name, offset) in self.last.into_iter().flat_map(|last| &last.offsets) {
+            let mirror = self.image.mirrors.topic(&name.topic);
+            if mirror.is_some_and(|mirror| mirror.state == MirrorState::Sealed) {
+                offsets.insert(name.clone(), offset.clone());
+            }
+        }
         let has_members_at_source = group.has_members;
         let status =
             MirroredGroup { name: self.name.to_owned(), has_members_at_source, has_members_here };
@@ -246,7 +297,10 @@ impl GroupCopy<'_> {
         }
         match self.last.and_then(|last| last.offsets.get(name)) {
             Some(last) if last == offset => false,
-            _ if mirror.state.is_open() => offset.offset > held.offset,
+            // A lower offset here may be a reset, unless the group is seen to move at the source.
+            last if mirror.state.is_open() => {
+                offset.offset > held.offset && (last.is_some() || has_members)
+            }
             Some(_) => true,
             None => {
                 offset.offset > held.offset || has_members || held.committed_at_ms < mirror.since_ms

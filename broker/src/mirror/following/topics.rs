@@ -15,15 +15,12 @@ use ottla_protocol::ErrorCode;
 use super::configs::{self, Configs};
 use crate::controller::admin::{TopicSpec, create_node};
 use crate::mirror::link::Link;
+use crate::mirror::rules::OUTDATED_AFTER_MIN_MS;
 use crate::mirror::source::{Source, SourceTopic};
 use crate::mirror::tree::TopicEdit;
 
 /// Topics whose configs are read in one request, and which are created concurrently.
 const CREATED_AT_ONCE: usize = 50;
-
-/// The shortest interruption that makes a compacted topic outdated, whatever its
-/// `delete.retention.ms`. It bounds how often the deadline is written.
-const OUTDATED_AFTER_MIN_MS: i64 = 60_000;
 
 type SourceTopics = BTreeMap<Arc<str>, Arc<SourceTopic>>;
 
