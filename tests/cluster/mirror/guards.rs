@@ -1,7 +1,9 @@
 //! What a mirror must not take from its source, and must not hide.
 
+use ottla_common::cluster_tree::MirroredTopic;
+use ottla_common::coordination::client::{Client, ClientConfig};
 use ottla_common::kafka_client::ClientOptions;
-use ottla_common::mirror::StopReason;
+use ottla_common::mirror::{MirrorState, StopReason};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::metadata::MetadataRequest;
 use ottla_protocol::messages::metadata::request::MetadataRequestTopic;
@@ -99,6 +101,28 @@ async fn one_silent_leader_makes_the_source_silent() {
     mirror.until_copied(&source, TOPIC).await;
     source.brokers.stop_broker(2).await.unwrap();
     until(true, async || mirror.status().await.source_silence_ms > 3_000).await;
+    mirror.stop().await;
+    source.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_abandoned_promotion_is_rolled_back_and_can_be_repeated() {
+    // One of the two brokers coordinates groups, but leads no copy.
+    let (source, mirror) = (Side::start(1).await, Side::start(2).await);
+    source.create(TOPIC, 1, &[]).await;
+    mirror.link(source.settings()).await;
+    mirror.until_copied(&source, TOPIC).await;
+    let config = ClientConfig::new(vec![mirror.brokers.coordinator.to_string()], "test");
+    let (tree, path) = (Client::connect(config).await.unwrap(), MirroredTopic::path(TOPIC));
+    let read = async || MirroredTopic::decode(&tree.get(&path).await.unwrap().unwrap().0).unwrap();
+    let left = MirroredTopic { state: MirrorState::Draining, deadline_ms: Some(1), ..read().await };
+    tree.set(&path, left.encode(), None).await.unwrap();
+    until(MirrorState::Mirroring, async || read().await.state).await;
+    mirror.write(0, 0..3).await;
+    assert_eq!(source.values(0).await, [0, 1, 2]);
+    source.commit(2).await;
+    retry(async || mirror.admin.change_mirror(&promote(LIMITS)).await).await;
+    assert_eq!((mirror.values(0).await, mirror.committed().await), (vec![0, 1, 2], Some(2)));
     mirror.stop().await;
     source.stop().await;
 }

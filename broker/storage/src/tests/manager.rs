@@ -272,6 +272,27 @@ fn a_damaged_log_does_not_stop_the_others() {
 }
 
 #[test]
+fn records_in_the_place_of_committed_ones_are_not_committed_after_a_crash() {
+    let dir = folder();
+    let manager = LogManager::open(config(&[dir.path()]), NOW_MS).unwrap();
+    let id = TopicId::random().unwrap();
+    let log = create(&manager, 0, id);
+    for _ in 0..2 {
+        append(&log, plain(3, NOW_MS)).unwrap();
+    }
+    log.flush().unwrap();
+    assert_eq!(log.set_high_watermark(6), 6);
+    manager.checkpoint();
+    log.truncate_to(3).unwrap();
+    append(&log, plain(5, NOW_MS)).unwrap();
+    log.flush().unwrap();
+    drop((log, manager));
+    let manager = LogManager::open(config(&[dir.path()]), NOW_MS).unwrap();
+    let log = create(&manager, 0, id);
+    assert_eq!((log.high_watermark(), log.log_end_offset()), (3, 8));
+}
+
+#[test]
 fn deleting_a_log_does_not_write_the_checkpoints_of_all_logs() {
     let dir = folder();
     let faults = Arc::new(Faults::default());
