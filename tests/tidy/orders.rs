@@ -102,7 +102,8 @@ const ADOPT: Order = &[
     ("plan", &["comparison"]),
     ("inspection", &["node", "plan"]),
     ("take_over", &["inspection"]),
-    ("give_back", &["node", "state"]),
+    ("outdated", &["node", "state"]),
+    ("give_back", &["outdated"]),
     ("tests", &["give_back", "take_over"]),
 ];
 

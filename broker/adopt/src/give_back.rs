@@ -13,13 +13,14 @@ use ottla_protocol::crc32c;
 use ottla_storage::dir::ownership::OWN_FILES;
 use ottla_storage::log_manager::{LogManager, LogManagerConfig};
 
-use crate::cluster::checks::SHARED_FEATURES;
+use crate::cluster::checks::{SHARED_FEATURES, refuse_escaped_acls};
 use crate::cluster::{Cluster, Znodes};
 use crate::findings::Findings;
 use crate::folders::survey::{is_log, log_names};
 use crate::folders::{in_parallel, names, remove, replace, sync};
 use crate::kraft::snapshot::Snapshot;
 use crate::node::{CLEAN_SHUTDOWN_FILE, KafkaNode, common_cluster};
+use crate::outdated;
 use crate::state::{REPORT, RETURNED, State, attempt, exclusively};
 use crate::tree::{self, EXCHANGE, TreeCopy, registered_brokers};
 
@@ -55,7 +56,7 @@ pub async fn give_back(
         return cancel(client, &taken).await;
     }
     for node in &taken {
-        findings.ok(recover(node));
+        findings.ok(outdated::check_node(&tree, state.phase, node).and_then(|()| recover(node)));
         node.log_dirs.iter().for_each(|dir| _ = log_names(dir, findings));
         if !is_kraft {
             findings.ok(check_zookeeper(zookeeper(node).await, node, client));
@@ -91,6 +92,13 @@ pub async fn give_back(
 /// Before the import, Kafka's own metadata is still right.
 async fn cancel(client: &Client, nodes: &[&KafkaNode]) -> anyhow::Result<Vec<i32>> {
     let _locks = nodes.iter().map(|node| node.lock()).collect::<anyhow::Result<Vec<_>>>()?;
+    if let Some(KafkaNode { id, .. }) = nodes.iter().find(|node| node.was_used()) {
+        bail!(
+            "Ottla has run on the folders of node {id}, but the coordinators at {} have not \
+             imported the cluster; name those that the broker used",
+            client.addresses()
+        );
+    }
     exclusively(client, async |tree: TreeCopy| {
         let state = State::required(&tree, client)?;
         ensure!(state.phase == AdoptionPhase::Collecting, "the adoption has just ended; try again");
@@ -150,8 +158,13 @@ async fn export(client: &Client, tree: &TreeCopy) -> anyhow::Result<(Findings, O
         return Ok((findings, None));
     }
     let mut cluster = Cluster::from_znodes(&tree.znodes, &mut findings);
+    outdated::check_tree(tree, &cluster, &mut findings);
     cluster.fit_to_kafka(&mut findings);
     let kafkas = |name: &str| state.quorum.as_ref().and_then(|it| it.features.get(name).copied());
+    match kafkas("metadata.version") {
+        Some(level) => cluster.refuse_newer_than(level, &mut findings),
+        None => refuse_escaped_acls(&tree.znodes, &mut findings),
+    }
     let raised = SHARED_FEATURES.iter().filter(|name| {
         cluster.features.get(**name).is_some_and(|level| *level > kafkas(name).unwrap_or(0))
     });

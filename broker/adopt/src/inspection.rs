@@ -12,7 +12,7 @@ use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::config::quotas::QuotaKey;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::checks::UNSERVED_GROUPS;
+use crate::cluster::checks::{UNSERVED_GROUPS, refuse_escaped_acls};
 use crate::cluster::{Cluster, Znodes};
 use crate::findings::Findings;
 use crate::folders::survey::{LogSurvey, Scan, Survey};
@@ -172,6 +172,7 @@ pub(crate) fn cluster_in_zookeeper(
     if znodes.contains_key("/admin/reassign_partitions") {
         findings.problem("a reassignment is running (/admin/reassign_partitions); let it finish");
     }
+    refuse_escaped_acls(znodes, findings);
     Some(Cluster::from_znodes(znodes, findings))
 }
 

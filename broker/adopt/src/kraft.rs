@@ -123,7 +123,13 @@ impl MetadataCopy {
         let snapshots = names.iter().filter_map(|name| Some((snapshot::position_of(name)?, name)));
         if let Some((position, name)) = snapshots.max() {
             let file = SegmentFile::open(&folder.join(name))?;
-            file.scan(0, |entry| self.apply(&RecordBatch::parse_one(file.read(entry)?)?, 0))?;
+            file.scan(0, |entry| {
+                let batch = RecordBatch::parse_one(file.read(entry)?)?;
+                // The snapshot at offset 0 holds what this node was formatted with. Only the first
+                // leader's came into force, and the log has that.
+                let is_proposal = position.end_offset == 0 && !batch.header.is_control();
+                if is_proposal { Ok(()) } else { self.apply(&batch, 0) }
+            })?;
             ensure!(self.has_footer, "the snapshot {name} is incomplete");
             self.quorum.position = position;
         }

@@ -23,6 +23,7 @@ pub mod give_back;
 pub mod inspection;
 mod kraft;
 pub mod node;
+mod outdated;
 mod plan;
 pub mod state;
 pub mod take_over;

@@ -172,7 +172,7 @@ impl KafkaNode {
     }
 }
 
-fn properties(dir: &Path) -> anyhow::Result<MetaProperties> {
+pub(crate) fn properties(dir: &Path) -> anyhow::Result<MetaProperties> {
     MetaProperties::read(&FileSystem::real(), dir)?.with_context(|| {
         format!("{} has no meta.properties; is this the node's machine?", dir.display())
     })

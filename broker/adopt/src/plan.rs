@@ -26,7 +26,7 @@ pub(crate) fn plan(
     is_unclean: bool,
     findings: &mut Findings,
 ) -> anyhow::Result<Vec<AdoptedLog>> {
-    let (mut adopted, mut doubtful) = (Vec::new(), Vec::new());
+    let (mut adopted, mut doubtful, mut diverging) = (Vec::new(), Vec::new(), Vec::new());
     for (name, topic) in &mut cluster.topics {
         for (number, partition) in &mut topic.partitions {
             let folder = format!("{name}-{number}");
@@ -37,7 +37,7 @@ pub(crate) fn plan(
             let members = replicas.iter().filter(|(broker, _)| partition.is_member(*broker));
             let mut best = most_complete(&members.copied().collect::<Vec<_>>(), &replicas);
             if best.is_none() {
-                doubtful.push(folder);
+                doubtful.push(folder.clone());
                 partition.unclean_epoch = Some(partition.leader_epoch);
                 best = most_complete(&replicas, &replicas);
             }
@@ -46,13 +46,19 @@ pub(crate) fn plan(
                 .filter(|it| best.is_some_and(|best| is_equal(it, &best, partition)))
                 .copied()
                 .collect();
+            let behind = replicas.iter().filter(|it| !equal.contains(it));
+            let unsure = behind.filter(|it| best.is_some_and(|to| may_diverge(it, &to, partition)));
+            diverging.extend(unsure.map(|(broker, _)| format!("{folder} on broker {}", broker.0)));
             partition.elr.clear();
             partition.isr = match best {
                 Some(_) => equal.iter().map(|(broker, _)| *broker).collect(),
                 None => partition.replicas.clone(),
             };
             let Some((_, log)) = best else { continue };
-            let starts: Vec<i64> = equal.iter().map(|(_, log)| log.start).collect();
+            // A replica that catches up may lead later, and keeps its start if that is higher.
+            let lowest = equal.iter().map(|(_, log)| log.start).min().unwrap_or(log.start);
+            let starts = replicas.iter().map(|(_, log)| log.start);
+            let starts: Vec<i64> = starts.filter(|it| (lowest..=log.end).contains(it)).collect();
             let last = log.last.filter(|last| starts.iter().all(|it| *it <= last.last_offset));
             let (topic, partition) = (name.clone(), *number);
             adopted.push(AdoptedLog { topic, partition, starts, end: log.end, last });
@@ -61,6 +67,13 @@ pub(crate) fn plan(
             topic.id = Uuid::random()?;
         }
     }
+    findings.problem_of(
+        "these replicas are out of sync and end in messages from before Kafka 0.11, which do not \
+         show where they diverge",
+        &diverging,
+        "Run --back, let Kafka bring them in sync and stop the producers before the brokers; or \
+         move these folders away",
+    );
     let what = "no replica that was in sync has a log of these partitions";
     match is_unclean {
         true => findings.warning_of(what, &doubtful, "Their last records may be lost"),
@@ -99,6 +112,14 @@ fn most_complete<'a>(trusted: &[Replica<'a>], all: &[Replica<'a>]) -> Option<Rep
     let continued = all.iter().filter(|(_, log)| epoch.is_some() && last_epoch(log) == epoch);
     let longer = emptied.chain(continued).filter(|(_, log)| log.end > best.1.end);
     Some(longer.max_by_key(|(_, log)| log.end).copied().unwrap_or(best))
+}
+
+/// Without a leader epoch, a follower cannot find the records that a former leader wrote and nobody
+/// copied. It would keep them in the place of its leader's.
+fn may_diverge(replica: &Replica<'_>, best: &Replica<'_>, partition: &Partition) -> bool {
+    let is_prefix = partition.is_member(replica.0) && replica.1.end <= best.1.end;
+    let is_same = (replica.1.end, replica.1.last) == (best.1.end, best.1.last);
+    last_epoch(replica.1).is_some_and(|epoch| epoch < 0) && !is_prefix && !is_same
 }
 
 fn is_equal(replica: &Replica<'_>, best: &Replica<'_>, partition: &Partition) -> bool {

@@ -48,6 +48,12 @@ impl TakeOver<'_> {
         let (cluster_id, is_kraft) = common_cluster(self.nodes)?;
         let nodes = self.left_to_do(&TreeCopy::read(self.client).await?, cluster_id)?;
         if nodes.is_empty() {
+            if self.options.convert {
+                findings.warning(
+                    "these nodes were adopted already, so this run converted nothing. If old \
+                     messages are left, run \"ottla adopt --back\" on all nodes first",
+                );
+            }
             return Ok(None);
         }
         let locks: Vec<_> = nodes.iter().filter_map(|node| findings.ok(node.lock())).collect();

@@ -13,6 +13,7 @@ use ottla_common::principal::Principal;
 use ottla_common::types::{BrokerId, Uuid};
 use ottla_protocol::records::{BatchBuilder, BatchOptions};
 
+use crate::cluster::checks::refuse_escaped_acls;
 use crate::cluster::{Cluster, Partition, Topic, Znodes};
 use crate::findings::Findings;
 use crate::folders::survey::{LastBatch, LogSurvey, Scan, Survey};
@@ -146,6 +147,40 @@ fn metadata_that_cannot_be_trusted_is_refused() {
 }
 
 #[test]
+fn what_a_node_was_formatted_with_does_not_count() {
+    let folder = tempfile::tempdir().unwrap();
+    let position = RaftPosition { epoch: -1000, end_offset: -1000 };
+    let quorum = Quorum { position, features: full_cluster().features, ..Quorum::default() };
+    Snapshot::of(&full_cluster(), &quorum, 0).unwrap().install(folder.path()).unwrap();
+    assert!(kraft::read(folder.path()).unwrap().0 == Cluster::default());
+}
+
+#[test]
+fn an_old_kraft_gets_no_records_that_it_does_not_know() {
+    let problems = |level| {
+        let mut findings = Findings::default();
+        full_cluster().refuse_newer_than(level, &mut findings);
+        findings.problems
+    };
+    assert!(problems(8)[0].contains("SCRAM users: al ice"));
+    assert_eq!([8, 11, 14].map(|level| problems(level).len()), [2, 1, 0]);
+}
+
+#[test]
+fn what_would_silently_differ_is_named() {
+    let (mut cluster, mut findings) = (full_cluster(), Findings::default());
+    refuse_escaped_acls(&cluster.to_znodes(), &mut findings);
+    assert!(findings.problems[0].contains("Group/a%2Fb"));
+    let keys = ["listener.name.tls.ssl.keystore.location", "listeners", "log.retention.ms"];
+    for key in keys {
+        cluster.configure("/config/brokers/1".into(), key.into(), Some("-1".into()));
+    }
+    cluster.fit_to_ottla(&mut findings);
+    let [warning] = &findings.warnings[..] else { panic!("{findings:?}") };
+    assert_eq!(keys.map(|key| warning.contains(key)), [true, true, false]);
+}
+
+#[test]
 fn a_zookeeper_tree_is_made_to_fit() {
     let gone = format!(r#"{{"version":3,"topic_id":"{TOPIC_ID}","partitions":{{"0":[1]}}}}"#);
     let configs = r#"{"message.format.version":"2.8","remote.storage.enable":"true"}"#;
@@ -208,6 +243,25 @@ fn the_replicas_that_equal_the_most_complete_member_are_in_sync() {
     assert_eq!(isr(cluster(&[2], &[]), &[(1, 3, 12), (2, 4, 10)]), brokers(&[2]));
     assert_eq!(isr(cluster(&[2], &[]), &[(1, 4, 12), (2, 4, 10)]), brokers(&[1]));
     assert_eq!(planned(cluster(&[1], &[]), &[(1, 8, 5)], false).unwrap().leader_epoch, 9);
+}
+
+#[test]
+fn a_replica_without_epochs_must_not_be_able_to_diverge() {
+    let is_adopted = |isr, ends: &[_]| planned(cluster(isr, &[]), ends, false).is_some();
+    assert!(!is_adopted(&[2], &[(1, -1, 9), (2, -1, 10)]));
+    assert!(!is_adopted(&[2], &[(1, -1, 12), (2, -1, 10)]));
+    assert!(is_adopted(&[2], &[(1, -1, 10), (2, -1, 10)]));
+    assert!(is_adopted(&[1, 2], &[(1, -1, 9), (2, -1, 10)]));
+}
+
+#[test]
+fn a_replica_that_catches_up_may_start_later() {
+    let logs = [(1, 5, 20), (2, 8, 15), (3, 0, 15)].map(|(broker, start, end)| {
+        let log = LogSurvey { start, end, ..LogSurvey::default() };
+        (BrokerId(broker), [("t-0".to_owned(), log)].into())
+    });
+    let adopted = plan(&mut cluster(&[1], &[]), &logs.into(), false, &mut Findings::default());
+    assert_eq!(adopted.unwrap()[0].starts, [5, 8]);
 }
 
 #[test]

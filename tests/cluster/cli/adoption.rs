@@ -214,3 +214,43 @@ async fn what_could_lose_records_is_refused() {
     site.expect_refusal(3, "no readable /cluster/adoption").await;
     site.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kafka_is_given_nothing_outdated() {
+    let mut site = Site::unpack("adopted").await;
+    site.start(&[3]).await;
+    site.stop_brokers().await;
+    let expect_refusal = async |node: i32, flags: &str, text: &str| {
+        let refusal = site.adopt(&[node], &format!("--back {flags}")).await.unwrap_err();
+        assert!(refusal.contains(text), "{refusal}");
+    };
+    let file = site.data.join("3/directory-generation");
+    let generation = fs::read(&file).unwrap();
+    for (number, text) in [(0, "is an older copy"), (5000, "is newer than the coordinators")] {
+        fs::write(&file, format!("version: 0\ngeneration: {number}\n")).unwrap();
+        expect_refusal(3, "", text).await;
+    }
+    fs::write(&file, generation).unwrap();
+    for (path, text) in [
+        ("/cluster/restored", "restored from a backup"),
+        ("/brokers/topics/plain/configured", "are missing"),
+    ] {
+        site.ottla(&format!("coordinator create {path}"), "").await.unwrap();
+        expect_refusal(3, "", text).await;
+        site.ottla(&format!("coordinator delete {path}"), "").await.unwrap();
+    }
+
+    // The controller is given back, and adopted again with other coordinators.
+    site.adopt(&[CONTROLLER], "--back").await.unwrap();
+    let other = Site::unpack("kafka").await;
+    let elsewhere = format!("--coordinators {}", other.coordinator);
+    site.adopt(&[CONTROLLER], &elsewhere).await.unwrap();
+    expect_refusal(CONTROLLER, "", "back already").await;
+    expect_refusal(3, &elsewhere, "have not imported").await;
+
+    // As after a crash.
+    fs::remove_file(site.data.join("3/.kafka_cleanshutdown")).unwrap();
+    assert_eq!(site.adopt(&[3], "--back").await.unwrap()["returned"], json!([3]));
+    other.stop().await;
+    site.stop().await;
+}

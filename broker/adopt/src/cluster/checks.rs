@@ -1,13 +1,14 @@
 //! Makes the metadata of one product fit the other, and says what does not.
 
-use ottla_common::cluster_tree::{ConfigKind, TreePath};
+use ottla_common::cluster_tree::{ConfigKind, DEFAULT_ENTITY, TreePath};
 use ottla_common::scram::{ScramCredential, ScramMechanism};
 use ottla_common::types::SHARE_GROUP_STATE;
 use ottla_metadata::config::Overrides;
+use ottla_metadata::config::dynamic::{BrokerScope, replace_broker};
 use ottla_metadata::config::portability::{TopicConfigFit, is_unknown_to_kafka, topic_config_fit};
 use ottla_metadata::features::{FEATURES, GROUP_VERSION, TRANSACTION_VERSION};
 
-use super::Cluster;
+use super::{Cluster, Znodes};
 use crate::findings::Findings;
 
 /// The features whose levels mean the same in both products.
@@ -17,6 +18,10 @@ pub(crate) const SHARED_FEATURES: [&str; 2] = [GROUP_VERSION, TRANSACTION_VERSIO
 const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
 const TIMESTAMP_BOUNDS: [&str; 2] =
     ["message.timestamp.before.max.ms", "message.timestamp.after.max.ms"];
+
+/// The levels of `metadata.version` that brought these records: those of Kafka 3.5 and 3.6.
+const SCRAM_LEVEL: i16 = 11;
+const TOKEN_LEVEL: i16 = 14;
 
 pub(crate) const UNSERVED_GROUPS: &str = "the cluster has share or streams groups, which Ottla \
     does not serve. Their records are kept for the way back; do not reuse their names meanwhile";
@@ -40,6 +45,7 @@ impl Cluster {
                         &encrypted.map(|(key, _)| key.clone()).collect::<Vec<_>>(),
                         "Move them to server.properties, and delete the dynamic ones",
                     );
+                    note_unusable(&name, configs, findings);
                 }
                 _ => {}
             }
@@ -95,6 +101,26 @@ impl Cluster {
         }
     }
 
+    /// KRaft does not start with a record that is newer than its `metadata.version`.
+    pub(crate) fn refuse_newer_than(&self, level: i16, findings: &mut Findings) {
+        let user = |(path, configs): (&String, &Overrides)| match TreePath::parse(path) {
+            Some(TreePath::Config { kind: ConfigKind::Users, name }) => {
+                configs.keys().any(|key| ScramMechanism::from_name(key).is_some()).then_some(name)
+            }
+            _ => None,
+        };
+        let users: Vec<String> = self.configs.iter().filter_map(user).collect();
+        let tokens: Vec<String> = self.tokens.keys().cloned().collect();
+        for (since, what, names) in
+            [(SCRAM_LEVEL, "SCRAM users", users), (TOKEN_LEVEL, "delegation tokens", tokens)]
+        {
+            if level < since {
+                let what = format!("Kafka's metadata.version {level} cannot hold these {what}");
+                findings.problem_of(&what, &names, "Delete them first");
+            }
+        }
+    }
+
     fn refuse_reassignments(&self, findings: &mut Findings) {
         let moving = self.partitions().filter(|(.., it)| it.adding.len() + it.removing.len() > 0);
         findings.problem_of(
@@ -103,6 +129,33 @@ impl Cluster {
             "Let that finish, or cancel it",
         );
     }
+}
+
+/// Kafka takes the name of an ACL's znode as it is, while Ottla reads `%2F` as a slash.
+pub(crate) fn refuse_escaped_acls(znodes: &Znodes, findings: &mut Findings) {
+    let is_escaped = |path: &&String| match TreePath::parse(path) {
+        Some(TreePath::Acls(pattern)) => path.rsplit('/').next() != Some(pattern.name.as_str()),
+        _ => false,
+    };
+    findings.problem_of(
+        "Kafka and Ottla read the names of these ACLs differently",
+        &znodes.keys().filter(is_escaped).cloned().collect::<Vec<_>>(),
+        "Remove them first",
+    );
+}
+
+/// Names the dynamic configs of a broker that Ottla does not accept or apply; values may be secret.
+fn note_unusable(broker: &str, configs: &Overrides, findings: &mut Findings) {
+    let scope = if broker == DEFAULT_ENTITY { BrokerScope::All } else { BrokerScope::One };
+    let unusable = configs.iter().filter(|(key, value)| {
+        let is_tls = key.starts_with("ssl.") || key.contains(".ssl.");
+        is_tls || replace_broker(scope, &[((*key).clone(), Some((*value).clone()))]).is_err()
+    });
+    findings.warning_of(
+        &format!("Ottla does not take these as dynamic configs of broker {broker}"),
+        &unusable.map(|(key, _)| key.clone()).collect::<Vec<_>>(),
+        "Move those that you need to server.properties, and delete the dynamic ones",
+    );
 }
 
 /// Returns what was left out. Brokers delete nothing in a topic with an unknown or invalid config.

@@ -1,6 +1,6 @@
 //! Writes a [`Cluster`] as a snapshot of KRaft's metadata, for the way back. The same input gives
 //! the same bytes, so each node computes its own copy. Records have version 0, which every Kafka
-//! from 3.3 on reads; brokers then report which of their directories holds each partition.
+//! that has their type reads; brokers then report which of their directories holds each partition.
 
 use std::fs;
 use std::path::Path;
