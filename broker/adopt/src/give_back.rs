@@ -5,7 +5,7 @@
 
 use anyhow::{Context as _, bail, ensure};
 use ottla_common::clock::wall_time_ms;
-use ottla_common::cluster_tree::AdoptionPhase;
+use ottla_common::cluster_tree::{AdoptionPhase, BrokerDirectories};
 use ottla_common::coordination::client::Client;
 use ottla_common::coordination::protocol::Op;
 use ottla_common::types::BrokerId;
@@ -179,7 +179,9 @@ async fn export(client: &Client, tree: &TreeCopy) -> anyhow::Result<(Findings, O
         let mirrors: Vec<String> = tree.children("/mirrors").map(str::to_owned).collect();
         findings.problem_of("Kafka cannot continue these mirrors", &mirrors, "Delete them first");
         state.returned_at_ms = wall_time_ms();
-        state.nodes.extend(cluster.brokers().into_iter().map(|broker| broker.0));
+        // Brokers may have joined since. One that was left out is still Kafka's.
+        let has_run = |id: &BrokerId| tree.znodes.contains_key(&BrokerDirectories::path(*id));
+        state.nodes.extend(cluster.brokers().into_iter().filter(has_run).map(|broker| broker.0));
     }
     if !findings.problems.is_empty() {
         return Ok((findings, None));

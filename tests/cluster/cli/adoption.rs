@@ -210,6 +210,8 @@ async fn what_could_lose_records_is_refused() {
     assert!(refusal.contains("--unclean"), "{refusal}");
     // Broker 3 was stopped last, so it has everything.
     assert_eq!(site.adopt(&[3], "--without 1,2").await.unwrap()["phase"], "held");
+    assert_eq!(site.adopt(&[3, CONTROLLER], "--back").await.unwrap()["awaited"], json!([]));
+    site.adopt(&[3, CONTROLLER], "--without 1,2").await.unwrap();
     site.ottla("coordinator delete /cluster/adoption", "").await.unwrap();
     site.expect_refusal(3, "no readable /cluster/adoption").await;
     site.stop().await;
