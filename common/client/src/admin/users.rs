@@ -85,7 +85,13 @@ impl Admin {
         &self,
         request: AlterUserScramCredentialsRequest,
     ) -> Result<(), ClientError> {
-        let response = self.cluster.send_to_any(&request).await?;
+        let mut response = self.cluster.send_to_any(&request).await?;
+        // Kafka's brokers in ZooKeeper mode do not forward this request.
+        let is_misdirected = |code| ErrorCode::from_code(code) == ErrorCode::NotController;
+        if response.results.iter().any(|result| is_misdirected(result.error_code)) {
+            self.cluster.refresh(&[]).await?;
+            response = self.cluster.send_to_controller(&request).await?;
+        }
         response.results.iter().try_for_each(|result| {
             check(&subject(&result.user), result.error_code, result.error_message.as_ref())
         })
