@@ -143,13 +143,17 @@ def cut_over(source, target, applications):
     def have_direct_producers():
         return set(names) <= {topic["name"] for topic in status()["topics"] if topic["direct_producers"]}
 
+    def is_refused():
+        attempt = target.attempt("mirror", "promote", MIRROR, "--wait", "2s", "--quiet-for", "2min")
+        if attempt.returncode == 0:
+            raise Failed("topics were promoted while producers wrote to the source")
+        return "still writes" in attempt.stderr
+
     create_topics(source, names)
     move_all(applications, "produce", source)
     move_all(applications, "consume", source)
     until(have_direct_producers, "the status names the producers at the source", TIMEOUT_S, pause_s=0.5)
-    refused = target.attempt("mirror", "promote", MIRROR, "--wait", "1s")
-    if refused.returncode == 0:
-        raise Failed("topics were promoted while producers wrote to the source")
+    until(is_refused, "promote names a producer at the source", TIMEOUT_S)
     yield "the status names the producers at the source, and promote waits for them"
 
     move_all(applications, "produce", target)

@@ -11,7 +11,9 @@ use ottla_common::kafka_client::ClientError;
 use ottla_common::mirror::status::{LinkStatus, MirrorTopicStatus};
 use ottla_protocol::error_code::ErrorCode;
 
-pub use advice::{NextStep, next_step, stop_sentences, topic_sentence};
+pub use advice::{
+    NextStep, next_step, problem_sentences, problems_of, stop_sentences, topic_sentence,
+};
 pub use progress::{Phase, Progress};
 
 use super::history::within;

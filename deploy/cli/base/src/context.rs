@@ -88,6 +88,22 @@ impl GlobalArguments {
         self.output()
     }
 
+    fn cluster_flags(&self) -> String {
+        let flags = [
+            ("-b", self.bootstrap_server.clone()),
+            ("-c", self.coordinators.clone().filter(|_| self.bootstrap_server.is_none())),
+            ("--command-config", self.command_config.as_ref().map(|it| it.display().to_string())),
+            ("--profile", self.profile.clone()),
+        ];
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-:/@,".contains(c);
+        let quoted = |value: String| match value.chars().all(is_plain) {
+            true => value,
+            false => format!("'{}'", value.replace('\'', r"'\''")),
+        };
+        let given = flags.into_iter().filter_map(|(flag, value)| Some((flag, quoted(value?))));
+        given.flat_map(|(flag, value)| [format!(" {flag} "), value]).collect()
+    }
+
     pub fn output(&self) -> Output {
         Output { json: self.json }
     }
@@ -100,6 +116,8 @@ pub struct Context {
     pub output: Output,
     /// From --command-config or the profile; empty without either.
     pub properties: Arc<Properties>,
+    /// The flags that have chosen the cluster, each after a space and quoted for a shell.
+    pub cluster_flags: String,
     /// The file of `properties`, if the command line does not name it.
     profile: Option<PathBuf>,
     /// Where the brokers' addresses come from, if a flag names only coordinators.
@@ -181,6 +199,7 @@ impl Context {
             coordinators: checked(&members, 2181)?,
             output: arguments.output(),
             properties: Arc::new(properties),
+            cluster_flags: arguments.cluster_flags(),
             profile,
             brokers_place: brokers_place.filter(|_| names_only_members),
             names_only_brokers: bootstrap_server.is_some() && coordinators.is_none(),

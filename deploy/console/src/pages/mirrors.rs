@@ -1,7 +1,9 @@
 //! The mirrors of other clusters, each with its progress, its topics and the next step.
 
 use maud::{Markup, html};
-use ottla_client::operations::mirror::{Phase, Progress, next_step, stop_sentences};
+use ottla_client::operations::mirror::{
+    Phase, Progress, next_step, problem_sentences, stop_sentences,
+};
 use ottla_common::mirror::status::LinkStatus;
 
 use crate::failure::Outcome;
@@ -66,7 +68,7 @@ fn one(visit: &Visit, link: &LinkStatus) -> Markup {
             (ui::figure("Age of offsets", time(link.offsets_age_ms), &groups))
         }
         @for sentence in stops { (ui::note(Tone::Bad, &sentence)) }
-        @for sentence in link.problems.iter().take(NOTES_MAX) {
+        @for sentence in problem_sentences(link).iter().take(NOTES_MAX) {
             (ui::note(Tone::Warning, sentence))
         }
         @if progress.missing > 0 {

@@ -103,7 +103,8 @@ async fn mirrored(flags: &str) -> (Site, Site) {
     let (source, target) = tokio::join!(Site::start(), Site::start());
     source.write(5).await;
     let create = format!("mirror create old --from {} {flags}", source.brokers.bootstrap());
-    target.says(0, &create, "ottla mirror status old --watch").await;
+    let next = format!("ottla mirror status old --watch -b {}", target.brokers.bootstrap());
+    target.says(0, &create, &next).await;
     target.until_copied("old", 5).await;
     (source, target)
 }
@@ -128,8 +129,27 @@ async fn a_topic_is_copied_verified_and_promoted() {
     source.write(1).await;
     target.says(1, "mirror verify old", "copying has ended at offset 7").await;
     target.until_status("old", |status| status["progress"]["missing"] == 1).await;
-    target.says(2, "mirror delete old", "has taken 1 offset since the promotion").await;
+    target.says(2, "mirror delete old", "has 1 offset that the open topics lack").await;
     target.says(0, "mirror delete old --yes", "Deleted mirror old").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_the_copy_lacks_is_not_passed_over() {
+    let (source, target) = mirrored("--topics orders,late,typo").await;
+    target.says(0, "mirror status old", "no topic typo was found").await;
+    target.says(2, "mirror alter old --from-property sasl.password=new", "security.protocol").await;
+    target.ends_with(0, "topics trim orders --before 2 --yes").await;
+    target.says(0, "mirror verify old", "2 offsets that the copy has deleted").await;
+
+    target.ends_with(0, "topics create late").await;
+    source.ends_with(0, "topics create late").await;
+    source.ends_with(0, "topics create unwanted").await;
+    target.until_status("old", |it| it["problems"].to_string().contains("topic late")).await;
+    target.says(1, "mirror verify old", "lacks 1 topic of the source: late").await;
+    target.ends_with(0, "mirror verify old orders").await;
+    let promote = "mirror promote old --quiet-for 0 --wait 25s --max-pause 25s";
+    target.says(0, promote, "Warning: topic late is not mirrored").await;
+    target.says(2, "mirror delete old", "Warning: topic late is not mirrored").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -151,6 +171,7 @@ async fn a_stopped_topic_is_explained_and_copied_again() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_standby_takes_over_and_the_mirror_is_reversed() {
     let (mut source, target) = mirrored("--standby").await;
+    target.says(2, "mirror alter old --standby=off", "the copies will lose").await;
     source.brokers.stop_broker(1).await.unwrap();
     target.says(0, "mirror failover old --dry-run", "Nothing was changed").await;
     target.says(0, "mirror failover old --yes", "Known to be missing: 0 offsets").await;

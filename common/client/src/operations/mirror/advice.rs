@@ -5,7 +5,7 @@
 use ottla_common::mirror::status::{LinkStatus, MirrorTopicStatus};
 use ottla_common::mirror::{MirrorState, StopReason};
 
-use super::progress::{Phase, Progress};
+use super::progress::{Phase, Progress, SILENCE_MAX_MS};
 
 /// A producer that has been idle for this long has probably moved.
 const PRODUCER_IDLE_MS: u64 = 10_000;
@@ -28,9 +28,10 @@ pub fn next_step(link: &LinkStatus) -> NextStep {
     let is_read = link.groups.iter().any(|group| group.has_members_at_source);
     let watch = |text| step(text, "status", " --watch");
     match progress.phase {
-        Phase::Stopped => after_stop(link),
+        // Compacted topics stop if the source is away for long. Their copy may be the only one.
+        Phase::Stopped if link.source_silence_ms <= SILENCE_MAX_MS => after_stop(link),
         Phase::Paused => step("Continue to copy.", "resume", ""),
-        Phase::Unreachable => step(
+        Phase::Stopped | Phase::Unreachable => step(
             "Check the source and the network. If the source is lost, see what a failover would \
              lack.",
             "failover",
@@ -38,6 +39,9 @@ pub fn next_step(link: &LinkStatus) -> NextStep {
         ),
         Phase::Draining => watch("Wait until the topics are open."),
         Phase::Copying => watch("Wait until it has caught up."),
+        Phase::CaughtUp | Phase::Promoted if !link.problems.is_empty() && progress.missing == 0 => {
+            watch("Resolve the mirror's problems: it may not copy all that you need.")
+        }
         Phase::CaughtUp if link.settings.is_standby => {
             step("Nothing, while the source runs. Compare the copy now and then.", "verify", "")
         }
@@ -115,6 +119,37 @@ pub fn topic_sentence(link: &LinkStatus, topic: &MirrorTopicStatus) -> String {
     )
 }
 
+/// The brokers' problems, and the plain names among the patterns that are no topic of the link.
+pub fn problem_sentences(link: &LinkStatus) -> Vec<String> {
+    let is_absent = |name: &&String| {
+        name.chars().all(is_of_name)
+            && link.topics.iter().all(|topic| topic.name != **name)
+            && problems_of(link, name).next().is_none()
+    };
+    let absent = link.settings.topics.include.iter().filter(is_absent);
+    let absent = absent.map(|name| format!("no topic {name} was found at the source so far"));
+    link.problems.iter().cloned().chain(absent).collect()
+}
+
+/// The problems that speak of `topic NAME`, or of one of its partitions.
+pub fn problems_of<'a>(link: &'a LinkStatus, topic: &'a str) -> impl Iterator<Item = &'a String> {
+    let is_partition = move |word: &str| {
+        word.rsplit_once('-').is_some_and(|(name, it)| name == topic && it.parse::<u32>().is_ok())
+    };
+    link.problems.iter().filter(move |problem| {
+        let words: Vec<&str> = problem.split(|c| !is_of_name(c)).collect();
+        words.windows(2).any(|pair| match pair {
+            ["topic", word] => *word == topic,
+            ["copy", word] => is_partition(word),
+            _ => false,
+        })
+    })
+}
+
+fn is_of_name(c: char) -> bool {
+    c.is_ascii_alphanumeric() || "._-".contains(c)
+}
+
 /// One for each stopped partition, or one for the whole topic.
 pub fn stop_sentences(topic: &MirrorTopicStatus) -> Vec<String> {
     let sentences = topic.stopped.iter().filter(|_| !topic.state.is_open()).map(|stop| {
@@ -122,4 +157,43 @@ pub fn stop_sentences(topic: &MirrorTopicStatus) -> Vec<String> {
         format!("Copying of {}{partition} has stopped: {}.", topic.name, stop.reason)
     });
     sentences.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_common::mirror::status::StoppedPartition;
+
+    use super::*;
+
+    fn link() -> LinkStatus {
+        let topic = MirrorTopicStatus { name: "orders".to_owned(), ..Default::default() };
+        LinkStatus { name: "old".to_owned(), topics: vec![topic], ..LinkStatus::default() }
+    }
+
+    #[test]
+    fn nobody_is_advised_to_delete_the_copy_of_a_lost_source() {
+        let mut link = link();
+        let outdated = StoppedPartition { partition: None, reason: StopReason::Outdated };
+        link.topics[0].stopped.push(outdated);
+        assert_eq!(next_step(&link).command, "mirror recopy old orders --from-start");
+        link.source_silence_ms = SILENCE_MAX_MS + 1;
+        assert_eq!(next_step(&link).command, "mirror failover old --dry-run");
+    }
+
+    #[test]
+    fn problems_come_before_a_promotion_and_are_found_by_topic() {
+        let mut link = link();
+        assert_eq!(next_step(&link).command, "mirror promote old");
+        link.problems =
+            ["topic late is not mirrored", "cannot copy orders-1: why"].map(str::to_owned).to_vec();
+        assert_eq!(next_step(&link).command, "mirror status old --watch");
+        let counts = ["late", "orders", "orders-1", "is"].map(|it| problems_of(&link, it).count());
+        assert_eq!(counts, [1, 1, 0, 0]);
+        link.settings.topics.include =
+            ["orders", "late", "odrers", "x.*"].map(str::to_owned).into();
+        assert_eq!(
+            problem_sentences(&link)[2..],
+            ["no topic odrers was found at the source so far"]
+        );
+    }
 }

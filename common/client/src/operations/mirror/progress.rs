@@ -6,7 +6,7 @@ use serde::Serialize;
 
 /// A source that has not answered for this long counts as unreachable. An election there takes
 /// less.
-const SILENCE_MAX_MS: u64 = 20_000;
+pub(super) const SILENCE_MAX_MS: u64 = 20_000;
 
 /// The most urgent first. A link is in the first phase that one of its topics is in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]

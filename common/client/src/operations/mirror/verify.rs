@@ -13,8 +13,9 @@ use std::ops::Range;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
 use ottla_common::kafka_client::ClientError;
-use ottla_common::mirror::status::MirrorTopicStatus;
-use ottla_common::types::TopicPartition;
+use ottla_common::mirror::status::{LinkStatus, MirrorTopicStatus};
+use ottla_common::name_pattern;
+use ottla_common::types::{TopicPartition, is_internal_name};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::record_batch::{BatchError, RecordBatch, batches};
 use ottla_protocol::records::{RecordLimits, upgrade_entries};
@@ -88,6 +89,30 @@ impl<'a> Verifier<'a> {
         })
     }
 
+    /// The source's topics that match the patterns of the link, and that no link copies from it.
+    pub fn left_out(self, link: &'a LinkStatus) -> BoxFuture<'a, Result<Vec<String>, ClientError>> {
+        Box::pin(async move {
+            let at_source = self.source.list_topics().await?;
+            let links = self.copy.list_mirrors().await?;
+            let same = links.iter().filter(|it| it.source_cluster_id == link.source_cluster_id);
+            let copied: BTreeSet<&str> =
+                same.flat_map(|it| &it.topics).map(|topic| topic.name.as_str()).collect();
+            let filter = &link.settings.topics;
+            // The brokers store only valid patterns.
+            let [include, exclude] = [&filter.include, &filter.exclude].map(|patterns| {
+                patterns.iter().filter_map(|it| name_pattern::compile(it).ok()).collect::<Vec<_>>()
+            });
+            let is_left_out = |name: &String| {
+                include.iter().any(|pattern| pattern.is_match(name))
+                    && !exclude.iter().any(|pattern| pattern.is_match(name))
+                    && !is_internal_name(name)
+                    && !copied.contains(name.as_str())
+            };
+            let names = at_source.iter().filter(|it| !it.is_internal).map(|it| it.name.to_string());
+            Ok(names.filter(is_left_out).collect())
+        })
+    }
+
     /// With those that the source has added and the mirror has not.
     fn partition_count(self, topic: &MirrorTopicStatus) -> i32 {
         let at_source = self.source.cluster().metadata();
@@ -156,6 +181,7 @@ impl<'a> Verifier<'a> {
         let end = source.end.min(copy.end);
         let start = source.start.max(copy.start).min(end);
         tally.deleted_offsets = start.abs_diff(source.start.min(copy.start).min(start));
+        tally.deleted_only_in_copy = start.abs_diff(source.start.min(start));
         let mut comparison = Comparison::new(start..end, is_compacted);
         let compared = self.compare(name, &mut comparison).await;
         tally.add(&comparison.tally());

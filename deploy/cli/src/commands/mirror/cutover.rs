@@ -74,9 +74,13 @@ pub(super) async fn promote(context: &Context, arguments: PromoteArguments) -> a
     let request = MirrorRequest::Promote { name: name.clone(), topics, limits };
     let subject = || "the mirror to catch up, and the source's producers to stop".to_owned();
     let reply = announced(subject, admin.change_mirror(&request)).await?;
+    if reply.opened.is_empty() && link(&admin, &name, false).await?.topics.is_empty() {
+        anyhow::bail!("mirror {name} has no topics, so nothing was promoted");
+    }
     if output.json {
         let (topics, paused_ms) = (reply.opened, reply.paused_ms);
-        return output.value(&json!({ "mirror": name, "topics": topics, "paused_ms": paused_ms }));
+        output.value(&json!({ "mirror": name, "topics": topics, "paused_ms": paused_ms }))?;
+        return advise(context, &admin, &name).await;
     }
     if reply.opened.is_empty() {
         output.line("No topic is left to promote")?;
@@ -89,7 +93,7 @@ pub(super) async fn promote(context: &Context, arguments: PromoteArguments) -> a
         ))?;
     }
     print_repairs(output, &reply.opened)?;
-    advise(output, &admin, &name).await
+    advise(context, &admin, &name).await
 }
 
 pub(super) async fn failover(
@@ -122,7 +126,7 @@ pub(super) async fn failover(
             let command = format!("mirror failover {name} {}", topics.join(" ")).trim().to_owned();
             let text =
                 "Nothing was changed. Keep applications away from the source, and fail over.";
-            return print_step(output, &NextStep { text, command });
+            return print_step(context, &NextStep { text, command });
         }
         let count = count_of(closed.len(), "topic");
         confirm(&format!("End copying of {count} for good, and abort their open transactions?"))?;
@@ -141,7 +145,7 @@ pub(super) async fn failover(
         print_losses(output, &opened)?;
         print_repairs(output, &opened)?;
     }
-    advise(output, &admin, &name).await
+    advise(context, &admin, &name).await
 }
 
 /// Every partition, since each may lack what the source took after its last answer.
@@ -228,5 +232,5 @@ pub(super) async fn recopy(context: &Context, arguments: RecopyArguments) -> any
         count_of(topics.len(), "topic"),
         some_of(&topics)
     ))?;
-    advise_to_watch(output, &name)
+    advise_to_watch(context, &name)
 }

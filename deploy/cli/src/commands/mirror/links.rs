@@ -3,12 +3,12 @@
 use clap::Args;
 use ottla_cli_base::waiting::announced;
 use ottla_client::admin::Admin;
-use ottla_client::operations::mirror::{NextStep, Phase, Progress};
+use ottla_client::operations::mirror::{NextStep, Progress};
 use ottla_common::mirror::LinkSettings;
 use ottla_common::mirror::requests::{LinkChange, MirrorReply, MirrorRequest};
 use serde_json::json;
 
-use super::report::{advise, advise_to_watch, link, print_step, some_of};
+use super::report::{advise_to_watch, link, print_step, some_of, warn_of_problems};
 use super::settings::SettingArguments;
 use super::source::StoredSourceArguments;
 use crate::context::Context;
@@ -41,8 +41,11 @@ pub(crate) struct ReverseMirrorArguments {
 /// Flags of `ottla mirror alter`.
 #[derive(Args, Debug)]
 pub(crate) struct AlterMirrorArguments {
-    /// The mirror. Settings without a flag stay; properties of the source replace all earlier ones.
+    /// The mirror. Settings without a flag stay; patterns and properties replace the earlier ones.
     mirror: String,
+    /// Do not ask before a standby gives up the records that the source has deleted.
+    #[arg(short, long)]
+    yes: bool,
     #[command(flatten)]
     source: StoredSourceArguments,
     #[command(flatten)]
@@ -78,7 +81,7 @@ pub(super) async fn create(
     context
         .output
         .done(format_args!("Created mirror {name}; the brokers now copy from {source}"))?;
-    advise_to_watch(context.output, name)
+    advise_to_watch(context, name)
 }
 
 pub(super) async fn reverse(
@@ -89,9 +92,13 @@ pub(super) async fn reverse(
     let (admin, output) = (context.admin().await?, context.output);
     let (source, here) = (settings.bootstrap.join(","), context.bootstrap_servers.join(","));
     if !arguments.yes {
+        let older = match settings.is_standby {
+            true => "",
+            false => " Old records that it has deleted are deleted for good; --standby keeps them.",
+        };
         confirm(&format!(
-            "The topics of {here} that {source} has taken over become mirrors of it. Their records \
-             that it lacks move to the trash. Continue?"
+            "The topics of {here} that {source} has taken over become mirrors of it. Their last \
+             records that it lacks move to the trash.{older} Continue?"
         ))?;
     }
     let request = MirrorRequest::Create { name: name.clone(), settings, reverse: true };
@@ -102,7 +109,7 @@ pub(super) async fn reverse(
     let (count, names) = (count_of(topics.len(), "topic"), some_of(&topics));
     output.line(format_args!("Created mirror {name}, and reversed {count}: {names}"))?;
     let text = "See which records were cut off, and watch it catch up.";
-    print_step(output, &NextStep { text, command: format!("mirror status {name} --partitions") })
+    print_step(context, &NextStep { text, command: format!("mirror status {name} --partitions") })
 }
 
 pub(super) async fn alter(
@@ -111,32 +118,42 @@ pub(super) async fn alter(
 ) -> anyhow::Result<()> {
     let (name, source) = (&arguments.mirror, arguments.source.read(context)?);
     let admin = context.admin().await?;
+    let settings = link(&admin, name, false).await?.settings;
     let change = LinkChange {
         bootstrap: source.bootstrap,
         properties: source.properties,
-        ..arguments.settings.change(&link(&admin, name, false).await?.settings)?
+        ..arguments.settings.change(&settings)?
     };
     if change == LinkChange::default() {
         return Err(misuse("name a setting to change, such as --throttle 50MB"));
+    }
+    if settings.is_standby && change.is_standby == Some(false) {
+        eprintln!(
+            "Warning: the copies will lose all records that the source has deleted; --forwarding \
+             on alone lets a standby take writes"
+        );
+        if !arguments.yes {
+            confirm("End the standby?")?;
+        }
     }
     let has_patterns = change.topics.is_some();
     connect_source(&admin, &MirrorRequest::Alter { name: name.clone(), change }).await?;
     let note = if has_patterns { "; topics that it copies already stay in it" } else { "" };
     context.output.done(format_args!("Changed mirror {name}{note}"))?;
-    advise(context.output, &admin, name).await
+    advise_to_watch(context, name)
 }
 
 pub(super) async fn pause(context: &Context, name: &str) -> anyhow::Result<()> {
     context.admin().await?.change_mirror(&MirrorRequest::Pause { name: name.to_owned() }).await?;
     context.output.done(format_args!("Paused mirror {name}"))?;
     let text = "Continue before the source deletes records that are not copied yet.";
-    print_step(context.output, &NextStep { text, command: format!("mirror resume {name}") })
+    print_step(context, &NextStep { text, command: format!("mirror resume {name}") })
 }
 
 pub(super) async fn resume(context: &Context, name: &str) -> anyhow::Result<()> {
     context.admin().await?.change_mirror(&MirrorRequest::Resume { name: name.to_owned() }).await?;
     context.output.done(format_args!("Resumed mirror {name}"))?;
-    advise_to_watch(context.output, name)
+    advise_to_watch(context, name)
 }
 
 pub(super) async fn delete(
@@ -149,10 +166,12 @@ pub(super) async fn delete(
     let progress = Progress::of_link(&link);
     let readers = link.groups.iter().filter(|group| group.has_members_at_source);
     let readers = some_of(readers.map(|group| &group.name));
-    if progress.phase == Phase::Promoted && (progress.missing > 0 || !readers.is_empty()) {
+    let is_open = !link.topics.is_empty() && link.topics.iter().all(|it| it.state.is_open());
+    if is_open && (progress.missing > 0 || !readers.is_empty() || !link.problems.is_empty()) {
+        warn_of_problems(&link);
         if progress.missing > 0 {
             let missing = count_of(progress.missing, "offset");
-            eprintln!("Warning: the source has taken {missing} since the promotion");
+            eprintln!("Warning: the source has {missing} that the open topics lack");
         }
         if !readers.is_empty() {
             eprintln!(

@@ -5,7 +5,8 @@ use ottla_client::admin::Admin;
 use ottla_client::operations::mirror::{NextStep, next_step};
 use ottla_common::mirror::status::{LinkStatus, MirrorTopicStatus};
 
-use crate::output::{Color, Output, paint, printable};
+use crate::context::Context;
+use crate::output::{Color, paint, printable};
 
 /// How many names a sentence lists.
 const NAMED_MAX: usize = 8;
@@ -34,25 +35,39 @@ pub(super) fn chosen(
     Ok(link.topics.iter().filter(is_chosen).cloned().collect())
 }
 
-pub(super) fn print_step(output: Output, step: &NextStep) -> anyhow::Result<()> {
-    let (next, command) = (paint(Color::Bold, "Next:"), printable(&step.command));
-    output.done(format_args!("\n{next} {}\n  ottla {command}", step.text))
+/// With the flags that name the cluster: an operator of a mirror works with two.
+pub(super) fn command_line(context: &Context, step: &NextStep) -> String {
+    format!("ottla {}{}", step.command, context.cluster_flags)
 }
 
-/// Prints the next step after a change. The change is made, so a failure here is none of it.
-pub(super) async fn advise(output: Output, admin: &Admin, name: &str) -> anyhow::Result<()> {
-    if output.json {
-        return Ok(());
+pub(super) fn print_step(context: &Context, step: &NextStep) -> anyhow::Result<()> {
+    let (next, command) = (paint(Color::Bold, "Next:"), command_line(context, step));
+    context.output.done(format_args!("\n{next} {}\n  {}", step.text, printable(&command)))
+}
+
+pub(super) fn warn_of_problems(link: &LinkStatus) {
+    for problem in link.problems.iter().take(NAMED_MAX) {
+        eprintln!("Warning: {}", printable(problem));
     }
+    if link.problems.len() > NAMED_MAX {
+        eprintln!("Warning: the status has all {} problems", link.problems.len());
+    }
+}
+
+/// Prints the problems and the next step after a change. That is made, so nothing here fails it.
+pub(super) async fn advise(context: &Context, admin: &Admin, name: &str) -> anyhow::Result<()> {
     match link(admin, name, false).await {
-        Ok(link) => print_step(output, &next_step(&link)),
-        Err(_) => advise_to_watch(output, name),
+        Ok(link) => {
+            warn_of_problems(&link);
+            print_step(context, &next_step(&link))
+        }
+        Err(_) => advise_to_watch(context, name),
     }
 }
 
-pub(super) fn advise_to_watch(output: Output, name: &str) -> anyhow::Result<()> {
+pub(super) fn advise_to_watch(context: &Context, name: &str) -> anyhow::Result<()> {
     let command = format!("mirror status {name} --watch");
-    print_step(output, &NextStep { text: "Watch it catch up.", command })
+    print_step(context, &NextStep { text: "Watch it catch up.", command })
 }
 
 /// `a, b, c and 4 more`.

@@ -116,6 +116,12 @@ impl StoredSourceArguments {
             return Ok(SourceSettings { bootstrap, properties: None });
         }
         let protocol = properties.text(PROTOCOL, "").to_ascii_uppercase();
+        let is_of_login = |it: &String| it.starts_with("sasl.") || it.starts_with("ssl.");
+        if protocol.is_empty() && self.source.from_property.iter().any(is_of_login) {
+            return Err(misuse(format!(
+                "give all properties of the source, {PROTOCOL} too: no earlier one is kept"
+            )));
+        }
         let is_used = |key: &str| {
             let is_of_tls = STORE_KEYS.contains(&key) || OTHER_KEYS.contains(&key);
             key == PROTOCOL
@@ -143,7 +149,14 @@ impl StoredSourceArguments {
 }
 
 fn warn_of_plaintext(context: &Context) {
-    let has_tls = context.properties.text(PROTOCOL, "").to_ascii_uppercase().contains("SSL");
+    let protocol = context.properties.text(PROTOCOL, "").to_ascii_uppercase();
+    let has_tls = protocol.contains("SSL");
+    if !has_tls && !protocol.contains("SASL") {
+        eprintln!(
+            "Warning: the source needs a login and this cluster none, so any client can read the \
+             copies, and write to the source if the mirror forwards"
+        );
+    }
     let remote = context.bootstrap_servers.iter().find(|it| !is_loopback_host(host_of(it)));
     if let Some(address) = remote.filter(|_| !has_tls) {
         eprintln!("Warning: the source's login is sent to {address} unencrypted");

@@ -7,12 +7,14 @@ use clap::Args;
 use ottla_cli_base::flag_values::interval_ms;
 use ottla_cli_base::waiting::announced;
 use ottla_client::admin::Admin;
-use ottla_client::operations::mirror::{NextStep, Phase, Progress, next_step, stop_sentences};
+use ottla_client::operations::mirror::{
+    NextStep, Phase, Progress, next_step, problem_sentences, stop_sentences,
+};
 use ottla_common::mirror::NameFilter;
 use ottla_common::mirror::status::{LinkStatus, MirrorTopicStatus};
 use serde_json::{Value, json};
 
-use super::report::{link, print_step, some_of, time_text};
+use super::report::{command_line, link, print_step, some_of, time_text};
 use crate::context::Context;
 use crate::keyboard::until_quit;
 use crate::output::{Color, Output, count_of, count_text, paint, printable, size_text};
@@ -45,7 +47,7 @@ pub(crate) struct MirrorStatusArguments {
 pub(super) async fn list(context: &Context) -> anyhow::Result<()> {
     let links = context.admin().await?.describe_mirrors(None, false).await?;
     if links.is_empty() {
-        return print_none(context.output);
+        return print_none(context);
     }
     let row = |link: &LinkStatus| -> [Value; 6] {
         let progress = Progress::of_link(link);
@@ -63,26 +65,26 @@ pub(super) async fn list(context: &Context) -> anyhow::Result<()> {
     context.output.rows(head, links.iter().map(row))
 }
 
-fn print_none(output: Output) -> anyhow::Result<()> {
-    output.done("This cluster has no mirrors")?;
+fn print_none(context: &Context) -> anyhow::Result<()> {
+    context.output.done("This cluster has no mirrors")?;
     let command = "mirror create NAME --from HOST:PORT".to_owned();
-    print_step(output, &NextStep { text: "Copy another cluster into this one.", command })
+    print_step(context, &NextStep { text: "Copy another cluster into this one.", command })
 }
 
 pub(super) async fn run(
     context: &Context,
     arguments: &MirrorStatusArguments,
 ) -> anyhow::Result<()> {
-    let (admin, output) = (context.admin().await?, context.output);
+    let admin = context.admin().await?;
     if arguments.watch {
-        return until_quit(watch(output, &admin, arguments)).await;
+        return until_quit(watch(context, &admin, arguments)).await;
     }
     let mut waited = Ok(());
     if let Some(name) = arguments.mirror.as_deref().filter(|_| arguments.wait) {
         waited = announced(|| format!("mirror {name} to catch up"), wait(&admin, name)).await;
     }
     let links = admin.describe_mirrors(arguments.mirror.as_deref(), arguments.partitions).await?;
-    print_all(output, &links, usize::MAX)?;
+    print_all(context, &links, usize::MAX)?;
     waited
 }
 
@@ -99,17 +101,18 @@ async fn wait(admin: &Admin, name: &str) -> anyhow::Result<()> {
 }
 
 async fn watch(
-    output: Output,
+    context: &Context,
     admin: &Admin,
     arguments: &MirrorStatusArguments,
 ) -> anyhow::Result<()> {
+    let output = context.output;
     let clears = !output.json && std::io::stdout().is_terminal();
     loop {
         let links =
             admin.describe_mirrors(arguments.mirror.as_deref(), arguments.partitions).await?;
         // Moves the cursor to the top left and clears the screen.
         output.done(if clears { "\x1b[H\x1b[J" } else { "" })?;
-        print_all(output, &links, if clears { WATCHED_ROWS_MAX } else { usize::MAX })?;
+        print_all(context, &links, if clears { WATCHED_ROWS_MAX } else { usize::MAX })?;
         if clears {
             output.line(paint(Color::Dim, "\nq quits"))?;
         }
@@ -117,16 +120,18 @@ async fn watch(
     }
 }
 
-fn print_all(output: Output, links: &[LinkStatus], rows_max: usize) -> anyhow::Result<()> {
+fn print_all(context: &Context, links: &[LinkStatus], rows_max: usize) -> anyhow::Result<()> {
+    let output = context.output;
     if links.is_empty() {
-        return print_none(output);
+        return print_none(context);
     }
     for (number, link) in links.iter().enumerate() {
         if output.json {
             let mut object = serde_json::to_value(link)?;
             object["progress"] = json!(Progress::of_link(link));
-            let NextStep { text, command } = next_step(link);
-            object["next_step"] = json!({ "text": text, "command": format!("ottla {command}") });
+            let step = next_step(link);
+            object["next_step"] =
+                json!({ "text": step.text, "command": command_line(context, &step) });
             output.value(&object)?;
             continue;
         }
@@ -137,12 +142,14 @@ fn print_all(output: Output, links: &[LinkStatus], rows_max: usize) -> anyhow::R
         print_topics(output, link, rows_max)?;
         print_users(output, link, rows_max)?;
         let stops = link.topics.iter().flat_map(stop_sentences).map(|it| (Color::Red, it));
-        let problems = link.problems.iter().map(|it| (Color::Yellow, printable(it).into_owned()));
+        let problems = problem_sentences(link)
+            .into_iter()
+            .map(|it| (Color::Yellow, printable(&it).into_owned()));
         for (index, (color, sentence)) in stops.chain(problems).take(rows_max).enumerate() {
             let gap = if index == 0 { "\n" } else { "" };
             output.line(format_args!("{gap}{}", paint(color, sentence)))?;
         }
-        print_step(output, &next_step(link))?;
+        print_step(context, &next_step(link))?;
     }
     Ok(())
 }
@@ -185,7 +192,11 @@ fn print_head(output: Output, link: &LinkStatus) -> anyhow::Result<()> {
         }
         (*filter != NameFilter::all()).then_some(text)
     };
-    let writes = if settings.forwards { "forwards writes" } else { "refuses writes" };
+    let writes = match progress.phase {
+        Phase::Promoted | Phase::FailedOver => "all topics take writes",
+        _ if settings.forwards => "forwards writes",
+        _ => "refuses writes",
+    };
     let shown = [
         settings.is_standby.then(|| "standby".to_owned()),
         Some(writes.to_owned()),

@@ -1,5 +1,6 @@
 //! `ottla mirror verify`: compares the copy with the source, and says what it has left out.
 
+use anyhow::Context as _;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use ottla_cli_base::waiting::announced;
@@ -7,7 +8,7 @@ use ottla_client::operations::mirror::NextStep;
 use ottla_client::operations::mirror::verify::{Tally, VerifiedPartition, Verifier};
 use serde_json::json;
 
-use super::report::{advise, chosen, link, print_step};
+use super::report::{advise, chosen, link, print_step, some_of};
 use super::source::SourceArguments;
 use crate::context::Context;
 use crate::output::{Color, Output, count_of, paint, printable, size_text};
@@ -32,11 +33,16 @@ pub(super) async fn run(
     let topics = chosen(&link, &arguments.topics)?;
     anyhow::ensure!(!topics.is_empty(), "mirror {name} has no topics, so nothing was compared");
     let source = arguments.source.connect(&link).await?;
+    let verifier = Verifier { source: &source, copy: &copy };
+    let left_out = match arguments.topics.is_empty() {
+        true => verifier.left_out(&link).await.context("cannot list the topics")?,
+        false => Vec::new(),
+    };
     let bar = ProgressBar::new(topics.iter().map(|topic| topic.partition_count as u64).sum());
     bar.set_style(ProgressStyle::with_template("Comparing [{bar:30}] {pos}/{len} partitions")?);
     bar.tick();
     let on_done = |_: &VerifiedPartition| bar.inc(1);
-    let comparing = Verifier { source: &source, copy: &copy }.verify(&topics, &on_done);
+    let comparing = verifier.verify(&topics, &on_done);
     let results = match bar.is_hidden() {
         true => announced(|| "the comparison of all records".to_owned(), comparing).await,
         false => comparing.await,
@@ -52,6 +58,7 @@ pub(super) async fn run(
             "mirror": name,
             "differing_partitions": differing,
             "failed_partitions": failed,
+            "left_out_topics": left_out,
             "total": total,
             "partitions": results,
         }))?;
@@ -61,17 +68,29 @@ pub(super) async fn run(
     if let Some(first) = results.iter().find(|it| it.difference.is_some()) {
         let text = "Look at the record on both sides, and at the state of its partition.";
         let command = format!("mirror status {name} --partitions");
-        print_step(output, &NextStep { text, command })?;
+        print_step(context, &NextStep { text, command })?;
         let count = count_of(differing, "partition");
         anyhow::bail!("found differences in {count}, the first in topic {}", first.topic);
     }
     let count = count_of(failed, "partition");
     anyhow::ensure!(failed == 0, "the comparison is incomplete: {count} could not be read");
+    anyhow::ensure!(
+        left_out.is_empty(),
+        "the mirror lacks {} of the source: {} (its status says why)",
+        count_of(left_out.len(), "topic"),
+        some_of(&left_out)
+    );
+    let lacked = total.uncopied_offsets + total.deleted_only_in_copy;
+    anyhow::ensure!(
+        total.equal_records > 0 || lacked == 0,
+        "nothing was compared: the copy has none of the source's records"
+    );
     output.done(match total.equal_records {
         0 => "No record was compared.".to_owned(),
+        _ if lacked > 0 => "No difference was found in the records that the copy has.".to_owned(),
         _ => paint(Color::Green, "No difference was found."),
     })?;
-    advise(output, &copy, name).await
+    advise(context, &copy, name).await
 }
 
 fn print(output: Output, results: &[VerifiedPartition], total: &Tally) -> anyhow::Result<()> {
@@ -87,7 +106,8 @@ fn print(output: Output, results: &[VerifiedPartition], total: &Tally) -> anyhow
     ))?;
     for (count, noun, reason) in [
         (total.uncopied_offsets, "offset", "that the mirror had not copied yet"),
-        (total.deleted_offsets, "offset", "that one side has deleted"),
+        (total.deleted_only_in_copy, "offset", "that the copy has deleted and the source has"),
+        (total.deleted_offsets - total.deleted_only_in_copy, "offset", "that one side has deleted"),
         (total.compacted_records, "record", "that only one side of a compacted topic has"),
     ] {
         if count > 0 {

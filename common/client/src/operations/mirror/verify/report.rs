@@ -49,6 +49,8 @@ pub struct Tally {
     pub compacted_records: u64,
     /// Not compared: offsets that one side has deleted.
     pub deleted_offsets: u64,
+    /// Those of them that the source still has.
+    pub deleted_only_in_copy: u64,
     /// Not compared: offsets of the source that the mirror had not copied yet.
     pub uncopied_offsets: u64,
 }
@@ -66,6 +68,7 @@ impl Tally {
         self.equal_bytes += other.equal_bytes;
         self.compacted_records += other.compacted_records;
         self.deleted_offsets += other.deleted_offsets;
+        self.deleted_only_in_copy += other.deleted_only_in_copy;
         self.uncopied_offsets += other.uncopied_offsets;
     }
 }

@@ -27,7 +27,7 @@ fn halted_link(evidence: &Evidence, link: &LinkStatus) -> Option<Finding> {
         Phase::Unreachable => {
             format!("has had no answer from its source for {}", duration(link.source_silence_ms))
         }
-        _ => return None,
+        _ => return troubled(&link),
     };
     let affected = link.topics.iter().filter(|it| Progress::of_topic(&link, it).phase == phase);
     let names = list(&affected.map(|topic| topic.name.clone()).collect::<Vec<_>>());
@@ -36,6 +36,22 @@ fn halted_link(evidence: &Evidence, link: &LinkStatus) -> Option<Finding> {
     let facts = link.topics.iter().flat_map(mirror::stop_sentences).chain(link.problems.clone());
     facts.take(FACTS_MAX).for_each(|fact| finding.now(fact));
     let next_step = "The mirror's status names the command that continues it.";
+    Some(finding.advise(next_step, command("mirror status {}", &[&link.name])))
+}
+
+/// Topics that look as if they were copied, although the brokers report problems with them.
+fn troubled(link: &LinkStatus) -> Option<Finding> {
+    let copied = link.topics.iter().filter(|topic| !topic.state.is_open());
+    let troubled = copied.filter(|topic| mirror::problems_of(link, &topic.name).next().is_some());
+    let names: Vec<String> = troubled.map(|topic| topic.name.clone()).collect();
+    if names.is_empty() {
+        return None;
+    }
+    let sentence = format!("Mirror {} has problems with copying {}.", link.name, list(&names));
+    let mut finding = Finding::of(Cause::Mirror, sentence);
+    let facts = names.iter().flat_map(|name| mirror::problems_of(link, name));
+    facts.take(FACTS_MAX).for_each(|fact| finding.now(fact.clone()));
+    let next_step = "The mirror's status lists all its problems.";
     Some(finding.advise(next_step, command("mirror status {}", &[&link.name])))
 }
 
