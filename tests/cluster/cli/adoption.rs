@@ -182,8 +182,8 @@ async fn an_earlier_adoption_deletes_nothing_until_it_is_confirmed() {
     assert!(logs.iter().all(|log| !log.config().cleanup_delete && log.log_start_offset() == 37));
 
     site.eventually("adopt confirm").await;
-    // Only the leader applies retention.
-    until(&|| logs.iter().any(|log| log.log_start_offset() > 37)).await;
+    // The followers learn it from the leader, although nothing is written.
+    until(&|| logs.iter().all(|log| log.log_start_offset() > 37)).await;
     let differences = site.ottla("adopt verify", "").await.unwrap_err();
     assert!(differences.contains("trimmed"), "{differences}");
     site.stop_brokers().await;

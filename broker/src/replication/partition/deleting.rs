@@ -16,6 +16,14 @@ impl Partition {
         self.log().set_follower(!self.is_leader());
     }
 
+    /// Tells the followers if retention has moved the log start offset from `before`. Those of an
+    /// idle partition would otherwise keep the expired records.
+    pub(crate) fn announce_start(&self, before: i64) {
+        if self.log_start_offset() > before {
+            self.tell_followers(FollowerUpdate::MoreToSend);
+        }
+    }
+
     /// Deletes the records before `offset`; -1 means all committed ones. Returns the new log start
     /// offset, which counts after [`Partition::write_start`].
     pub(crate) fn delete_records_before(&self, offset: i64) -> Result<i64, ErrorCode> {
