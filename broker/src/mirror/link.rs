@@ -103,6 +103,9 @@ impl Selection {
     }
 }
 
+/// The compiled patterns for topics and for groups, with the link that they were made from.
+type Selections = (Arc<MirrorLink>, [Arc<Selection>; 2]);
+
 /// What a [`Source`] was made from.
 type SourceKey = (Vec<String>, SourceProperties, String);
 
@@ -123,7 +126,7 @@ pub(super) struct Link {
     pub copied_records: Counter,
     pub forwarded_records: Counter,
     source: Mutex<Option<(SourceKey, Arc<Source>)>>,
-    selections: Mutex<Option<(Arc<MirrorLink>, [Arc<Selection>; 2])>>,
+    selections: Mutex<Option<Selections>>,
     progress: Mutex<HashMap<(TopicId, i32), Arc<Progress>>>,
     duties: Mutex<BTreeMap<String, Duty>>,
     background: Shutdown,
