@@ -15,6 +15,7 @@ use ottla_metadata::image::Guarded;
 
 use super::*;
 pub(super) use copying::Copier;
+use copying::SourceResponse;
 
 /// Deliberate mistakes in mirroring.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +45,7 @@ pub(super) enum MirrorEvent {
     /// The source and the operator act.
     Tick,
     /// The source's response to a leader.
-    Copied { to: usize, process: u64, leader_epoch: i32, from: i64, records: Vec<Record> },
+    Copied { to: usize, process: u64, response: SourceResponse },
     /// A leader's write to the tree, with the versions and the registration that guard it.
     Write {
         state: Option<PartitionState>,
@@ -212,9 +213,9 @@ impl ReplicationWorld {
                 self.operate();
                 self.after(TICK, Event::Mirror(MirrorEvent::Tick));
             }
-            MirrorEvent::Copied { to, process, leader_epoch, from, records } => {
+            MirrorEvent::Copied { to, process, response } => {
                 if self.brokers[to].process == process {
-                    self.append_copied(to, leader_epoch, from, records);
+                    self.append_copied(to, response);
                 }
             }
             MirrorEvent::Write { state, mirror, versions, leader } => {

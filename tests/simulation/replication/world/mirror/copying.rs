@@ -6,6 +6,15 @@ use super::*;
 /// Records in one response of the source.
 const COPIED_AT_ONCE: usize = 8;
 
+/// Records of the source, with the epochs of both leaders in which they were fetched.
+#[derive(Clone, Debug)]
+pub(crate) struct SourceResponse {
+    leader_epoch: i32,
+    source_epoch: i32,
+    from: i64,
+    records: Vec<Record>,
+}
+
 /// A broker's memory of copying. It is lost with the process.
 #[derive(Default)]
 pub(in crate::world) struct Copier {
@@ -87,7 +96,8 @@ impl ReplicationWorld {
             broker.copier.checked = Some((leader_epoch, source_epoch));
             let records = run.source.records.iter().skip(log.records.len()).take(COPIED_AT_ONCE);
             let (records, from, process) = (records.copied().collect(), end.offset, broker.process);
-            let event = MirrorEvent::Copied { to: at, process, leader_epoch, from, records };
+            let response = SourceResponse { leader_epoch, source_epoch, from, records };
+            let event = MirrorEvent::Copied { to: at, process, response };
             // -2 stands for the source.
             self.send(-2, self.brokers[at].id.0, Event::Mirror(event));
             if mirror.may_cut.remove(&0) && self.rng.u8(..8) == 0 {
@@ -125,13 +135,8 @@ impl ReplicationWorld {
         self.send(id.0, -1, Event::Mirror(event));
     }
 
-    pub(super) fn append_copied(
-        &mut self,
-        at: usize,
-        leader_epoch: i32,
-        from: i64,
-        records: Vec<Record>,
-    ) {
+    pub(super) fn append_copied(&mut self, at: usize, response: SourceResponse) {
+        let SourceResponse { leader_epoch, source_epoch, from, records } = response;
         let (bug, status) = (self.mirror_bug(), self.leadership_status(at));
         let broker = &mut self.brokers[at];
         let is_current = match bug {
@@ -148,6 +153,11 @@ impl ReplicationWorld {
             if !rules::may_append(leader_epoch, record.epoch) && bug != Some(MirrorBug::NeverRaise)
             {
                 break;
+            }
+            // A fetcher's check holds for its own position. After a late response to the fetcher
+            // of an earlier source leader, its next append fails, and it checks again.
+            if bug != Some(MirrorBug::CheckOnce) {
+                broker.copier.checked.take_if(|it| *it != (leader_epoch, source_epoch));
             }
             broker.copier.planned = None;
             broker.log.append(record);
