@@ -52,6 +52,7 @@ const TYPE_FOLDERS: &[&str] = &[
     "common/protocol/src/",
     "common/src/",
     "coordinator/src/",
+    "broker/adopt/src/",
     "broker/groups/src/",
     "broker/metadata/src/",
     "broker/share/src/",

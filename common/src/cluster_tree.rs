@@ -11,6 +11,8 @@
 //! | `/cluster/inter_broker_secret` | [`InterBrokerSecret`] |
 //! | `/cluster/history` | [`TreeHistory`] |
 //! | `/cluster/restored` | none; see [`RESTORED_PATH`] |
+//! | `/cluster/producer_id_range` | [`ProducerIdRange`] |
+//! | `/cluster/adoption` | [`AdoptionPhase`] |
 //! | `/brokers/ids/<id>` | [`BrokerRegistration`] |
 //! | `/brokers/directories/<id>` | [`BrokerDirectories`] |
 //! | `/brokers/logs/<id>-<page>` | [`LogReport`] |
@@ -19,6 +21,7 @@
 //! | `/brokers/topics/<topic>/partitions/<n>/state` | [`PartitionState`] |
 //! | `/brokers/topics/<topic>/partitions/<n>/awaited` | [`AwaitedLog`] |
 //! | `/brokers/topics/<topic>/configured` | none; see [`ConfigOverrides::marker_path`] |
+//! | `/brokers/topics/<topic>/mirror` | [`MirroredTopic`] |
 //! | `/controller` | [`ControllerRegistration`] |
 //! | `/controller_epoch` | [`ControllerEpoch`] |
 //! | `/config/<kind>/<name>` | [`ConfigOverrides`] |
@@ -28,6 +31,8 @@
 //! | `/delegation_token/tokens/<token id>` | [`DelegationToken`] |
 //! | `/deleted_topics/<topic id>` | [`DeletedTopic`] |
 //! | `/trashed_topics/<topic id>` | [`TrashedTopic`] |
+//! | `/mirrors/<link>` | [`MirrorLink`] |
+//! | `/mirrors/<link>/copied` | [`CopiedAccess`] |
 //! | `/latest_producer_id_block` | [`ProducerIdBlock`] |
 //! | `/features` | [`FinalizedFeatures`] |
 //!
@@ -35,9 +40,11 @@
 
 pub mod access;
 mod acls;
+mod adoption;
 mod brokers;
 mod configs;
 mod logs;
+mod mirrors;
 mod quotas;
 mod secret;
 mod tokens;
@@ -52,9 +59,11 @@ use serde::{Deserialize, Serialize};
 use crate::acl::{PatternType, ResourcePattern};
 use crate::types::{BrokerId, TopicId, Uuid, Zxid};
 pub use acls::ResourceAcls;
+pub use adoption::AdoptionPhase;
 pub use brokers::{BrokerDirectories, BrokerRegistration, Endpoint, SupportedFeature};
 pub use configs::{ConfigKind, ConfigOverrides};
 pub use logs::{AwaitedLog, LogHistory, LogPosition, LogReport, ReportedLog};
+pub use mirrors::{CopiedAccess, MirrorLink, MirroredTopic, ProducerIdRange};
 pub use quotas::QuotaEntity;
 pub use secret::InterBrokerSecret;
 pub use tokens::DelegationToken;
@@ -62,7 +71,7 @@ pub use trash::{TrashedPartition, TrashedTopic};
 
 /// The persistent nodes without values that all others stand below, parents first. Brokers create
 /// those that are missing when they start.
-pub const PARENT_PATHS: [&str; 17] = [
+pub const PARENT_PATHS: [&str; 18] = [
     "/cluster",
     "/brokers",
     "/brokers/directories",
@@ -80,6 +89,7 @@ pub const PARENT_PATHS: [&str; 17] = [
     "/delegation_token/tokens",
     "/deleted_topics",
     "/trashed_topics",
+    "/mirrors",
 ];
 
 /// An empty node that a starting broker creates if the tree is older than its logs, and no running
@@ -507,6 +517,7 @@ pub enum TreePath {
     History,
     /// See [`RESTORED_PATH`].
     Restored,
+    Adoption,
     Broker(BrokerId),
     /// By broker and page number.
     LogReport(BrokerId, u32),
@@ -540,6 +551,9 @@ pub enum TreePath {
     DeletedTopic(TopicId),
     TrashedTopic(TopicId),
     ProducerIdBlock,
+    ProducerIdRange,
+    MirrorLink(String),
+    MirroredTopic(String),
     Features,
 }
 
@@ -559,6 +573,7 @@ impl TreePath {
             ["cluster", "inter_broker_secret", "", ..] => Some(Self::InterBrokerSecret),
             ["cluster", "history", "", ..] => Some(Self::History),
             ["cluster", "restored", "", ..] => Some(Self::Restored),
+            ["cluster", "adoption", "", ..] => Some(Self::Adoption),
             ["brokers", "ids", id, "", ..] => id.parse().ok().map(|id| Self::Broker(BrokerId(id))),
             ["brokers", "topics", topic, "", ..] if !topic.is_empty() => {
                 Some(Self::Topic(topic.to_owned()))
@@ -601,6 +616,13 @@ impl TreePath {
             ["deleted_topics", id, "", ..] => id.parse().ok().map(Self::DeletedTopic),
             ["trashed_topics", id, "", ..] => id.parse().ok().map(Self::TrashedTopic),
             ["latest_producer_id_block", "", ..] => Some(Self::ProducerIdBlock),
+            ["cluster", "producer_id_range", "", ..] => Some(Self::ProducerIdRange),
+            ["mirrors", name, "", ..] if !name.is_empty() => {
+                Some(Self::MirrorLink(name.to_owned()))
+            }
+            ["brokers", "topics", topic, "mirror", "", ..] => {
+                Some(Self::MirroredTopic(topic.to_owned()))
+            }
             ["features", "", ..] => Some(Self::Features),
             _ => None,
         }

@@ -23,6 +23,7 @@ const COMMON: Order = &[
     ("types", &[]),
     ("verification", &[]),
     ("trash_requests", &["types"]),
+    ("mirror", &["types"]),
     ("acl", &["principal"]),
     ("audit", &["clock", "log_throttle", "text"]),
     ("config", &["text"]),
@@ -35,7 +36,7 @@ const COMMON: Order = &[
     ("http_client", &["tls"]),
     ("kafka_client", &["http_client", "jaas", "net", "scram", "security_protocol", "tasks"]),
     ("coordination", &["clock", "net", "tasks", "tls", "types"]),
-    ("cluster_tree", &["acl", "coordination", "mac"]),
+    ("cluster_tree", &["acl", "coordination", "mac", "mirror"]),
 ];
 
 const CLIENT: Order = &[
@@ -90,6 +91,23 @@ const STORAGE: Order = &[
     ("log_manager", &["flush", "recovery"]),
 ];
 
+const ADOPT: Order = &[
+    ("findings", &[]),
+    ("cluster", &["findings"]),
+    ("folders", &["findings"]),
+    ("kraft", &["cluster", "folders"]),
+    ("node", &["folders"]),
+    ("tree", &["cluster"]),
+    ("state", &["kraft", "tree"]),
+    ("comparison", &["state"]),
+    ("plan", &["comparison"]),
+    ("inspection", &["node", "plan"]),
+    ("take_over", &["inspection"]),
+    ("outdated", &["node", "state"]),
+    ("give_back", &["outdated"]),
+    ("tests", &["give_back", "take_over"]),
+];
+
 const BROKER: Order = &[
     ("error", &[]),
     ("history", &[]),
@@ -107,7 +125,8 @@ const BROKER: Order = &[
     ("transactions", &["groups", "controller"]),
     ("share", &["transactions"]),
     ("schemas", &["transactions"]),
-    ("handlers", &["network", "share", "schemas", "controller", "search", "telemetry"]),
+    ("mirror", &["transactions"]),
+    ("handlers", &["network", "mirror", "share", "schemas", "controller", "search", "telemetry"]),
     ("monitoring", &["handlers"]),
     ("schemas_http", &["handlers"]),
     ("broker", &["monitoring", "schemas_http"]),
@@ -175,6 +194,7 @@ pub(crate) const MODULES: &[(&str, Order)] = &[
     ("coordinator/src/", COORDINATOR),
     ("broker/storage/src/", STORAGE),
     ("broker/share/src/", SHARE),
+    ("broker/adopt/src/", ADOPT),
     ("broker/src/", BROKER),
     ("deploy/cli/base/src/", CLI_BASE),
     ("deploy/cli/src/", CLI),

@@ -21,6 +21,7 @@ use crate::controller::producer_ids::ProducerIds;
 use crate::controller::repair::TreeRepair;
 use crate::error::Error;
 use crate::handlers::shared::context::{Parts, Services};
+use crate::mirror::{Local, Mirrors};
 use crate::quotas::Quotas;
 use crate::replication::fetcher::{FetchRules, Fetching};
 use crate::replication::fetcher_pool::FetcherPool;
@@ -123,6 +124,17 @@ pub(crate) async fn build(
         peers: BrokerPeers::new(dialler.for_purpose("schemas"), image.clone()),
         peer_images: PeerImages::new(dialler.for_purpose("schemas")),
     });
+    let local = Local {
+        broker_id: config.broker_id,
+        client: client.clone(),
+        image: image.clone(),
+        dynamic: dynamic.clone(),
+        replicas: replicas.clone(),
+        admin: admin.clone(),
+        groups: groups.clone(),
+        has_authorizer: config.authorization.is_enabled,
+    };
+    let mirrors = Mirrors::start(local, dialler.for_purpose("mirrors"), background);
     let peers = BrokerPeers::new(dialler.for_purpose("handlers"), image.clone());
     let parts = Parts::new(
         dynamic,
@@ -136,6 +148,7 @@ pub(crate) async fn build(
             verifier,
             share,
             schemas,
+            mirrors,
             peer_images: PeerImages::new(dialler.for_purpose("admin")),
             audit: audit::start(config)?,
             quotas,

@@ -1,6 +1,7 @@
 //! The commands of `ottla`, one file for each. Those that handle records are in `ottla_cli_base`.
 
 pub(crate) mod acls;
+mod adopt;
 mod apply;
 pub(crate) mod broker;
 pub(crate) mod cluster;
@@ -15,6 +16,7 @@ pub(crate) mod groups;
 mod help;
 pub(crate) mod kafka_links;
 pub(crate) mod man;
+mod mirror;
 mod profiles;
 pub(crate) mod quotas;
 mod schemas;
@@ -55,6 +57,8 @@ pub(crate) enum Command {
     /// Run a coordinator member, manage the ensemble, read and write znodes.
     #[command(subcommand)]
     Coordinator(coordinator::CoordinatorCommand),
+    /// Take over the folders of a stopped Kafka cluster, or give them back.
+    Adopt(adopt::AdoptArguments),
     /// Write records to a topic.
     Produce(records::ProduceArguments),
     /// Read records from topics.
@@ -101,6 +105,9 @@ pub(crate) enum Command {
     /// Show the state of the cluster, drain and remove brokers.
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
+    /// Copy a running Kafka or Ottla cluster, and move applications over or fail over.
+    #[command(subcommand)]
+    Mirror(Box<mirror::MirrorCommand>),
     /// Watch throughput, lag, partitions in trouble, and the busiest topics and clients.
     Top(top::ClusterTopArguments),
     /// Measure throughput and latency.
@@ -151,6 +158,9 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
             ottla_coordinator::serve::run(&arguments)
         }
         Command::Coordinator(command) => block_on(coordinator::run(&context()?, command)),
+        Command::Adopt(arguments) => {
+            block_on(adopt::run(&context()?, global.coordinators.as_deref(), arguments))
+        }
         Command::Produce(arguments) => records::run_produce(&context()?, &arguments),
         Command::Consume(arguments) => records::run_consume(&context()?, &arguments),
         Command::Search(arguments) => records::run_search(&context()?, &arguments),
@@ -176,6 +186,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
         Command::Why(arguments) => block_on(why::run(&context()?, arguments)),
         Command::Transactions(command) => block_on(transactions::run(&context()?, command)),
         Command::Cluster(command) => block_on(cluster::run(&context()?, command)),
+        Command::Mirror(command) => block_on(mirror::run(&context()?, *command)),
         Command::Top(arguments) => block_on(top::run(&context()?, &arguments)),
         Command::Bench(command) => records::run_bench(&context()?, command),
         Command::Log(command) => records::run_log(global.local_output(), &command),

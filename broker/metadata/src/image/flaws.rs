@@ -31,11 +31,12 @@ impl Scope {
     pub(super) fn of(path: &TreePath) -> Self {
         match path {
             TreePath::Topic(name)
+            | TreePath::MirroredTopic(name)
             | TreePath::PartitionState { topic: name, .. }
             | TreePath::Config { kind: ConfigKind::Topics, name } => Self::Topic(name.clone()),
-            TreePath::Config { kind: ConfigKind::Brokers, .. } | TreePath::Restored => {
-                Self::AllTopics
-            }
+            TreePath::Config { kind: ConfigKind::Brokers, .. }
+            | TreePath::Restored
+            | TreePath::Adoption => Self::AllTopics,
             _ => Self::NoTopic,
         }
     }

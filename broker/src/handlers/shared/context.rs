@@ -28,6 +28,7 @@ use crate::controller::internal_topics::InternalTopic;
 use crate::controller::producer_ids::ProducerIds;
 use crate::groups::Groups;
 use crate::metrics::Metrics;
+use crate::mirror::Mirrors;
 use crate::network::{Close, ConnectionInfo, Reply};
 use crate::quotas::Quotas;
 use crate::replication::fetch_sessions::{FetchSessions, SessionLimits};
@@ -69,6 +70,7 @@ pub struct Parts {
     pub transaction_markers: LocalMarkers,
     pub share: Arc<Shares>,
     pub schemas: Arc<Schemas>,
+    pub mirrors: Arc<Mirrors>,
     pub logins: Logins,
     /// Waits until the other brokers' images include a change.
     pub peer_images: PeerImages,
@@ -95,6 +97,7 @@ pub struct Services {
     pub verifier: Arc<Verifier>,
     pub share: Arc<Shares>,
     pub schemas: Arc<Schemas>,
+    pub mirrors: Arc<Mirrors>,
     pub audit: Option<AuditLog>,
     pub peer_images: PeerImages,
     pub quotas: Arc<Quotas>,
@@ -159,6 +162,7 @@ impl Parts {
             transaction_markers,
             share: services.share,
             schemas: services.schemas,
+            mirrors: services.mirrors,
             peer_images: services.peer_images,
             metrics,
             problems: services.problems,

@@ -103,10 +103,11 @@ pub enum Cause {
     DiskFull,
     Refused,
     PositionLost,
+    Mirror,
 }
 
 impl Cause {
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::NobodyConsumes,
         Self::TooSlow,
         Self::PollInterval,
@@ -124,6 +125,7 @@ impl Cause {
         Self::DiskFull,
         Self::Refused,
         Self::PositionLost,
+        Self::Mirror,
     ];
 
     /// For programs.
@@ -155,6 +157,7 @@ impl Cause {
             Self::DiskFull => ("disk_full", "Disk full or failed"),
             Self::Refused => ("refused", "Client refused or cannot get in"),
             Self::PositionLost => ("position_lost", "Position lost"),
+            Self::Mirror => ("mirror", "Held up by a mirror"),
         }
     }
 }

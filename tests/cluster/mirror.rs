@@ -1,0 +1,9 @@
+//! One cluster mirrors another.
+
+mod copying;
+mod guards;
+mod opening;
+mod pair;
+mod rights;
+mod stops;
+mod stored;
