@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use ottla_common::cluster_tree::{AdoptionPhase, BrokerDirectories, BrokerRegistration, ConfigKind};
+use ottla_common::cluster_tree::{
+    AdoptionPhase, BrokerDirectories, BrokerRegistration, ConfigKind,
+};
 use ottla_common::coordination::client::Client;
 use ottla_common::coordination::protocol::{Acl, CreateMode, Op};
 use ottla_common::coordination::subscription::{Subscription, SubscriptionEvent};

@@ -103,8 +103,8 @@ pub(crate) async fn build(
     let groups = groups::start(&dynamic, image.clone(), replicas.clone(), background);
     let settings = &config.transactions;
     let transactions = transactions::start(settings, image.clone(), replicas.clone(), background);
-    let peers = BrokerPeers::new(dialler.for_purpose("verifier"), image.clone());
-    let verifier = Verifier::new(image.clone(), transactions.clone(), peers, settings);
+    let peers = |purpose| BrokerPeers::new(dialler.for_purpose(purpose), image.clone());
+    let verifier = Verifier::new(image.clone(), transactions.clone(), peers("verifier"), settings);
     let admin = Arc::new(ClusterAdmin::new(client.clone(), image.clone(), dynamic.clone()));
     let share = SharesParts {
         dynamic: dynamic.clone(),
@@ -121,7 +121,7 @@ pub(crate) async fn build(
         replicas: replicas.clone(),
         admin: admin.clone(),
         groups: groups.clone(),
-        peers: BrokerPeers::new(dialler.for_purpose("schemas"), image.clone()),
+        peers: peers("schemas"),
         peer_images: PeerImages::new(dialler.for_purpose("schemas")),
     });
     let local = Local {
@@ -135,29 +135,24 @@ pub(crate) async fn build(
         has_authorizer: config.authorization.is_enabled,
     };
     let mirrors = Mirrors::start(local, dialler.for_purpose("mirrors"), background);
-    let peers = BrokerPeers::new(dialler.for_purpose("handlers"), image.clone());
-    let parts = Parts::new(
-        dynamic,
-        image.clone(),
-        replicas,
-        Services {
-            admin,
-            producer_ids: Arc::new(ProducerIds::new(client.clone(), config.broker_id, image)),
-            groups,
-            transactions,
-            verifier,
-            share,
-            schemas,
-            mirrors,
-            peer_images: PeerImages::new(dialler.for_purpose("admin")),
-            audit: audit::start(config)?,
-            quotas,
-            problems,
-            peers,
-            background: background.clone(),
-        },
-    );
-    let parts = Arc::new(parts);
+    let peers = peers("handlers");
+    let services = Services {
+        admin,
+        producer_ids: Arc::new(ProducerIds::new(client.clone(), config.broker_id, image.clone())),
+        groups,
+        transactions,
+        verifier,
+        share,
+        schemas,
+        mirrors,
+        peer_images: PeerImages::new(dialler.for_purpose("admin")),
+        audit: audit::start(config)?,
+        quotas,
+        problems,
+        peers,
+        background: background.clone(),
+    };
+    let parts = Arc::new(Parts::new(dynamic, image, replicas, services));
     let logs = parts.replicas.logs().clone();
     background.spawn(parts.searches.clone().index_keys(logs, background.clone()));
     background.spawn(marker_sender(&parts, &dialler).run(background.clone()));
