@@ -200,7 +200,7 @@ async fn export(client: &Client, tree: &TreeCopy) -> anyhow::Result<(Findings, O
     } else {
         state.phase = AdoptionPhase::Returning;
         version = state.store(client, version, Vec::new()).await?;
-        tree::write(client, version, tree.changes_to(&cluster.to_znodes())).await?;
+        tree::write(client, version, tree.changes_for_kafka(cluster.to_znodes())).await?;
     }
     if is_first {
         State { phase: AdoptionPhase::Returned, ..state }

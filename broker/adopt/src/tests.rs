@@ -213,6 +213,15 @@ fn a_zookeeper_tree_is_made_to_fit() {
 }
 
 #[test]
+fn the_first_node_that_goes_back_leaves_the_directory_records_of_the_others() {
+    let wanted = full_cluster().to_znodes();
+    let mut tree = crate::tree::TreeCopy { znodes: wanted.clone(), state_version: None };
+    tree.znodes.insert("/brokers/directories/2".to_owned(), b"{}".to_vec());
+    assert_eq!(tree.changes_to(&wanted).len(), 1, "an import drops them");
+    assert!(tree.changes_for_kafka(wanted).is_empty());
+}
+
+#[test]
 fn kafka_gets_only_what_it_can_read() {
     let (mut cluster, path) = (cluster(&[], &[3]), "/config/users/a".to_owned());
     cluster.configure(path.clone(), "SCRAM-SHA-256".to_owned(), Some(format!("{CREDENTIAL},id=1")));

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use ottla_common::cluster_tree::{AdoptionPhase, BrokerRegistration, ConfigKind};
+use ottla_common::cluster_tree::{
+    AdoptionPhase, BrokerDirectories, BrokerRegistration, ConfigKind,
+};
 use ottla_common::coordination::client::Client;
 use ottla_common::coordination::protocol::{Acl, CreateMode, Op};
 use ottla_common::coordination::subscription::{Subscription, SubscriptionEvent};
@@ -157,6 +159,14 @@ impl TreeCopy {
         let stale = self.znodes.keys().filter(|it| !wanted.contains_key(*it) && is_replaced(it));
         ops.extend(stale.rev().map(|path| Op::Delete { path: path.clone(), version: None }));
         ops
+    }
+
+    /// [`Self::changes_to`] for the way back. The records of the log directories stay, since the
+    /// nodes that are given back later are checked against them.
+    pub(crate) fn changes_for_kafka(&self, mut wanted: Znodes) -> Vec<Op> {
+        let records = self.znodes.iter().filter(|it| it.0.starts_with(BrokerDirectories::PARENT));
+        wanted.extend(records.map(|(path, data)| (path.clone(), data.clone())));
+        self.changes_to(&wanted)
     }
 }
 
