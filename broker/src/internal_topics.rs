@@ -61,22 +61,9 @@ pub mod timers;
 mod replies;
 mod shard;
 
-pub use ottla_common::types::{CONSUMER_OFFSETS, TRANSACTION_STATE};
+pub use ottla_common::types::{CONSUMER_OFFSETS, TRANSACTION_STATE, partition_for};
 pub use replies::{DelayedReply, UncommittedReply};
 pub use runtime::{Runtime, RuntimeSettings};
-
-/// The partition of a group or a transactional id, where the topic has `partitions` (at least 1).
-pub(crate) fn partition_for(id: &str, partitions: i32) -> i32 {
-    let hash = java_hash(id);
-    // As in Kafka: `i32::MIN` has no absolute value and counts as 0.
-    hash.checked_abs().unwrap_or(0) % partitions.max(1)
-}
-
-/// Java's `String.hashCode`, over UTF-16 units.
-fn java_hash(text: &str) -> i32 {
-    let add = |hash: i32, unit: u16| hash.wrapping_mul(31).wrapping_add(i32::from(unit));
-    text.encode_utf16().fold(0, add)
-}
 
 #[cfg(test)]
 mod tests;

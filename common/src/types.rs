@@ -20,6 +20,13 @@ pub fn is_internal_name(topic: &str) -> bool {
     [CONSUMER_OFFSETS, TRANSACTION_STATE, SHARE_GROUP_STATE].contains(&topic)
 }
 
+/// The partition of an internal topic that holds the state of a group or a transactional id.
+pub fn partition_for(id: &str, partitions: i32) -> i32 {
+    // Java's `String.hashCode`. As in Kafka, `i32::MIN` has no absolute value and counts as 0.
+    let add = |hash: i32, unit: u16| hash.wrapping_mul(31).wrapping_add(i32::from(unit));
+    id.encode_utf16().fold(0, add).checked_abs().unwrap_or(0) % partitions.max(1)
+}
+
 macro_rules! integer_id {
     ($(#[$doc:meta])* $name:ident($inner:ty)) => {
         $(#[$doc])*

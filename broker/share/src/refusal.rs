@@ -30,7 +30,7 @@ impl From<ErrorCode> for Refusal {
 }
 
 impl From<(ErrorCode, &'static str)> for Refusal {
-    fn from((code, message): (ErrorCode, &'static str)) -> Self {
-        Self::new(code, message)
+    fn from(denial: (ErrorCode, &'static str)) -> Self {
+        Self::new(denial.0, denial.1)
     }
 }

@@ -29,12 +29,19 @@ use crate::replication::throttle::Throttles;
 
 #[test]
 fn groups_map_to_the_same_partitions_as_in_kafka() {
-    assert_eq!(java_hash("group"), 98_629_247);
     assert_eq!(partition_for("group", 50), 47);
-    // The hash of this text is `i32::MIN`, which has no absolute value.
-    assert_eq!(java_hash("polygenelubricants"), i32::MIN);
-    assert_eq!(partition_for("polygenelubricants", 50), 0);
-    assert_eq!(java_hash("😀"), 1_772_899);
+    // Java's hash of "my-group" is negative, and that of "polygenelubricants" is `i32::MIN`.
+    let hashes = [
+        ("", 0),
+        ("group", 98_629_247),
+        ("group-1", 293_427_299),
+        ("my-group", 1_906_497_762),
+        ("polygenelubricants", 0),
+        ("😀", 1_772_899),
+    ];
+    for (id, hash) in hashes {
+        assert_eq!(partition_for(id, i32::MAX), hash, "{id}");
+    }
 }
 
 #[derive(Default)]

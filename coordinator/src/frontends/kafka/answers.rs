@@ -6,7 +6,9 @@ use std::collections::BTreeSet;
 
 use ottla_common::cluster_tree::Endpoint;
 use ottla_common::topic_name::is_valid_name;
-use ottla_common::types::{BrokerId, CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
+use ottla_common::types::{
+    BrokerId, CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE, partition_for,
+};
 use ottla_protocol::messages::api_versions::response::ApiVersion;
 use ottla_protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 use ottla_protocol::messages::describe_cluster::response::DescribeClusterBroker;
@@ -271,8 +273,7 @@ impl ClusterView<'_> {
         };
         let found = || {
             let partitions = &self.directory.topics.get(topic)?.partitions;
-            let count = u32::try_from(partitions.len()).ok().filter(|count| *count > 0)?;
-            let partition = java_hash(key) % count;
+            let partition = partition_for(key, i32::try_from(partitions.len()).ok()?);
             let leader = partitions.get(usize::try_from(partition).ok()?)?.state.leader?;
             Some((leader, self.endpoint(leader)?))
         };
@@ -340,25 +341,4 @@ fn range(key: ApiKey, min_version: i16, max_version: i16) -> ApiVersion {
 
 fn topic_operations(request: &MetadataRequest) -> i32 {
     if request.include_topic_authorized_operations { TOPIC_OPERATIONS } else { i32::MIN }
-}
-
-/// Java's `String.hashCode` as a non-negative number. Kafka derives the partition from it.
-fn java_hash(text: &str) -> u32 {
-    let units = text.encode_utf16();
-    let hash = units.fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));
-    if hash == i32::MIN { 0 } else { hash.unsigned_abs() }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_group_belongs_to_the_partition_that_kafka_puts_it_to() {
-        // The values of `"...".hashCode()` in Java.
-        assert_eq!(java_hash(""), 0);
-        assert_eq!(java_hash("my-group"), 1_906_497_762, "the sign goes");
-        assert_eq!(java_hash("group-1"), 293_427_299);
-        assert_eq!(java_hash("polygenelubricants"), 0, "the smallest number has no absolute value");
-    }
 }

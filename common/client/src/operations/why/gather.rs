@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use ottla_common::clock::wall_time_ms;
 use ottla_common::kafka_client::ClientError;
-use ottla_common::types::{BrokerId, CONSUMER_OFFSETS, TopicPartition};
+use ottla_common::types::{BrokerId, CONSUMER_OFFSETS, TopicPartition, partition_for};
 use ottla_history::report::{
     ClientName, DirReport, HistoryQuery, HistoryReport, IncidentKind, IncidentReport, Point,
 };
@@ -230,11 +230,7 @@ impl Gathering<'_> {
         let refreshing = self.admin.cluster().refresh(&[CONSUMER_OFFSETS]);
         let Ok(metadata) = within(self.time_limit, "Metadata", refreshing).await else { return };
         let Some(topic) = metadata.topic(CONSUMER_OFFSETS) else { return };
-        // Java's `String.hashCode`, and Kafka's absolute value.
-        let hash = group
-            .encode_utf16()
-            .fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)));
-        let partition = hash.checked_abs().unwrap_or(0) % topic.partitions_count().max(1);
+        let partition = partition_for(group, topic.partitions_count());
         self.add_partitions(topic, Some(partition));
     }
 
