@@ -20,7 +20,6 @@
 
 mod acknowledge;
 mod acquire;
-mod delivery_time;
 mod intake;
 mod persist;
 mod reading;

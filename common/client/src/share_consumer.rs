@@ -40,7 +40,9 @@ pub struct ShareConsumer {
     sessions: BTreeMap<BrokerId, Session>,
     /// The broker of the last fetch.
     last_leader: Option<BrokerId>,
-    /// The fetches since one returned records.
+    /// How many brokers lead the assigned partitions.
+    leaders: usize,
+    /// The fetches since one returned records, or since `leaders` changed.
     empty_fetches: usize,
     /// Whether the next poll begins with a pause and new metadata.
     is_stale: bool,
@@ -65,6 +67,7 @@ impl ShareConsumer {
             assignment,
             sessions: BTreeMap::new(),
             last_leader: None,
+            leaders: 0,
             empty_fetches: 0,
             is_stale: false,
             heartbeats: tasks::spawn(member.run(assigned, stop.clone())),
@@ -75,6 +78,12 @@ impl ShareConsumer {
     /// Whether the group has assigned any partitions to this member.
     pub fn is_assigned(&self) -> bool {
         self.assignment.borrow().as_ref().is_ok_and(|partitions| !partitions.is_empty())
+    }
+
+    /// Whether each leader has had no records, also after waiting for them. One empty poll says
+    /// little: it asks one leader, which may still be loading the group's state.
+    pub fn is_drained(&self) -> bool {
+        self.leaders > 0 && self.empty_fetches >= 2 * self.leaders
     }
 
     /// Acquires up to `records_max` records from the next leader; more from Kafka 4.1, which hands
@@ -103,6 +112,9 @@ impl ShareConsumer {
         let mut led = self.by_leader()?;
         self.sessions.retain(|leader, _| led.contains_key(leader));
         let leaders = led.len();
+        if std::mem::replace(&mut self.leaders, leaders) != leaders {
+            self.empty_fetches = 0;
+        }
         let next = led.keys().copied().find(|leader| Some(*leader) > self.last_leader);
         let next = next.and_then(|leader| led.remove_entry(&leader));
         let Some((leader, partitions)) = next.or_else(|| led.pop_first()) else {

@@ -3,9 +3,11 @@
 //!
 //! [`series`], [`flows`] and [`incidents`] are bounded tables without a clock of their own.
 //! [`report`] is what a broker hands out, and [`wire`] carries it in DescribeCluster.
+//! [`delivery_time`] is here because brokers and `why` must agree on when a record is due.
 
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
+pub mod delivery_time;
 pub mod flows;
 pub mod incidents;
 pub mod limits;

@@ -22,6 +22,7 @@ fn a_mistake_ends_with_2_and_a_failure_with_1() {
     for mistake in [
         &["topics", "create"][..],
         &["no-such-command"],
+        &["dev", "--demo", "--no-registry"],
         &["consume", "t", "--offset", "soon"],
         &["consume", "t", "--format", "%z", "-b", NOBODY],
         &["quotas", "set", "producer_byte_rate=1", "-b", NOBODY],

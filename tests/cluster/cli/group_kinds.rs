@@ -44,13 +44,17 @@ impl Site {
         Self { brokers, ottla, dir: tempfile::tempdir().unwrap() }
     }
 
-    /// Runs a command line whose first word is `ottla` or the name of a link.
-    async fn output(&self, line: &str) -> Output {
+    /// For a command line whose first word is `ottla` or the name of a link.
+    fn command(&self, line: &str) -> Command {
         let mut words = line.split(' ');
         let mut command = Command::new(&self.ottla);
         command.arg0(words.next().unwrap()).args(words).kill_on_drop(true);
         command.arg("--bootstrap-server").arg(self.brokers.bootstrap());
-        tokio::time::timeout(TIMEOUT, command.output()).await.expect(line).unwrap()
+        command
+    }
+
+    async fn output(&self, line: &str) -> Output {
+        tokio::time::timeout(TIMEOUT, self.command(line).output()).await.expect(line).unwrap()
     }
 
     async fn run(&self, line: &str) -> String {
@@ -114,6 +118,22 @@ async fn a_queue_is_read_described_reset_and_deleted() {
     let misused = site.output(&format!("{take} --from-beginning")).await;
     assert_eq!(misused.status.code(), Some(2));
     assert!(String::from_utf8_lossy(&misused.stderr).contains("share.auto.offset.reset"));
+    site.brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_that_cannot_be_printed_stay_in_the_queue() {
+    let site = Site::start().await;
+    site.fill("jobs").await;
+    site.run("ottla groups reset workers --share --topic jobs --to earliest --execute").await;
+    let take = r"ottla consume jobs --share workers --format %s:%d\n";
+    let (reader, writer) = std::os::unix::net::UnixStream::pair().unwrap();
+    // Unlike closing, this also holds while another test's child has a copy of the descriptor.
+    reader.shutdown(std::net::Shutdown::Both).unwrap();
+    let mut command = site.command(take);
+    let ended = command.stdout(std::os::fd::OwnedFd::from(writer)).status();
+    tokio::time::timeout(TIMEOUT, ended).await.unwrap().unwrap();
+    assert_eq!(site.run(&format!("{take} -n 4")).await, "a:2\nb:2\nc:2\nd:2\n");
     site.brokers.stop().await;
 }
 

@@ -1,5 +1,8 @@
 //! `ottla schemas`, and `produce`, `consume` and `search` with records that have schemas.
 
+use ottla_common::http::Method;
+use ottla_common::http_client::HttpClient;
+use ottla_common::tls::ConnectorOptions;
 use ottla_tests::process::{DevProcess, printed};
 use serde_json::Value;
 
@@ -31,6 +34,21 @@ impl Dev {
         let all = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         assert!(!output.status.success(), "{line}: {all}");
         all
+    }
+
+    /// Sends a request about a subject's mode, and returns the answer.
+    fn mode(&self, method: &Method, subject: &str, body: &'static str) -> Value {
+        let url = format!("{}/mode/{subject}", self.process.registry);
+        tokio::runtime::Runtime::new().unwrap().block_on(async {
+            let client = HttpClient::new(ConnectorOptions::default(), 1 << 20);
+            for _ in 0..10 {
+                let answer = client.send(method.clone(), &url, &[], body.into()).await.unwrap();
+                if !answer.status.is_server_error() {
+                    return serde_json::from_slice(&answer.body).unwrap();
+                }
+            }
+            panic!("{url} keeps failing");
+        })
     }
 
     fn register_payments(&self) {
@@ -135,7 +153,9 @@ fn a_registry_is_imported_with_its_ids() {
     old.ok("schemas register :.test:orders-value -", "\"long\"");
     let import = format!("schemas import --from {}", old.process.registry);
     assert!(new.ok(&format!("{import} --dry-run"), "").starts_with("Would import 5 versions"));
+    new.mode(&Method::PUT, "payments-value", r#"{"mode":"IMPORT"}"#);
     assert!(new.ok(&import, "").starts_with("Imported 5 versions of 4 subjects"));
+    assert_eq!(new.mode(&Method::GET, "payments-value", "")["mode"], "IMPORT", "as before");
     for line in
         ["list", "list --deleted", "get payments-value --json", "compatibility orders-value"]
     {

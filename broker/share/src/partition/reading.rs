@@ -7,11 +7,10 @@ use std::ops::{Range, RangeInclusive};
 use std::rc::Rc;
 
 use bytes::Bytes;
+use ottla_history::delivery_time;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::record_batch::{BatchError, BatchHeader, RecordBatch};
 use ottla_protocol::records::{RecordLimits, RecordView};
-
-use super::delivery_time;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogRange {

@@ -45,6 +45,8 @@ pub(in crate::mirror) struct Round {
     pub shards: Vec<i32>,
     pub failure: Option<String>,
     groups: Arc<BTreeMap<String, Arc<Followed>>>,
+    /// The source's share groups that this cluster lacks. Their progress is not copied.
+    share_groups: BTreeSet<String>,
 }
 
 struct Followed {
@@ -85,10 +87,18 @@ pub(in crate::mirror) async fn run(link: Arc<Link>) {
         let started_at = Instant::now();
         let round = round(&link, link.groups.last(), started_at).await;
         link.report("offsets", round.failure.iter().map(|it| format!("cannot copy offsets: {it}")));
+        link.report("share groups", round.share_groups.iter().map(|name| not_copied(name)));
         link.groups.last.send_replace(round);
         sleep(ROUND_PAUSE).await;
         let _ = timeout_at(started_at + ROUND_INTERVAL, link.groups.wanted.notified()).await;
     }
+}
+
+fn not_copied(share_group: &str) -> String {
+    format!(
+        "share group {share_group:?} is not copied, and may skip its unfinished records here: set \
+         its offsets with \"ottla groups reset --share\", or exclude it from the mirror"
+    )
 }
 
 async fn round(link: &Link, before: Round, started_at: Instant) -> Round {
@@ -124,6 +134,14 @@ async fn round(link: &Link, before: Round, started_at: Instant) -> Round {
     };
     let (mut followed, mut commits) = (BTreeMap::new(), Vec::new());
     for (name, group) in at_source {
+        if group.is_share_group {
+            let exists = |shard: &GroupShard| shard.share_group(&name).is_ok();
+            let found = local.groups.read(partition_for(&name, count), exists);
+            if !found.is_ok_and(|reply| reply.skip_commit()) {
+                round.share_groups.insert(name);
+            }
+            continue;
+        }
         let last = before.groups.get(&name);
         let written = local.groups.write(partition_for(&name, count), |shard, turn| {
             // Under the shard's lock, so that nothing is copied after a failover has clamped.
@@ -144,6 +162,7 @@ async fn round(link: &Link, before: Round, started_at: Instant) -> Round {
     }
     if failure.is_some() {
         // What is not known now may still be true.
+        round.share_groups.extend(before.share_groups.into_iter().filter(|name| is_wanted(name)));
         for (name, group) in before.groups.iter().filter(|(name, _)| is_wanted(name)) {
             followed.entry(name.clone()).or_insert_with(|| Arc::clone(group));
         }

@@ -30,6 +30,8 @@ pub(in crate::mirror) struct SourceOffset {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::mirror) struct SourceGroup {
     pub has_members: bool,
+    /// A share group has no committed offsets.
+    pub is_share_group: bool,
     /// Without those that an open transaction may change.
     pub offsets: BTreeMap<TopicPartition, SourceOffset>,
 }
@@ -48,8 +50,9 @@ pub(in crate::mirror) async fn read(
     let mut groups = SourceGroups::new();
     for group in listed.groups.iter().filter(|group| is_wanted(&group.group_id)) {
         let has_members = has_members(&group.group_state);
-        groups
-            .insert(group.group_id.to_string(), SourceGroup { has_members, ..Default::default() });
+        let is_share_group = group.group_type.eq_ignore_ascii_case("share");
+        let found = SourceGroup { has_members, is_share_group, ..Default::default() };
+        groups.insert(group.group_id.to_string(), found);
     }
     let names: Vec<String> = groups.keys().cloned().collect();
     for names in names.chunks(GROUPS_AT_ONCE) {

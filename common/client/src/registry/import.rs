@@ -34,7 +34,7 @@ pub struct ImportPlan {
     deletions: Vec<Name>,
     /// By subject; `None` is the default config.
     configs: Vec<(Option<String>, Value)>,
-    /// The modes that subjects have at the end, if any.
+    /// The modes that the source's subjects have at the destination, before and after.
     modes: BTreeMap<String, Value>,
 }
 
@@ -63,12 +63,10 @@ impl ImportPlan {
                 plan.configs.push((subject.map(str::to_owned), writable(config)));
             }
         }
-        let written: BTreeSet<String> = plan.written().into_iter().map(str::to_owned).collect();
-        for subject in written {
-            let mode = optional(to.get::<Value>(&mode_path(&subject)).await)?;
-            // IMPORT is left over from an import that was interrupted.
-            let mode = mode.filter(|mode| mode.get("mode").is_some_and(|mode| mode != "IMPORT"));
-            plan.modes.extend(mode.map(|mode| (subject, mode)));
+        for subject in subjects {
+            let mode = optional(to.get::<Value>(&mode_path(subject)).await)?;
+            let mode = mode.filter(|mode| mode.get("mode").is_some());
+            plan.modes.extend(mode.map(|mode| (subject.clone(), mode)));
         }
         Ok(plan)
     }
@@ -79,49 +77,73 @@ impl ImportPlan {
         added.chain(self.deletions.iter().map(|(subject, _)| subject.as_str())).collect()
     }
 
-    /// Puts only the subjects that it writes into the mode IMPORT, and only for that time.
+    /// The subjects that the destination has in the mode IMPORT. They keep it: an operator's choice
+    /// looks the same as what an interrupted import has left.
+    pub fn in_import_mode(&self) -> impl Iterator<Item = &str> {
+        let is_import = |mode: &Value| mode.get("mode").is_some_and(|mode| mode == "IMPORT");
+        self.modes.iter().filter(move |(_, mode)| is_import(mode)).map(|(it, _)| it.as_str())
+    }
+
     pub async fn run(&self, to: &RegistryClient) -> Result<(), RegistryError> {
         if let Some(conflict) = self.conflicts.first() {
             return Err(RegistryError::Schema(conflict.clone()));
         }
-        let mut result = self.write(to).await;
-        for subject in self.written() {
-            let mode = self.modes.get(subject).cloned();
-            let method = if mode.is_some() { Method::PUT } else { Method::DELETE };
-            let restored = optional(to.send::<Value>(method, &mode_path(subject), mode).await);
-            result = result.and(restored.map(drop));
-        }
-        result
-    }
-
-    async fn write(&self, to: &RegistryClient) -> Result<(), RegistryError> {
-        for subject in self.written() {
-            let (path, body) = (mode_path(subject) + "?force=true", json!({ "mode": "IMPORT" }));
-            to.send::<Value>(Method::PUT, &path, Some(body)).await?;
-        }
-        for SchemaVersion { subject, version, id, schema, .. } in &self.versions {
-            let mut body = schema.body();
-            if let Some(body) = body.as_object_mut() {
-                body.extend([("id".to_owned(), json!(id)), ("version".to_owned(), json!(version))]);
-            }
-            let path = subject_path(subject) + "/versions";
-            to.send::<Value>(Method::POST, &path, Some(body)).await.map_err(|error| {
-                RegistryError::Schema(format!(
-                    "cannot import version {version} of {subject}: {error}"
-                ))
-            })?;
+        for versions in self.versions.chunk_by(|a, b| a.subject == b.subject) {
+            let Some(first) = versions.first() else { continue };
+            self.importing(to, &first.subject, add_versions(to, versions)).await?;
         }
         for (subject, version) in &self.deletions {
-            to.delete(subject, Some(*version), false).await?;
+            self.importing(to, subject, to.delete(subject, Some(*version), false)).await?;
         }
+        let written = self.written();
         for (subject, config) in &self.configs {
             let path = config_path(subject.as_deref());
             if optional(to.get(&path).await)?.map(writable).as_ref() != Some(config) {
-                to.send::<Value>(Method::PUT, &path, Some(config.clone())).await?;
+                let setting = to.send::<Value>(Method::PUT, &path, Some(config.clone()));
+                match subject.as_deref().filter(|subject| written.contains(subject)) {
+                    Some(subject) => self.importing(to, subject, setting).await?,
+                    None => setting.await?,
+                };
             }
         }
         Ok(())
     }
+
+    /// Puts a subject into the mode IMPORT for one change. That mode refuses applications, so an
+    /// interrupted import must not leave it on many subjects.
+    async fn importing<T>(
+        &self,
+        to: &RegistryClient,
+        subject: &str,
+        change: impl Future<Output = Result<T, RegistryError>>,
+    ) -> Result<T, RegistryError> {
+        let (path, body) = (mode_path(subject) + "?force=true", json!({ "mode": "IMPORT" }));
+        let result = match to.send::<Value>(Method::PUT, &path, Some(body)).await {
+            Ok(_) => change.await,
+            Err(error) => Err(error),
+        };
+        let mode = self.modes.get(subject).cloned();
+        let method = if mode.is_some() { Method::PUT } else { Method::DELETE };
+        let restored = optional(to.send::<Value>(method, &mode_path(subject), mode).await);
+        result.and_then(|value| restored.map(|_| value))
+    }
+}
+
+async fn add_versions(
+    to: &RegistryClient,
+    versions: &[SchemaVersion],
+) -> Result<(), RegistryError> {
+    for SchemaVersion { subject, version, id, schema, .. } in versions {
+        let mut body = schema.body();
+        if let Some(body) = body.as_object_mut() {
+            body.extend([("id".to_owned(), json!(id)), ("version".to_owned(), json!(version))]);
+        }
+        let path = subject_path(subject) + "/versions";
+        to.send::<Value>(Method::POST, &path, Some(body)).await.map_err(|error| {
+            RegistryError::Schema(format!("cannot import version {version} of {subject}: {error}"))
+        })?;
+    }
+    Ok(())
 }
 
 async fn read_all(client: &RegistryClient) -> Result<BTreeMap<Name, Stored>, RegistryError> {

@@ -52,7 +52,7 @@ pub(crate) struct DevArguments {
     secure: bool,
     /// Run a small shop on the cluster: topics with schemas, producers, and groups, some of which
     /// lag. Its data stays in the data folder.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "no_registry")]
     demo: bool,
     #[command(flatten)]
     console: DevConsoleArguments,

@@ -41,9 +41,16 @@ pub(crate) async fn read(admin: &Admin, file: Option<&Spec>) -> Result<Spec, Cli
     spec.resources.extend(others.into_iter().map(|resource| (resource, ResourceSpec::default())));
 
     let named: Vec<_> = spec.resources.keys().filter(|it| is_named(it)).cloned().collect();
+    let mut registry_topics = Vec::new();
     for (resource, entries) in admin.describe_configs(&named, None).await? {
-        let values = own_values(&resource, entries?);
+        let entries = entries?;
+        let schemas = entries.iter().find(|entry| entry.name == "schema.registry.topic");
+        registry_topics.extend(schemas.and_then(|it| it.value.clone()).map(ConfigResource::topic));
+        let values = own_values(&resource, entries);
         spec.resources.entry(resource).or_default().values = values;
+    }
+    for topic in registry_topics.iter().filter(|topic| file.is_none() || !is_named(topic)) {
+        spec.resources.remove(topic);
     }
     if file.is_none_or(|file| file.acls.is_some()) {
         spec.acls = acls(admin).await?;

@@ -43,7 +43,12 @@ pub(super) async fn read(admin: &Admin, metadata: &ClusterMetadata, snapshot: &m
     }
     for (id, answer) in metadata.brokers.keys().zip(join_all(asked).await) {
         match answer {
-            Ok(groups) => snapshot.groups.extend(groups),
+            Ok((groups, failure)) => {
+                snapshot.groups.extend(groups);
+                snapshot.group_warnings.extend(failure.map(|error| {
+                    format!("Offsets of the share groups of broker {id} are missing: {error}")
+                }));
+            }
             Err(error) => {
                 snapshot
                     .group_warnings
@@ -65,7 +70,12 @@ fn find<'a>(groups: &'a mut [GroupRow], id: &str) -> Option<&'a mut GroupRow> {
     groups.get_mut(index)
 }
 
-async fn of_broker(admin: &Admin, broker: BrokerId) -> Result<Vec<GroupRow>, ClientError> {
+/// Also returns why offsets of share groups are missing. Other brokers store those, and their
+/// failure must not hide this one's groups.
+async fn of_broker(
+    admin: &Admin,
+    broker: BrokerId,
+) -> Result<(Vec<GroupRow>, Option<ClientError>), ClientError> {
     let connection = admin.cluster().connection(broker).await?;
     let listed = connection.send(&ListGroupsRequest::default()).await?;
     let code = ErrorCode::from_code(listed.error_code);
@@ -85,9 +95,12 @@ async fn of_broker(admin: &Admin, broker: BrokerId) -> Result<Vec<GroupRow>, Cli
     for part in groups.chunks_mut(GROUPS_PER_REQUEST) {
         read_members(&connection, part).await?;
         read_offsets(admin, &connection, part).await?;
-        read_start_offsets(&connection, part).await?;
     }
-    Ok(groups)
+    let mut failure = None;
+    for part in groups.chunks_mut(GROUPS_PER_REQUEST) {
+        failure = read_start_offsets(&connection, part).await.err().or(failure);
+    }
+    Ok((groups, failure))
 }
 
 async fn read_members(connection: &Connection, groups: &mut [GroupRow]) -> Result<(), ClientError> {
@@ -192,8 +205,14 @@ async fn read_start_offsets(
     if request.groups.is_empty() {
         return Ok(());
     }
+    let mut result = Ok(());
     for answer in connection.send(&request).await?.groups {
         let Some(group) = find(groups, answer.group_id.as_str()) else { continue };
+        let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+        for code in partitions.map(|at| at.error_code).chain([answer.error_code]) {
+            let (subject, code) = (|| format!("group {}", group.id), ErrorCode::from_code(code));
+            result = result.and_then(|()| ClientError::check(subject, code, None::<&str>));
+        }
         for topic in answer.topics {
             let name: Arc<str> = topic.topic_name.as_str().into();
             for at in
@@ -210,7 +229,7 @@ async fn read_start_offsets(
         }
         group.positions.sort_by(|a, b| a.partition.cmp(&b.partition));
     }
-    Ok(())
+    result
 }
 
 /// Computes the lags, and what has changed since the previous snapshot.

@@ -100,3 +100,15 @@ async fn a_file_that_the_cluster_refuses_changes_nothing() {
     assert!(unread.code == 2 && unread.stderr.contains("cluster.yaml:3: partitions"), "{unread:?}");
     brokers.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_topic_of_the_schema_registry_is_not_exported_whatever_its_name() {
+    let brokers = Brokers::start(1, &[("schema.registry.topic", "shapes")]).await.unwrap();
+    let text = "topics:\n  squares:\n    partitions: 1\n    replication-factor: 1\nquotas: []\n";
+    for text in [text.replace("squares", "shapes").as_str(), text] {
+        let applied = apply(&brokers, text, &[]).await;
+        assert_eq!(applied.code, 0, "{applied:?}");
+    }
+    until_exported(&brokers, text).await;
+    brokers.stop().await;
+}

@@ -21,7 +21,11 @@ struct Site {
 
 impl Site {
     async fn start() -> Self {
-        let brokers = Brokers::start(1, &[("offsets.topic.num.partitions", "1")]).await.unwrap();
+        let properties = [
+            ("offsets.topic.num.partitions", "1"),
+            ("share.coordinator.state.topic.num.partitions", "1"),
+        ];
+        let brokers = Brokers::start(1, &properties).await.unwrap();
         Self { operator: Operator::new().await, brokers }
     }
 
@@ -150,6 +154,25 @@ async fn what_the_copy_lacks_is_not_passed_over() {
     let promote = "mirror promote old --quiet-for 0 --wait 25s --max-pause 25s";
     target.says(0, promote, "Warning: topic late is not mirrored").await;
     target.says(2, "mirror delete old", "Warning: topic late is not mirrored").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_share_group_is_reported_until_it_has_offsets_here() {
+    let (source, target) = mirrored("--topics orders").await;
+    let reset = "groups reset workers --share --topic orders --to 2 --execute";
+    let is_reported = |status: &Value| status["problems"].to_string().contains("workers");
+    source.ends_with(0, reset).await;
+    target.until_status("old", is_reported).await;
+    target.ends_with(0, reset).await;
+    target.until_status("old", |status| !is_reported(status)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_wait_for_a_mirror_can_be_limited() {
+    let (source, target) = tokio::join!(Site::start(), Site::start());
+    let other = format!("mirror create empty --from {} --topics none", source.brokers.bootstrap());
+    target.ends_with(0, &other).await;
+    target.says(1, "mirror status empty --wait --timeout 1ms", "has not caught up in").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

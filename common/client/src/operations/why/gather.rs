@@ -178,6 +178,9 @@ impl Gathering<'_> {
                     Some(ErrorCode::GroupAuthorizationFailed) => {
                         "you may not describe it".to_owned()
                     }
+                    Some(ErrorCode::TopicAuthorizationFailed) => {
+                        "you may not describe all of its topics".to_owned()
+                    }
                     _ => format!("its coordinator does not answer ({error})"),
                 });
                 return Ok(());

@@ -4,15 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ottla_common::kafka_client::ClientError;
+use ottla_history::delivery_time;
 use ottla_protocol::records::Record;
 
 use super::evidence::{QueueEvidence, TopologyEvidence};
 use crate::admin::{Admin, ConfigResource, GroupDescription};
 use crate::operations::configs;
 use crate::operations::history::within;
-
-/// A smaller number in a delay header counts seconds.
-const MILLISECONDS_FROM: i64 = 100_000_000_000;
 
 /// The configs of a share group that hold records back.
 pub(super) async fn queue(
@@ -58,43 +56,8 @@ pub(super) async fn not_ready(
     Ok(Some(TopologyEvidence { topology, partition_counts }))
 }
 
-/// The time in a record's delay header, in milliseconds since 1970. It reads the forms that the
-/// broker reads, but drops fractions of a number.
+/// The time in a record's delay header, in milliseconds since 1970.
 pub(super) fn due_at_ms(record: &Record, header: &str) -> Option<i64> {
     let found = record.headers.iter().rfind(|it| it.key == header.as_bytes())?;
-    let value: &[u8] = found.value.as_deref()?;
-    let number = match <[u8; 8]>::try_from(value) {
-        // Text has no zero byte.
-        Ok(bytes @ [0, ..]) => i64::from_be_bytes(bytes),
-        _ => {
-            let is_padding = |it: char| it.is_whitespace() || matches!(it, '"' | '\u{feff}');
-            let text = std::str::from_utf8(value).ok()?.trim_matches(is_padding);
-            if let Ok(time) = text.parse::<jiff::Timestamp>() {
-                return Some(time.as_millisecond());
-            }
-            text.split('.').next()?.parse::<i64>().ok()?
-        }
-    };
-    Some(if number < MILLISECONDS_FROM { number.saturating_mul(1000) } else { number })
-}
-
-#[cfg(test)]
-mod tests {
-    use ottla_protocol::records::RecordHeader;
-
-    use super::*;
-
-    #[test]
-    fn a_delay_header_is_read_in_all_its_forms() {
-        let due = |value: &[u8]| {
-            let headers = vec![RecordHeader::new("due", value.to_vec())];
-            due_at_ms(&Record { offset: 0, timestamp: 0, key: None, value: None, headers }, "due")
-        };
-        let expected = 1_800_000_000_000_i64;
-        for text in ["1800000000000", "1800000000", "1800000000.25", "2027-01-15T08:00:00Z"] {
-            assert_eq!(due(text.as_bytes()), Some(expected), "{text}");
-        }
-        assert_eq!(due(&expected.to_be_bytes()), Some(expected));
-        assert_eq!(due(b"tomorrow"), None);
-    }
+    delivery_time::parse(found.value.as_deref()?)
 }

@@ -1,7 +1,7 @@
 //! `ottla mirror status` and `list`.
 
 use std::io::IsTerminal;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use ottla_cli_base::flag_values::interval_ms;
@@ -10,6 +10,7 @@ use ottla_client::admin::Admin;
 use ottla_client::operations::mirror::{
     NextStep, Phase, Progress, next_step, problem_sentences, stop_sentences,
 };
+use ottla_client::units::duration_ms;
 use ottla_common::mirror::NameFilter;
 use ottla_common::mirror::status::{LinkStatus, MirrorTopicStatus};
 use serde_json::{Value, json};
@@ -42,6 +43,9 @@ pub(crate) struct MirrorStatusArguments {
     /// First wait until the mirror has caught up. Fails if it is paused or has stopped.
     #[arg(long, requires = "mirror", conflicts_with = "watch")]
     wait: bool,
+    /// Fail if --wait takes longer than this [default: no limit]
+    #[arg(long, value_name = "TIME", requires = "wait", value_parser = duration_ms)]
+    timeout: Option<u64>,
 }
 
 pub(super) async fn list(context: &Context) -> anyhow::Result<()> {
@@ -81,21 +85,32 @@ pub(super) async fn run(
     }
     let mut waited = Ok(());
     if let Some(name) = arguments.mirror.as_deref().filter(|_| arguments.wait) {
-        waited = announced(|| format!("mirror {name} to catch up"), wait(&admin, name)).await;
+        let waiting = wait(&admin, name, arguments.timeout);
+        waited = announced(|| format!("mirror {name} to catch up"), waiting).await;
     }
     let links = admin.describe_mirrors(arguments.mirror.as_deref(), arguments.partitions).await?;
     print_all(context, &links, usize::MAX)?;
     waited
 }
 
-async fn wait(admin: &Admin, name: &str) -> anyhow::Result<()> {
+async fn wait(admin: &Admin, name: &str, timeout_ms: Option<u64>) -> anyhow::Result<()> {
+    let began = Instant::now();
     loop {
+        let expired_ms = timeout_ms.filter(|ms| began.elapsed() >= Duration::from_millis(*ms));
         match Progress::of_link(&link(admin, name, false).await?).phase {
             Phase::CaughtUp | Phase::Promoted | Phase::FailedOver => return Ok(()),
             phase @ (Phase::Stopped | Phase::Paused) => {
                 anyhow::bail!("mirror {name} cannot catch up: it is {}", phase.word());
             }
-            _ => tokio::time::sleep(WAIT_PAUSE).await,
+            phase => match expired_ms.map(time_text) {
+                Some(time) => {
+                    anyhow::bail!(
+                        "mirror {name} has not caught up in {time}: it is {}",
+                        phase.word()
+                    );
+                }
+                None => tokio::time::sleep(WAIT_PAUSE).await,
+            },
         }
     }
 }

@@ -42,6 +42,13 @@ pub(super) async fn run(
     if !arguments.dry_run {
         plan.run(to).await.with_context(cannot)?;
     }
+    for subject in plan.in_import_mode() {
+        eprintln!(
+            "Note: {} stays in the mode IMPORT, which refuses applications' new schemas. If an \
+             interrupted import has left it, send DELETE /mode/SUBJECT to the registry.",
+            printable(subject)
+        );
+    }
     let (versions, subjects, present) = (plan.versions.len(), plan.written().len(), plan.present);
     if output.json {
         return output.value(&json!({

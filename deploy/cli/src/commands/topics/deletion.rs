@@ -60,6 +60,7 @@ pub(crate) fn check_internal(names: &[&str], is_confirmed: bool) -> anyhow::Resu
             "__transaction_state" => {
                 "open transactions never end, and block read_committed consumers"
             }
+            "__share_group_state" => "every share group forgets which records it has finished",
             _ => continue,
         };
         eprintln!("warning: {name} is an internal topic: without it, {loss}");

@@ -10,6 +10,8 @@ use crate::operations::why::words::{self, capital, command, count, duration};
 
 const CHOOSE: &str = "Decide where it should continue: auto.offset.reset chooses otherwise. If \
                       records were lost to retention, raise it.";
+const CHOOSE_IN_QUEUE: &str = "If records were lost to retention, raise it. If the group's offset \
+                               is beyond the end, reset it.";
 
 fn offsets_of_group(evidence: &Evidence) -> Option<String> {
     command("groups offsets {}", &[evidence.group_name()?])
@@ -17,7 +19,8 @@ fn offsets_of_group(evidence: &Evidence) -> Option<String> {
 
 pub(super) fn lost(evidence: &Evidence) -> Option<Finding> {
     let finding = outside(evidence).or_else(|| jumped(evidence)).or_else(|| removed(evidence))?;
-    Some(finding.advise(CHOOSE, offsets_of_group(evidence)))
+    let next_step = if evidence.group.queue.is_some() { CHOOSE_IN_QUEUE } else { CHOOSE };
+    Some(finding.advise(next_step, offsets_of_group(evidence)))
 }
 
 /// Committed offsets that are not in the log.

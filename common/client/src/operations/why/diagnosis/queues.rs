@@ -50,6 +50,13 @@ fn unfinished(
     finding.record = partition.record(offset);
     let (lag, span) = (evidence.lag(partition), partition.end()?.saturating_sub(offset));
     finding.now(format!("It has not finished {lag} of the {} from there.", count(span, "offset")));
+    if let Some(still_ms) = partition.still_ms().filter(|ms| *ms < evidence.patience_ms) {
+        finding.now(format!(
+            "It was watched for {}. If its members need longer for their records, they may only \
+             be slow: ask again with a longer --watch.",
+            duration(still_ms)
+        ));
+    }
     if let Some(window) = queue.window.filter(|window| span > *window) {
         finding.now(format!(
             "Delivery stops {} after it (share.partition.max.record.locks).",

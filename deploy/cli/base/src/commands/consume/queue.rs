@@ -19,8 +19,8 @@ use crate::waiting::announce;
 
 /// The default of Kafka's `max.poll.records`.
 const POLL_RECORDS_MAX: i32 = 500;
-/// A new group assigns partitions after a few heartbeats, which does not count as idle time.
-const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(15);
+/// Extends the idle timeout until the group has assigned partitions and each leader has been asked.
+const IDLE_GRACE: Duration = Duration::from_secs(15);
 const ANNOUNCE_AFTER: Duration = Duration::from_secs(3);
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -88,7 +88,7 @@ async fn read_all(
     let mut to = BufWriter::with_capacity(1 << 20, io::stdout().lock());
     let mut stopped = pin!(signalled());
     let (began, mut finished) = (Instant::now(), Finished::default());
-    let mut idle_since = began + ASSIGNMENT_TIMEOUT;
+    let mut idle_since = began;
     let (mut was_assigned, mut may_announce) = (false, true);
     let records_max = reading.records_max.unwrap_or(u64::MAX);
     while finished.records < records_max {
@@ -111,7 +111,8 @@ async fn read_all(
             polled = consumer.poll(wanted) => polled?,
         };
         let Some(acquired) = polled else {
-            let idle = Instant::now().checked_duration_since(idle_since);
+            let grace = if consumer.is_drained() { Duration::ZERO } else { IDLE_GRACE };
+            let idle = idle_since.elapsed().checked_sub(grace);
             if idle.zip(reading.idle_timeout).is_some_and(|(idle, limit)| idle >= limit) {
                 finished.timed_out = true;
                 break;

@@ -1,4 +1,5 @@
-//! The value of a delay header.
+//! The value of a delay header. Brokers deliver a record at that time, and `ottla why` counts its
+//! wait from then.
 
 /// Smaller numbers are seconds. As milliseconds they would lie before 1974, and the record would be
 /// delivered at once.
@@ -6,7 +7,7 @@ const MILLISECONDS_FROM: i64 = 100_000_000_000;
 
 /// Returns milliseconds since 1970. The value is a Unix time in seconds or milliseconds, as decimal
 /// text or as 8 big-endian bytes, or an RFC 3339 time with its offset.
-pub(super) fn parse(value: &[u8]) -> Option<i64> {
+pub fn parse(value: &[u8]) -> Option<i64> {
     let number = match <[u8; 8]>::try_from(value) {
         // Text has no zero byte.
         Ok(bytes @ [0, ..]) => i64::from_be_bytes(bytes),
