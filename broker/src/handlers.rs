@@ -246,7 +246,9 @@ pub const APIS: &[Api] = &[
     api(ApiKey::ReadShareGroupStateSummary, 0..=1, |c, b| {
         staged(c, b, read_share_group_state_summary::handle)
     }),
-    api(ApiKey::StreamsGroupHeartbeat, 0..=1, |c, b| staged(c, b, streams_group_heartbeat::handle)),
+    api(ApiKey::StreamsGroupHeartbeat, 0..=1, |c, b| {
+        staged_later(c, b, streams_group_heartbeat::handle)
+    }),
     api(ApiKey::StreamsGroupDescribe, 0..=1, |c, b| staged(c, b, streams_group_describe::handle)),
     api(ApiKey::DescribeShareGroupOffsets, 0..=1, |c, b| {
         later(c, b, describe_share_group_offsets::handle)

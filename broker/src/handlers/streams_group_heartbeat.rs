@@ -23,16 +23,26 @@ use ottla_protocol::messages::streams_group_heartbeat::{
     StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
 };
 
+use super::Served;
 use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
-use super::shared::groups::reply_when;
+use super::shared::groups::{reply_when, when_admitted};
 use crate::network::{Close, Reply};
 
-pub(crate) fn handle(
+pub(crate) fn handle(context: Context, request: StreamsGroupHeartbeatRequest) -> Served {
+    if request.member_epoch != 0 {
+        return Served::Now(heartbeat(context, request, Ok(())));
+    }
+    let group_id = request.group_id.clone();
+    when_admitted(context, group_id, move |context, admitted| heartbeat(context, request, admitted))
+}
+
+fn heartbeat(
     context: Context,
     request: StreamsGroupHeartbeatRequest,
+    admitted: Result<(), ErrorCode>,
 ) -> Result<Reply, Close> {
-    if let Err(error) = admit(&context, &request) {
+    if let Err(error) = admit(&context, &request).and(admitted.map_err(GroupError::from)) {
         return context.reply(refusal(error));
     }
     let (api_version, client) = (context.version(), context.group_client());

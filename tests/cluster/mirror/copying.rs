@@ -18,6 +18,7 @@ use ottla_protocol::messages::offset_for_leader_epoch::OffsetForLeaderEpochReque
 use ottla_protocol::messages::offset_for_leader_epoch::request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
+use ottla_protocol::messages::streams_group_heartbeat::StreamsGroupHeartbeatRequest;
 
 use super::pair::{GROUP, LINK, Side, TOPIC, pair, partition, pause, resume, retry, send, until};
 
@@ -212,6 +213,9 @@ async fn a_group_moves_with_its_offsets_once_its_members_have_left_the_source() 
     until(true, async || mirror.status().await.groups.iter().any(|it| it.has_members_at_source))
         .await;
     assert_eq!(join(&here).await.0, ErrorCode::CoordinatorLoadInProgress);
+    let thread = StreamsGroupHeartbeatRequest { group_id: GROUP.into(), ..Default::default() };
+    let refused = here.send(&thread).await.unwrap().error_code;
+    assert_eq!(ErrorCode::from_code(refused), ErrorCode::CoordinatorLoadInProgress);
 
     let leave = LeaveGroupRequest {
         group_id: GROUP.into(),
