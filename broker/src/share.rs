@@ -8,7 +8,8 @@
 //!   another broker.
 //!
 //! A share partition is loaded by the first fetch of its group, and dropped after the group's last
-//! session on this broker. So a reset of the group's offsets finds none in memory.
+//! session on this broker. A session can outlast its member, and with it a reset of the group's
+//! offsets. So the stored state is checked whenever the group may have been empty.
 
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 

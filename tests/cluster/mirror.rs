@@ -4,6 +4,7 @@ mod copying;
 mod guards;
 mod opening;
 mod pair;
+mod queues;
 mod rights;
 mod stops;
 mod stored;

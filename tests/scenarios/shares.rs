@@ -8,6 +8,7 @@
 //! commit ID, abort ID      ends a transaction
 //! compact OFFSET           removes the batch that begins there
 //! delete-before OFFSET     moves the log's start
+//! high-watermark OFFSET    moves the log's end
 //! fetch MEMBER [max=N] [strict] [batch-size=N] [bytes=N]
 //! ack MEMBER RANGE:TYPE... TYPE is gap, accept, release, reject, renew or a number; several with
 //!                          commas are one for each offset
@@ -128,7 +129,10 @@ fn dead_letters(world: &mut World) -> String {
     let log = copies.then_some::<&dyn RecordSource>(&world.log);
     let origin =
         Origin { group_id: "g", topic: "jobs", partition: 0, log, size_max: 9999, now_ms: 0 };
-    let letters = dead_letters::build(origin, &records).unwrap();
+    let letters = match dead_letters::build(origin, &records) {
+        Ok(letters) => letters,
+        Err(code) => return format!("{code:?}"),
+    };
     letters.offsets.into_iter().for_each(|offsets| world.partition.archive(offsets));
     let mut text = String::new();
     for letter in RecordBatch::parse_one(letters.batch).unwrap().records(RecordLimits::default()) {
@@ -170,6 +174,7 @@ fn run(world: &mut World, step: &Step) -> String {
         "commit" => world.log.end_transaction(number(), true),
         "abort" => world.log.end_transaction(number(), false),
         "compact" => world.log.batches.retain(|batch| batch.header.base_offset != number()),
+        "high-watermark" => world.log.end_offset = number(),
         "delete-before" => world.log.start_offset = number(),
         "close" => world.partition.release_all(&step.words[1], world.now),
         "pass" => world.pass(number().try_into().unwrap()),

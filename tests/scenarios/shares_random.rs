@@ -6,6 +6,8 @@
 //! - No record comes again after its acknowledgement was stored.
 //! - With order by key, a record comes only when all earlier ones of its key are finished for good.
 //! - In the end every record is finished, and the lag is 0.
+//!
+//! Runs with a [`Mistake`] show that these checks can fail.
 
 use std::collections::BTreeMap;
 
@@ -28,6 +30,19 @@ struct Features {
     is_reconfigured: bool,
     /// Leaves gaps between batches, so that each makes a zone and zones are merged.
     has_many_zones: bool,
+    mistake: Option<Mistake>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Mistake {
+    /// The leader fetches by a clock that is 100 ms ahead.
+    FastClock,
+    /// The leader takes a write for durable as soon as it has begun it.
+    EarlyConfirmation,
+    /// The coordinator stores no finished batches.
+    ForgottenAcknowledgements,
+    /// The coordinator stores no zones.
+    ForgottenZones,
 }
 
 #[derive(Debug, Default)]
@@ -109,8 +124,11 @@ impl Run {
             ..demand(member, self.random.i64(1..40))
         };
         let config = self.world.partition.config().clone();
+        let ahead_ms = if self.features.mistake == Some(Mistake::FastClock) { 100 } else { 0 };
+        self.world.now.wall_time_ms += ahead_ms;
         let is_announced = self.world.partition.next_offset(i64::MAX, self.world.now).is_some();
         let delivery = self.world.fetch(&demand);
+        self.world.now.wall_time_ms -= ahead_ms;
         assert!(is_announced || delivery.acquired.is_empty(), "no fetch would have been woken");
         assert!(!demand.is_record_limit || delivery.count() <= demand.max_records);
         let now = self.world.now;
@@ -119,7 +137,8 @@ impl Run {
             for offset in range.offsets.clone() {
                 let record = &self.records[&offset];
                 let about = || format!("offset {offset}: {record:?} at {now:?}");
-                assert!(record.lock.is_none() && record.finished_by.is_none(), "{}", about());
+                assert!(record.lock.is_none(), "locked twice: {}", about());
+                assert!(record.finished_by.is_none(), "repeated: {}", about());
                 assert!(!config.is_read_committed || !self.is_aborted(offset), "{}", about());
                 let not_before_ms = record.backoff.map_or(0, |it| it.0).max(record.due_ms);
                 let is_timely = now.wall_time_ms >= not_before_ms;
@@ -195,7 +214,14 @@ impl Run {
 
     /// Takes the next of a write's three steps. Returns false if there is nothing to write.
     fn step_write(&mut self) -> bool {
-        if let Some(change) = self.unstored.take() {
+        if let Some(mut change) = self.unstored.take() {
+            match (self.features.mistake, &mut change.extension) {
+                (Some(Mistake::ForgottenAcknowledgements), _) => {
+                    change.batches.retain(|batch| !batch.state.is_finished());
+                }
+                (Some(Mistake::ForgottenZones), Some(extension)) => extension.zones.clear(),
+                _ => {}
+            }
             for _ in 0..self.random.u8(1..3) {
                 self.world.store(change.clone());
             }
@@ -205,6 +231,9 @@ impl Run {
         } else {
             self.unstored = self.world.partition.take_write();
             self.taken += u64::from(self.unstored.is_some());
+            if self.features.mistake == Some(Mistake::EarlyConfirmation) {
+                self.confirmed = self.world.partition.confirm_write();
+            }
             return self.unstored.is_some();
         }
         true
@@ -308,7 +337,15 @@ fn seeds(count: u64) -> impl Iterator<Item = u64> {
 }
 
 fn check(features: Features) {
-    for seed in seeds(30) {
+    check_seeds(seeds(30), features);
+}
+
+fn check_with(mistake: Mistake, features: Features) {
+    check_seeds(0..30, Features { mistake: Some(mistake), ..features });
+}
+
+fn check_seeds(seeds: impl Iterator<Item = u64>, features: Features) {
+    for seed in seeds {
         let mut run = Run::new(seed, features);
         (0..500).for_each(|_| run.step());
         run.finish();
@@ -338,6 +375,30 @@ fn delays_and_order_hold_together() {
 #[test]
 fn changed_configs_neither_lose_nor_repeat_records() {
     check(Features { has_delays: true, is_reconfigured: true, ..Features::default() });
+}
+
+#[test]
+#[should_panic(expected = "early: ")]
+fn the_model_notices_an_early_record() {
+    check_with(Mistake::FastClock, Features { has_delays: true, ..Features::default() });
+}
+
+#[test]
+#[should_panic(expected = " overtakes ")]
+fn the_model_notices_a_key_that_moves_before_its_write() {
+    check_with(Mistake::EarlyConfirmation, Features { is_ordered: true, ..Features::default() });
+}
+
+#[test]
+#[should_panic(expected = "repeated: ")]
+fn the_model_notices_an_acknowledgement_that_a_failover_forgets() {
+    check_with(Mistake::ForgottenAcknowledgements, Features::default());
+}
+
+#[test]
+#[should_panic(expected = "lost ")]
+fn the_model_notices_waiting_records_that_a_failover_forgets() {
+    check_with(Mistake::ForgottenZones, Features { has_delays: true, ..Features::default() });
 }
 
 #[test]

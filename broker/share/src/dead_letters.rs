@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use ottla_protocol::record_batch::{BatchError, batches};
+use ottla_protocol::ErrorCode;
+use ottla_protocol::record_batch::batches;
 use ottla_protocol::records::{BatchBuilder, BatchOptions, Record, RecordHeader, RecordLimits};
 
 use crate::partition::{LogRange, RecordSource, Undeliverable};
@@ -32,7 +33,11 @@ pub struct DeadLetters {
 
 /// Makes dead letters for the first of the records, as many as fit into a batch. A record that the
 /// log no longer has, or that is too large for the topic, gets a letter without key and value.
-pub fn build(origin: Origin<'_>, records: &[Undeliverable]) -> Result<DeadLetters, BatchError> {
+///
+/// # Errors
+/// If a record is to be copied and cannot be read now.
+pub fn build(origin: Origin<'_>, records: &[Undeliverable]) -> Result<DeadLetters, ErrorCode> {
+    let invalid = |_| ErrorCode::InvalidRecord;
     let mut builder = BatchBuilder::new(BatchOptions::default());
     let mut covered: Vec<RangeInclusive<i64>> = Vec::new();
     let mut originals = Originals::default();
@@ -40,7 +45,7 @@ pub fn build(origin: Origin<'_>, records: &[Undeliverable]) -> Result<DeadLetter
     let each = records.iter().flat_map(|it| it.offsets.clone().map(move |offset| (offset, it)));
     for (offset, undeliverable) in each {
         let headers = headers(origin, offset, undeliverable);
-        let original = origin.log.and_then(|log| originals.take(log, offset));
+        let original = origin.log.map(|log| originals.take(log, offset)).transpose()?.flatten();
         let fields = |record: &Record| (record.key.clone(), record.value.clone());
         let (mut key, mut value) = original.as_ref().map(fields).unwrap_or_default();
         let mut size = BatchBuilder::record_size_max(key.as_deref(), value.as_deref(), &headers);
@@ -50,13 +55,15 @@ pub fn build(origin: Origin<'_>, records: &[Undeliverable]) -> Result<DeadLetter
         if !builder.is_empty() && builder.estimated_size() + size > origin.size_max {
             break;
         }
-        builder.append(origin.now_ms, key.as_deref(), value.as_deref(), &headers)?;
+        builder
+            .append(origin.now_ms, key.as_deref(), value.as_deref(), &headers)
+            .map_err(invalid)?;
         match covered.last_mut() {
             Some(last) if last.end() + 1 == offset => *last = *last.start()..=offset,
             _ => covered.push(offset..=offset),
         }
     }
-    Ok(DeadLetters { batch: builder.build()?, offsets: covered })
+    Ok(DeadLetters { batch: builder.build().map_err(invalid)?, offsets: covered })
 }
 
 fn headers(origin: Origin<'_>, offset: i64, record: &Undeliverable) -> [RecordHeader; 6] {
@@ -82,8 +89,12 @@ struct Originals {
 }
 
 impl Originals {
-    fn take(&mut self, log: &dyn RecordSource, offset: i64) -> Option<Record> {
-        if offset >= self.end_offset {
+    fn take(&mut self, log: &dyn RecordSource, offset: i64) -> Result<Option<Record>, ErrorCode> {
+        if offset >= self.end_offset && offset >= log.start_offset() {
+            // The high watermark of a new leader may be behind that of the last one.
+            if offset >= log.end_offset(false) {
+                return Err(ErrorCode::OffsetNotAvailable);
+            }
             let range = LogRange {
                 first_offset: offset,
                 end_offset: offset + 1,
@@ -91,11 +102,12 @@ impl Originals {
                 is_read_committed: false,
             };
             self.records.clear();
-            let batch = batches(log.read(range).ok()?.bytes).next()?.ok()?;
-            self.end_offset = batch.header.next_offset();
-            let records = batch.records(RecordLimits::default()).flatten();
-            self.records.extend(records.map(|record| (record.offset, record)));
+            if let Some(Ok(batch)) = batches(log.read(range)?.bytes).next() {
+                self.end_offset = batch.header.next_offset();
+                let records = batch.records(RecordLimits::default()).flatten();
+                self.records.extend(records.map(|record| (record.offset, record)));
+            }
         }
-        self.records.remove(&offset)
+        Ok(self.records.remove(&offset))
     }
 }

@@ -17,6 +17,10 @@ pub const INSPECTED_SIZE_MAX: usize = 1024 * 1024;
 /// partition's lock and a thread meanwhile.
 pub const SKIPPED_SIZE_MAX: usize = 4 * 1024 * 1024;
 
+/// The bytes of one fetch, unless its first batch is larger. Unlike those of a Fetch they are read
+/// into memory, and clients ask for 50 MiB.
+pub const FETCH_SIZE_MAX: u32 = 8 * 1024 * 1024;
+
 /// Available records that are at most this many offsets apart are read together.
 pub const READ_GAP_MAX: i64 = 256;
 

@@ -9,7 +9,8 @@
 //! - With too many sessions, SHARE_SESSION_LIMIT_REACHED is sent after `max_wait_ms`, since clients
 //!   try again at once.
 //! - Returns whole batches; `acquired_records` says which of their records are the member's.
-//!   Transaction markers, and aborted records with read_committed, are never acquired.
+//!   Each fetch begins with another partition, and returns at most 8 MiB or one batch.
+//! - Transaction markers, and aborted records with read_committed, are never acquired.
 //! - A member that has exceeded its quota acquires nothing and is throttled.
 //! - Needs READ on the group and on each topic.
 //!

@@ -57,24 +57,33 @@ pub(super) async fn keep_writing(leader: &ShareLeader) -> Result<Infallible, Ref
     }
 }
 
+/// The key of the group's warning in `/health`.
+fn problem_key(leader: &ShareLeader) -> String {
+    format!("share/dead-letters/{}", leader.key.group_id)
+}
+
+/// Also called when the group has left this broker, after which no letter would end the warning.
+pub(super) fn end_warning(leader: &ShareLeader) {
+    leader.surroundings.problems.clear(&problem_key(leader));
+}
+
 /// Writes letters for the first of the records. Returns the offsets that can be archived.
 async fn write(leader: &ShareLeader, records: &[Undeliverable]) -> Vec<RangeInclusive<i64>> {
     let Surroundings { problems, counters, image, .. } = &*leader.surroundings;
     let all = || records.iter().map(|it| it.offsets.clone()).collect::<Vec<_>>();
     let count = |all: &[RangeInclusive<i64>]| all.iter().map(|it| it.clone().count() as u64).sum();
     let group = &leader.key.group_id;
-    let problem = format!("share/dead-letters/{group}");
     let mut delays = RETRY_DELAYS_S.into_iter();
     let (name, reason) = loop {
         let config = leader.config(&image.load());
         let Some(name) = config.dead_letter_topic else {
-            problems.clear(&problem);
+            end_warning(leader);
             return all();
         };
         match (attempt(leader, &name, config.dead_letter_copy_record, records).await, delays.next())
         {
             (Ok(written), _) => {
-                problems.clear(&problem);
+                end_warning(leader);
                 counters.dead_letters.add(count(&written));
                 return written;
             }
@@ -85,7 +94,7 @@ async fn write(leader: &ShareLeader, records: &[Undeliverable]) -> Vec<RangeIncl
     let sentence = format!(
         "share group {group:?} has archived records without dead letters in {name:?}: {reason}"
     );
-    if problems.set(&problem, sentence.as_str()) {
+    if problems.set(&problem_key(leader), sentence.as_str()) {
         warn!("{sentence}");
     }
     let given_up = all();
@@ -118,9 +127,10 @@ async fn attempt(
         };
         dead_letters::build(origin, records)
     };
-    let DeadLetters { batch, offsets } = built.map_err(|it| Failure::Lasting(it.to_string()))?;
+    let DeadLetters { batch, offsets } =
+        built.map_err(|code| Failure::new(code, format!("cannot copy the records: {code}")))?;
     let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-    produce(surroundings, &topic, source.partition % partitions.max(1), batch).await?;
+    produce(surroundings, &image, &topic, source.partition % partitions.max(1), batch).await?;
     Ok(offsets)
 }
 
@@ -163,19 +173,22 @@ async fn find_topic(
     Ok((image, topic))
 }
 
+impl Failure {
+    fn new(code: ErrorCode, reason: String) -> Self {
+        if code.is_retriable() { Self::Passing(reason) } else { Self::Lasting(reason) }
+    }
+}
+
 impl From<ErrorCode> for Failure {
     fn from(code: ErrorCode) -> Self {
-        if code.is_retriable() {
-            Self::Passing(code.to_string())
-        } else {
-            Self::Lasting(code.to_string())
-        }
+        Self::new(code, code.to_string())
     }
 }
 
 /// Appends with `acks=all`, here or on the partition's leader.
 async fn produce(
     surroundings: &Surroundings,
+    image: &MetadataImage,
     topic: &TopicImage,
     number: i32,
     records: Bytes,
@@ -183,7 +196,9 @@ async fn produce(
     let broker: Option<BrokerId> = topic.partition(number).and_then(|partition| partition.leader);
     let broker = broker.ok_or(ErrorCode::LeaderNotAvailable)?;
     let peers = &surroundings.dead_letter_peers;
-    if broker == peers.own_id() {
+    // Only a Produce request is forwarded to the source of a mirror.
+    let is_mirror = image.mirrors.topic(&topic.name).is_some_and(|it| !it.state.is_open());
+    if broker == peers.own_id() && !is_mirror {
         let partition = surroundings.replicas.partition(&topic.name, number)?;
         let request =
             AppendRequest { records, acks: ACKS_ALL, verification: Verification::NotNeeded };
@@ -206,8 +221,10 @@ async fn produce(
     let response = peers.send(broker, &request).await;
     let response = response.map_err(|error| Failure::Passing(error.to_string()))?;
     let result = response.responses.first().and_then(|topic| topic.partition_responses.first());
-    match result.map_or(ErrorCode::UnknownServerError, |it| ErrorCode::from_code(it.error_code)) {
-        ErrorCode::None => Ok(()),
-        code => Err(code.into()),
+    let result = result.ok_or(ErrorCode::UnknownServerError)?;
+    match (ErrorCode::from_code(result.error_code), &result.error_message) {
+        (ErrorCode::None, _) => Ok(()),
+        (code, Some(message)) => Err(Failure::new(code, message.to_string())),
+        (code, None) => Err(code.into()),
     }
 }

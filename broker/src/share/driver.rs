@@ -10,7 +10,7 @@ use ottla_common::clock::wall_time_ms;
 use ottla_metadata::config::OffsetReset;
 use ottla_protocol::ErrorCode;
 use ottla_share::coordinator::StateCall;
-use ottla_share::coordinator::calls::{StateRead, StateWrite};
+use ottla_share::coordinator::calls::{StateRead, StateWrite, Summarize};
 use ottla_share::refusal::Refusal;
 use ottla_share::state::{Progress, StoredState};
 use tokio::time::{Instant, sleep};
@@ -38,7 +38,12 @@ pub(super) async fn run(shares: Arc<Shares>, leader: Arc<ShareLeader>) {
         () = watch(&shares, &leader) => NOT_LEADER,
         Err(refusal) = serve(&shares.state, &leader) => for_clients(&leader, refusal),
     };
-    shares.table.lock().remove(&leader);
+    let mut table = shares.table.lock();
+    table.remove(&leader);
+    if !table.leaders.contains_key(&leader.key.group_id) {
+        dead_letters::end_warning(&leader);
+    }
+    drop(table);
     leader.close(refusal);
 }
 
@@ -87,12 +92,22 @@ async fn serve(client: &StateClient, leader: &ShareLeader) -> Result<Infallible,
     leader.activate(&progress);
     leader.look_again.notify_one();
     let writing = async {
+        let mut start_offset = progress.start_offset;
         loop {
-            while let Some(change) = leader.update(|records, _| records.take_write())?.flatten() {
-                call(client, leader, write(change)).await?;
-                leader.confirm_write();
+            if leader.may_be_reset.swap(false, Ordering::Relaxed) {
+                // The epoch alone is not enough: it begins again if the group was deleted.
+                let stored = call(client, leader, Summarize).await?;
+                if (stored.state_epoch, stored.start_offset) != (state_epoch, start_offset) {
+                    return Err(Refusal::from(ErrorCode::FencedStateEpoch));
+                }
             }
-            leader.has_write.notified().await;
+            let Some(change) = leader.update(|records, _| records.take_write())?.flatten() else {
+                leader.has_write.notified().await;
+                continue;
+            };
+            start_offset = start_offset.max(change.start_offset);
+            call(client, leader, write(change)).await?;
+            leader.confirm_write();
         }
     };
     tokio::select! {

@@ -5,7 +5,7 @@
 //! next if it leaves some. So a record wakes one member of a large group, not all.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use ottla_common::clock::{monotonic_ms, wall_time_ms};
@@ -36,6 +36,9 @@ use crate::transactions::peers::BrokerPeers;
 /// How long an acknowledgement waits for its write. Enough for the failover of a share coordinator,
 /// and less than the default request timeout of clients. The write is repeated after that too.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// A pause between two fetches in which the group may have been emptied, reset and joined again.
+const PAUSE_MS: u64 = 1000;
 
 /// The level of `share.version` from which there are dead-letter topics.
 const DEAD_LETTERS_FROM: i16 = 2;
@@ -71,6 +74,10 @@ pub(crate) struct ShareLeader {
     pub(super) look_again: Notify,
     /// Set when the group's last session here has ended. Only a hint to look sooner.
     pub(super) may_be_unused: AtomicBool,
+    /// Makes the task check that the stored state is still the one that it has written.
+    pub(super) may_be_reset: AtomicBool,
+    /// By the monotonic clock.
+    fetched_at_ms: AtomicU64,
 }
 
 enum Stage {
@@ -136,6 +143,8 @@ impl ShareLeader {
             has_dead_letters: Notify::new(),
             look_again: Notify::new(),
             may_be_unused: AtomicBool::new(false),
+            may_be_reset: AtomicBool::new(false),
+            fetched_at_ms: AtomicU64::new(monotonic_ms()),
         }
     }
 
@@ -152,6 +161,17 @@ impl ShareLeader {
     fn check_leads(&self) -> Result<(), Refusal> {
         let leads = self.is_current() && self.partition.leads_for_sure();
         if leads { Ok(()) } else { Err(ErrorCode::NotLeaderOrFollower.into()) }
+    }
+
+    /// Notes that a fetch has arrived. A reset of offsets fences the next write, but a group that
+    /// had finished all records would never make one.
+    pub(crate) fn note_fetch(&self, opens_session: bool) {
+        let now_ms = monotonic_ms();
+        let pause_ms = now_ms.saturating_sub(self.fetched_at_ms.swap(now_ms, Ordering::Relaxed));
+        if opens_session || pause_ms >= PAUSE_MS {
+            self.may_be_reset.store(true, Ordering::Relaxed);
+            self.has_write.notify_one();
+        }
     }
 
     /// Acquires records. There are none while the state is being loaded.

@@ -274,6 +274,22 @@ async fn locks_end_with_their_session_or_their_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_reset_takes_effect_although_a_former_member_keeps_its_session() {
+    let queue = Queue::start(1, &[], &[]).await;
+    queue.produce(&[("x", None); 2]).await;
+    let mut members = Vec::new();
+    // The epoch stays the same if the group is deleted and made again.
+    for (name, state_epoch) in [("a", 1), ("b", 2), ("c", 2)] {
+        queue.call(Initialize { state_epoch, start_offset: 0 }).await;
+        let mut member = queue.member(name).await;
+        assert_eq!(member.take().await, [(0, 1), (1, 1)]);
+        assert_eq!(member.acknowledge(&[(0, ACCEPT), (1, ACCEPT)]).await, ErrorCode::None);
+        members.push(member);
+    }
+    queue.brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn acknowledgements_delays_and_order_survive_new_leaders() {
     let configs = [("share.delivery.order", "key"), ("share.delay.header", "due")];
     let mut queue = Queue::start(3, &[], &configs).await;

@@ -8,11 +8,12 @@ use futures_util::future::select_all;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::share_fetch::ShareFetchRequest;
 use ottla_protocol::traffic::Traffic;
+use ottla_share::limits::FETCH_SIZE_MAX;
 use ottla_share::partition::{Delivery, Demand};
 use ottla_share::refusal::Refusal;
-use ottla_share::sessions::{Member, SessionView};
+use ottla_share::sessions::{INITIAL_EPOCH, Member, SessionView};
 use ottla_share::state::{PartitionId, ShareKey};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::handlers::shared::context::Context;
 use crate::replication::waiting::FetchWaiter;
@@ -51,7 +52,8 @@ impl Acquisition {
             return None;
         }
         let quota = charge.and_then(|charge| charge.fetch_bytes_max()).unwrap_or(u64::MAX);
-        let configured = u64::from(context.parts.config.network.fetch_max_bytes);
+        let configured =
+            u64::from(context.parts.config.network.fetch_max_bytes.min(FETCH_SIZE_MAX));
         let max_bytes = u64::try_from(request.max_bytes).unwrap_or(0).min(configured).min(quota);
         let demand = Demand {
             member_id: member.member_id.clone(),
@@ -66,7 +68,10 @@ impl Acquisition {
             let key = ShareKey { group_id: member.group_id.clone(), id };
             match context.share_source(id).and_then(|source| context.parts.share.lead(key, source))
             {
-                Ok(leader) => leaders.push((id, leader)),
+                Ok(leader) => {
+                    leader.note_fetch(request.share_session_epoch == INITIAL_EPOCH);
+                    leaders.push((id, leader));
+                }
                 Err(refusal) => results.push((id, Err(refusal))),
             }
         }
@@ -94,6 +99,10 @@ impl Acquisition {
                 tokio::task::yield_now().await;
                 continue;
             }
+            if self.leaders.is_empty() {
+                sleep_until(deadline).await;
+                break;
+            }
             let turns: Vec<_> = self.leaders.iter().map(|(_, it)| Box::pin(it.turn())).collect();
             if timeout_at(deadline, select_all(turns)).await.is_err() {
                 return self.results;
@@ -105,14 +114,14 @@ impl Acquisition {
         self.results
     }
 
-    /// Whether the response should be sent now. A member with several topics must not busy-loop
-    /// because one was deleted or is forbidden, so such errors wait for the others.
+    /// Whether the response should be sent now. Clients fetch again at once, so an error that is
+    /// likely to last, such as a deleted or forbidden topic, waits like an empty partition.
     fn has_news(&self) -> bool {
         let is_urgent = |result: &Result<Delivery, Refusal>| match result {
             Ok(_) => true,
             Err(refusal) => refusal.code == ErrorCode::NotLeaderOrFollower,
         };
-        self.leaders.is_empty() || self.results.iter().any(|(_, result)| is_urgent(result))
+        self.partitions() == 0 || self.results.iter().any(|(_, result)| is_urgent(result))
     }
 
     /// Waits outside the partitions' queues, where it would hold up fetches that take less.
@@ -133,15 +142,13 @@ impl Acquisition {
     /// Asks each partition once. Returns whether one has more to search.
     fn acquire(&mut self, context: &Context) -> bool {
         let mut demand = self.demand.clone();
-        let (mut bytes_left, mut partitions_left) = (demand.max_bytes, self.leaders.len());
+        let half = demand.max_bytes / 2;
         let mut is_interrupted = false;
         self.leaders.retain(|(id, leader)| {
-            if demand.max_records <= 0 {
+            // Each further partition would read a batch that may not fit. They come first in turn.
+            if demand.max_records <= 0 || !demand.min_one_batch && demand.max_bytes <= half {
                 return true;
             }
-            // An equal part of what the earlier partitions have left.
-            demand.max_bytes = bytes_left / partitions_left;
-            partitions_left -= 1;
             let result = leader.acquire(&demand);
             let is_usable = result.is_ok();
             if let Ok(delivery) = &result {
@@ -151,7 +158,7 @@ impl Acquisition {
                 }
                 demand.max_records -= delivery.count();
                 demand.min_one_batch = false;
-                bytes_left = bytes_left.saturating_sub(delivery.records.len());
+                demand.max_bytes = demand.max_bytes.saturating_sub(delivery.records.len());
                 count(context, leader, delivery.records.len() as u64);
             } else {
                 leader.wake_a_fetch();

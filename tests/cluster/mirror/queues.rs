@@ -1,0 +1,62 @@
+//! A share group on the cluster that holds the copy.
+
+use ottla_client::admin::{ConfigChange, ConfigResource};
+use ottla_client::share_consumer::{Acknowledgement, ShareConsumer};
+use ottla_common::kafka_client::ClientOptions;
+use ottla_common::mirror::LinkSettings;
+use ottla_common::types::TopicPartition;
+
+use super::pair::{GROUP, Side, TOPIC, connect, retry, until};
+
+const DEAD_LETTERS: &str = "dlq.orders";
+
+/// Both the queue and its dead-letter topic are mirrored. Rejects the queue's one record.
+async fn reject_a_copied_record(forwards: bool) -> (Side, Side, ShareConsumer) {
+    let properties = [
+        ("share.coordinator.state.topic.num.partitions", "1"),
+        ("group.share.max.record.lock.duration.ms", "600000"),
+        ("group.share.record.lock.duration.ms", "600000"),
+        ("group.share.assignment.interval.ms", "0"),
+    ];
+    let source = Side::start(1).await;
+    let mirror = Side::start_with(1, &properties, ClientOptions::default()).await;
+    source.create(TOPIC, 1, &[]).await;
+    source.create(DEAD_LETTERS, 1, &[("errors.deadletterqueue.group.enable", "true")]).await;
+    source.write(0, 0..1).await;
+    mirror.link(LinkSettings { forwards, ..source.settings() }).await;
+    mirror.until_copied(&source, TOPIC).await;
+    mirror.until_copied(&source, DEAD_LETTERS).await;
+    let configs = vec![
+        ConfigChange::set("share.auto.offset.reset", "earliest"),
+        ConfigChange::set("errors.deadletterqueue.topic.name", DEAD_LETTERS),
+    ];
+    let changes = [(ConfigResource::group(GROUP), configs)];
+    mirror.admin.incremental_alter_configs(&changes, false).await.unwrap().remove(0).1.unwrap();
+
+    let cluster = connect(&mirror.brokers, ClientOptions::default()).await;
+    let mut consumer = ShareConsumer::join(cluster, GROUP, vec![TOPIC.to_owned()]).unwrap();
+    let acquired = retry(async || consumer.poll(1).await.unwrap().ok_or("no record")).await;
+    consumer.acknowledge(&acquired, &[Acknowledgement::Reject]).await.unwrap();
+    (source, mirror, consumer)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_letter_is_forwarded_to_the_source() {
+    let (source, mirror, _consumer) = reject_a_copied_record(true).await;
+    until(false, async || source.read(&TopicPartition::new(DEAD_LETTERS, 0)).await.1.is_empty())
+        .await;
+    mirror.stop().await;
+    source.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_read_only_dead_letter_topic_is_reported_while_the_group_reads() {
+    let (source, mirror, consumer) = reject_a_copied_record(false).await;
+    let problems = &mirror.brokers.broker(1).parts().problems;
+    let warns = || problems.sentences().concat().contains("is a read-only copy");
+    until(true, async || warns()).await;
+    drop(consumer);
+    until(false, async || warns()).await;
+    mirror.stop().await;
+    source.stop().await;
+}
