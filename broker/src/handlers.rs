@@ -83,6 +83,7 @@ mod share_group_describe;
 mod share_group_heartbeat;
 mod streams_group_describe;
 mod streams_group_heartbeat;
+mod streams_group_topology_description_update;
 mod sync_group;
 mod txn_offset_commit;
 mod unregister_broker;
@@ -258,6 +259,9 @@ pub const APIS: &[Api] = &[
     }),
     api(ApiKey::DeleteShareGroupOffsets, 0..=0, |c, b| {
         later(c, b, delete_share_group_offsets::handle)
+    }),
+    api(ApiKey::StreamsGroupTopologyDescriptionUpdate, 0..=0, |c, b| {
+        plain(c, b, streams_group_topology_description_update::handle)
     }),
 ];
 

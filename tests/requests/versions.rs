@@ -154,6 +154,7 @@ async fn share_and_streams_groups(versions: &mut Versions) {
     use api::share_group_heartbeat::ShareGroupHeartbeatRequest;
     use api::streams_group_describe::StreamsGroupDescribeRequest;
     use api::streams_group_heartbeat::StreamsGroupHeartbeatRequest;
+    use api::streams_group_topology_description_update as description;
     versions.check(|_, _| ShareGroupHeartbeatRequest::default()).await;
     versions.check(|_, _| ShareGroupDescribeRequest::default()).await;
     versions.check(|_, _| DescribeShareGroupOffsetsRequest::default()).await;
@@ -161,6 +162,8 @@ async fn share_and_streams_groups(versions: &mut Versions) {
     versions.check(|_, _| DeleteShareGroupOffsetsRequest::default()).await;
     versions.check(|_, _| StreamsGroupHeartbeatRequest::default()).await;
     versions.check(|_, _| StreamsGroupDescribeRequest::default()).await;
+    let update = description::StreamsGroupTopologyDescriptionUpdateRequest::default();
+    versions.check(|_, _| update.clone()).await;
 }
 
 async fn transactions(versions: &mut Versions) {

@@ -12,7 +12,7 @@ use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::config::quotas::QuotaKey;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::checks::{UNSERVED_GROUPS, refuse_escaped_acls};
+use crate::cluster::checks::refuse_escaped_acls;
 use crate::cluster::{Cluster, Znodes};
 use crate::findings::Findings;
 use crate::folders::survey::{LogSurvey, Scan, Survey};
@@ -91,9 +91,6 @@ pub(crate) fn inspect(
     for node in nodes {
         check_broker(node, scan, findings);
         let survey = Survey::of(&node.log_dirs, scan, findings);
-        if survey.has_unserved_groups {
-            findings.warning(UNSERVED_GROUPS);
-        }
         summary.logs += survey.logs.len();
         summary.log_bytes += survey.bytes;
         old_segments.extend(survey.old_segments);

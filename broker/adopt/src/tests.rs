@@ -232,6 +232,29 @@ fn kafka_gets_only_what_it_can_read() {
     assert_eq!((&partition(&cluster).isr, partition(&cluster).leader_epoch), (&brokers(&[3]), 5));
 }
 
+#[test]
+fn groups_keep_their_features_and_the_configs_that_both_products_have() {
+    let (mut cluster, mut findings) = (cluster(&[1], &[]), Findings::default());
+    let path = "/config/groups/jobs";
+    let set = |cluster: &mut Cluster, key: &str, value: &str| {
+        cluster.configure(path.to_owned(), key.to_owned(), Some(value.to_owned()));
+    };
+    cluster.features.insert("share.version".to_owned(), 1);
+    set(&mut cluster, "share.auto.offset.reset", "earliest");
+    set(&mut cluster, "streams.num.warmup.replicas", "1");
+    set(&mut cluster, "streams.assignor.name", "custom");
+    cluster.fit_to_ottla(&mut findings);
+    assert_eq!((cluster.features["share.version"], cluster.features["streams.version"]), (1, 0));
+    set(&mut cluster, "share.delay.header", "at");
+    set(&mut cluster, "share.delivery.order", "key");
+    cluster.fit_to_kafka(&mut findings);
+    assert_eq!(Vec::from_iter(cluster.configs[path].keys()), ["share.auto.offset.reset"]);
+    let [to_ottla, to_kafka, delays] = &findings.warnings[..] else { panic!("{findings:?}") };
+    assert!(to_ottla.contains("streams.assignor.name=custom of jobs"), "{to_ottla}");
+    assert!(to_kafka.contains("share.delivery.order of jobs"), "{to_kafka}");
+    assert!(delays.contains("delay records: jobs"), "{delays}");
+}
+
 /// Plans with logs that end in these epochs and at these offsets.
 fn planned(mut cluster: Cluster, ends: &[(i32, i32, i64)], is_unclean: bool) -> Option<Partition> {
     let logs = ends.iter().map(|&(broker, leader_epoch, end)| {

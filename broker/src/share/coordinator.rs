@@ -38,12 +38,14 @@ pub(super) fn start(
         Runtime::new(settings, image.clone(), replicas.clone(), Clock::system(), new_shard);
     background.spawn(shards.clone().run(background.clone()));
     let interval = Duration::from_millis(config.state_topic_prune_interval_ms);
-    background.spawn(keep_pruning(shards.clone(), replicas.clone(), interval, background.clone()));
+    let (image, replicas) = (image.clone(), replicas.clone());
+    background.spawn(keep_pruning(shards.clone(), image, replicas, interval, background.clone()));
     shards
 }
 
 async fn keep_pruning(
     shards: Shards,
+    image: ImageHandle,
     replicas: Arc<ReplicaManager>,
     interval: Duration,
     shutdown: Shutdown,
@@ -51,6 +53,10 @@ async fn keep_pruning(
     let pruning = async {
         loop {
             tokio::time::sleep(interval).await;
+            // Also during the hold after an adoption, whose end compares the starts of all logs.
+            if image.load().flaws.affect(SHARE_GROUP_STATE) {
+                continue;
+            }
             for number in shards.partitions() {
                 if let Err(error) = prune(&shards, &replicas, number).await {
                     tracing::debug!(partition = number, %error, "cannot prune {SHARE_GROUP_STATE}");

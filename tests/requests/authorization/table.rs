@@ -260,6 +260,7 @@ fn groups(id: TopicId) -> Vec<Row> {
 }
 
 fn share_and_streams_groups() -> Vec<Row> {
+    use streams_group_topology_description_update::StreamsGroupTopologyDescriptionUpdateRequest;
     // `g` is a classic group. The first of these requests to be accepted creates `q`.
     let (g, q) = (|| "g".into(), || "q".into());
     vec![
@@ -274,6 +275,7 @@ fn share_and_streams_groups() -> Vec<Row> {
             let part = add(&mut r.topology.insert(Default::default()).subtopologies);
             (r.group_id, part.source_topics) = (g(), vec!["t".into()]);
         }),
+        row(&[READ_G], |r: &mut StreamsGroupTopologyDescriptionUpdateRequest| r.group_id = g()),
         row(&[DESCRIBE_G], |r: &mut streams_group_describe::StreamsGroupDescribeRequest| {
             r.group_ids = vec![g()];
         }),

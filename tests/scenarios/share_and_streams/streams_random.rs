@@ -17,6 +17,8 @@ struct Run {
     random: Rng,
     /// The clients that run, each with its process.
     clients: BTreeMap<String, (u8, Client)>,
+    /// The active and standby tasks in each client's last request that was answered.
+    reported: BTreeMap<String, (Vec<Task>, Vec<Task>)>,
     standbys: usize,
     joins: usize,
 }
@@ -24,11 +26,20 @@ struct Run {
 impl Run {
     fn beat(&mut self, name: &str, is_lost: bool) {
         let (process, client) = &self.clients[name];
-        let request = match client.epoch {
+        let mut request = match client.epoch {
             0 => self.streams.joining(client, name, &process.to_string()),
             _ => client.request(name),
         };
+        // Like Java's, a client reports its tasks only after a change or a failure.
+        let tasks = (client.active.clone(), client.standby.clone());
+        if self.reported.remove(name).as_ref() == Some(&tasks) && client.epoch != 0 {
+            (request.active_tasks, request.standby_tasks) = (None, None);
+            request.warmup_tasks = None;
+        }
         let response = self.streams.send(&request);
+        if response.is_ok() && !is_lost {
+            self.reported.insert(name.to_owned(), tasks);
+        }
         let client = &mut self.clients.get_mut(name).unwrap().1;
         match response.map_err(|error| error.code) {
             Ok(response) if !is_lost => client.take(&response),
@@ -144,7 +155,8 @@ fn tasks_have_one_owner_at_a_time_and_all_are_assigned_in_the_end() {
             subtopology(1, "repartitioned=words stores=counts"),
         ];
         let random = Rng::with_seed(seed);
-        let mut run = Run { streams, random, clients: BTreeMap::new(), standbys: 0, joins: 0 };
+        let (clients, reported) = (BTreeMap::new(), BTreeMap::new());
+        let mut run = Run { streams, random, clients, reported, standbys: 0, joins: 0 };
         (0..500).for_each(|_| run.step());
         run.settle();
     }

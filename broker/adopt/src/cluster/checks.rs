@@ -5,32 +5,41 @@ use ottla_common::scram::{ScramCredential, ScramMechanism};
 use ottla_common::types::SHARE_GROUP_STATE;
 use ottla_metadata::config::Overrides;
 use ottla_metadata::config::dynamic::{BrokerScope, replace_broker};
-use ottla_metadata::config::portability::{TopicConfigFit, is_unknown_to_kafka, topic_config_fit};
-use ottla_metadata::features::{FEATURES, GROUP_VERSION, TRANSACTION_VERSION};
+use ottla_metadata::config::portability::{
+    TopicConfigFit, is_unknown_to_kafka, is_usable_group_config, topic_config_fit,
+};
+use ottla_metadata::features::{
+    FEATURES, GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION, TRANSACTION_VERSION,
+};
 
 use super::{Cluster, Znodes};
 use crate::findings::Findings;
 
 /// The features whose levels mean the same in both products.
-pub(crate) const SHARED_FEATURES: [&str; 2] = [GROUP_VERSION, TRANSACTION_VERSION];
+pub(crate) const SHARED_FEATURES: [&str; 4] =
+    [GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION, TRANSACTION_VERSION];
 
 /// Kafka 3.6 split this key, and 4.0 removed it.
 const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
 const TIMESTAMP_BOUNDS: [&str; 2] =
     ["message.timestamp.before.max.ms", "message.timestamp.after.max.ms"];
 
+const DELAY_HEADER: &str = "share.delay.header";
+
 /// The levels of `metadata.version` that brought these records: those of Kafka 3.5 and 3.6.
 const SCRAM_LEVEL: i16 = 11;
 const TOKEN_LEVEL: i16 = 14;
 
-pub(crate) const UNSERVED_GROUPS: &str = "the cluster has share or streams groups, which Ottla \
-    does not serve. Their records are kept for the way back; do not reuse their names meanwhile";
+/// Kafka 4.0 and 4.1 could also switch them on with a config of the brokers.
+const SHARE_GROUPS_OFF: &str = "the cluster has state of share groups, but share.version is 0. \
+    Ottla serves them only after you have raised that feature";
 
 impl Cluster {
     pub(crate) fn fit_to_ottla(&mut self, findings: &mut Findings) {
         self.refuse_reassignments(findings);
-        if self.topics.contains_key(SHARE_GROUP_STATE) {
-            findings.warning(UNSERVED_GROUPS);
+        let is_sharing = self.features.get(SHARE_VERSION).is_some_and(|level| *level > 0);
+        if self.topics.contains_key(SHARE_GROUP_STATE) && !is_sharing {
+            findings.warning(SHARE_GROUPS_OFF);
         }
         let mut dropped = Vec::new();
         for (path, configs) in &mut self.configs {
@@ -46,6 +55,14 @@ impl Cluster {
                         "Move them to server.properties, and delete the dynamic ones",
                     );
                     note_unusable(&name, configs, findings);
+                }
+                // Every later change of the group's configs would be refused because of them.
+                Some(TreePath::Config { kind: ConfigKind::Groups, name }) => {
+                    configs.retain(|key, value| {
+                        let is_usable = is_usable_group_config(key, value);
+                        dropped.extend((!is_usable).then(|| format!("{key}={value} of {name}")));
+                        is_usable
+                    });
                 }
                 _ => {}
             }
@@ -66,9 +83,11 @@ impl Cluster {
 
     pub(crate) fn fit_to_kafka(&mut self, findings: &mut Findings) {
         self.refuse_reassignments(findings);
-        let mut dropped = Vec::new();
+        let (mut dropped, mut delaying) = (Vec::new(), Vec::new());
         for (path, configs) in &mut self.configs {
             let Some(TreePath::Config { kind, name }) = TreePath::parse(path) else { continue };
+            let has_delays = configs.get(DELAY_HEADER).is_some_and(|header| !header.is_empty());
+            delaying.extend(has_delays.then(|| name.clone()));
             configs.retain(|key, _| {
                 let is_unknown = is_unknown_to_kafka(kind, key);
                 dropped.extend(is_unknown.then(|| format!("{key} of {name}")));
@@ -84,6 +103,11 @@ impl Cluster {
             }
         }
         findings.warning_of("Kafka does not know these configs", &dropped, "They are left out");
+        findings.warning_of(
+            "these share groups delay records",
+            &delaying,
+            "Kafka delivers waiting records at once, and may repeat finished ones behind them",
+        );
         let leaderless =
             self.partitions().filter(|(.., it)| it.isr.is_empty() && it.elr.is_empty());
         findings.problem_of(

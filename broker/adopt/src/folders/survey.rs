@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use ottla_common::types::{CONSUMER_OFFSETS, TopicId};
+use ottla_common::types::TopicId;
 use ottla_protocol::record_batch::RecordBatch;
 use ottla_protocol::records::{RecordLimits, upgrade_entries};
 use serde::{Deserialize, Serialize};
@@ -54,7 +54,6 @@ pub(crate) struct Survey {
     pub bytes: u64,
     /// The segments with messages of format 0 or 1.
     pub old_segments: Vec<PathBuf>,
-    pub has_unserved_groups: bool,
 }
 
 /// Whether this is the name of a partition's folder.
@@ -92,7 +91,6 @@ impl Survey {
                 let Some(found) = findings.ok(found) else { continue };
                 all.bytes += found.bytes;
                 all.old_segments.extend(found.old_segments);
-                all.has_unserved_groups |= found.has_unserved_groups;
                 for (name, log) in found.logs {
                     if all.logs.insert(name.clone(), log).is_some() {
                         findings.problem(format!("{name} is in two log directories of a broker"));
@@ -110,7 +108,6 @@ impl Survey {
             Err(_) if !scan.is_stopped && !folder.exists() => return Ok(found),
             names => segment_files(folder, &names?),
         };
-        let has_groups = name.rsplit_once('-').is_some_and(|it| it.0 == CONSUMER_OFFSETS);
         for (_, path) in files.iter().rev() {
             let segment = match SegmentFile::open(path) {
                 // Retention or compaction has removed it.
@@ -122,9 +119,6 @@ impl Survey {
             if scan.is_thorough {
                 segment.scan(0, |entry| {
                     is_old |= entry.is_old;
-                    if has_groups && !entry.is_old && !found.has_unserved_groups {
-                        found.has_unserved_groups = has_unserved_group(&segment, entry)?;
-                    }
                     Ok(())
                 })?;
             }
@@ -170,14 +164,6 @@ fn last_batch(segment: &SegmentFile, is_old: &mut bool) -> anyhow::Result<Option
         crc: header.crc,
         size: header.size_bytes(),
     }))
-}
-
-/// Whether a batch of `__consumer_offsets` has a record of a share or a streams group.
-fn has_unserved_group(segment: &SegmentFile, entry: Entry) -> anyhow::Result<bool> {
-    let batch = RecordBatch::parse_one(segment.read(entry)?)?;
-    let keys = batch.records(RecordLimits::default()).filter_map(|record| record.ok()?.key);
-    let mut types = keys.filter_map(|key| key.first_chunk().copied().map(i16::from_be_bytes));
-    Ok(types.any(|kind| matches!(kind, 10..=15 | 17..=23)))
 }
 
 /// The starts of logs that were trimmed inside a segment.

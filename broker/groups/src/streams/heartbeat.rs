@@ -160,12 +160,16 @@ impl StreamsGroup {
             (goal_epoch, target) = (epoch, self.assign(accepted, &mut builder));
             builder.assignment_epoch(epoch, context.now.wall_time_ms);
         }
-        // A member that missed the last response does not know all that it was given, so its report
-        // cannot confirm a revocation.
-        let owned = accepted.owned.as_ref().filter(|_| !found.is_behind);
+        let owned = accepted.owned.as_ref();
         let goal = Goal { epoch: goal_epoch, target: &target.unwrap_or_default(), owned };
         let held_as = &found.before().unwrap_or(updated).id;
-        let progress = self.holders.advance(updated, held_as, &goal);
+        // A member that missed the last response first learns what it was given. Clients report
+        // their tasks only when those change, so it could never confirm that it has revoked a task
+        // of which it has not heard.
+        let progress = match found.is_behind {
+            true => updated.progress.clone(),
+            false => self.holders.advance(updated, held_as, &goal),
+        };
         let next = StreamsMember { progress, ..updated.clone() };
         if found.stored.is_none_or(|stored| stored.progress != next.progress) {
             builder.progress(&next);

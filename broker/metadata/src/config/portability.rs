@@ -24,11 +24,17 @@ pub fn topic_config_fit(name: &str, text: &str) -> TopicConfigFit {
     }
 }
 
+/// Whether Ottla knows this config of a group, and accepts its value whatever the brokers' bounds.
+pub fn is_usable_group_config(name: &str, text: &str) -> bool {
+    keys::group_key(name).is_some_and(|key| key.parse(text).is_ok())
+}
+
 /// Whether this is one of Ottla's own keys.
 pub fn is_unknown_to_kafka(kind: ConfigKind, name: &str) -> bool {
     let key = match kind {
         ConfigKind::Topics => keys::topic_key(name),
         ConfigKind::Brokers => keys::broker_key(name),
+        ConfigKind::Groups => keys::group_key(name),
         _ => None,
     };
     key.is_some_and(|key| matches!(key.origin, Origin::Ottla | Origin::OttlaOptional))

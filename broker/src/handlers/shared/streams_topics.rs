@@ -8,6 +8,7 @@ use ottla_common::audit::shortened;
 use ottla_metadata::limits::STREAMS_TOPIC_CREATIONS_MAX;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::records::streams_group_topology::TopicInfo;
+use ottla_protocol::wire::KafkaString;
 use parking_lot::Mutex;
 use serde_json::json;
 use tokio::time::Instant;
@@ -82,8 +83,15 @@ impl Context {
     }
 
     async fn create_all(self, topics: Vec<TopicSpec>, retry_after: Duration) {
+        let names: Vec<KafkaString> = topics.iter().map(|spec| spec.name.as_str().into()).collect();
+        // An empty changelog would keep the mirror from copying the application's state.
+        let mirrored = self.parts.mirrors.to_be_mirrored(&names).await;
         for spec in topics {
             let name = spec.name.clone();
+            if mirrored.contains(name.as_str()) {
+                self.parts.streams_topics.end(name, None);
+                continue;
+            }
             let failure = match self.parts.admin.create_topic(spec, false).await {
                 Ok(CreatedTopic { id, partitions, replication_factor: factor }) => {
                     let id = id.to_string();

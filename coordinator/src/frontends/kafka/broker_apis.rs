@@ -85,4 +85,5 @@ pub(super) const BROKER_APIS: &[(ApiKey, RangeInclusive<i16>)] = &[
     (ApiKey::DescribeShareGroupOffsets, 0..=1),
     (ApiKey::AlterShareGroupOffsets, 0..=0),
     (ApiKey::DeleteShareGroupOffsets, 0..=0),
+    (ApiKey::StreamsGroupTopologyDescriptionUpdate, 0..=0),
 ];
