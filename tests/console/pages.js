@@ -28,6 +28,8 @@ const DETAILS = [
   ["/topics/orders/0/0", "Schema 1"],
   ["/groups/billing", "Caught up"],
   ["/groups/billing/members", "orders 0, 1"],
+  ["/groups/workers", "Start offset"],
+  ["/groups/workers/configs", "share.delay.header"],
   ["/schemas/orders-value", '"note"'],
   ["/transactions/payments-1", "No open transaction"],
   ["/brokers/1", "Directory"],
@@ -46,7 +48,8 @@ let dev, site, page;
 
 before(async () => {
   const authorizer = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
-  dev = await startDev("--no-console", "--config", authorizer, "--config", "super.users=User:ANONYMOUS");
+  dev = await startDev("--no-console", "--config", authorizer, "--config", "super.users=User:ANONYMOUS",
+    "--config", "share.coordinator.state.topic.num.partitions=1");
   site = (await startConsole("-b", dev.address, "-c", dev.coordinator, "--allow-changes")).console;
   page = await openPage(site);
 });
@@ -81,6 +84,7 @@ test("pages with data", async () => {
   dev.ottla(["users", "set", "alice", "--generate"]);
   dev.ottla(["acls", "add", "alice", "--producer", "--topic", "orders"]);
   dev.ottla(["quotas", "set", "--user", "alice", "producer_byte_rate=1000"]);
+  dev.ottla(["groups", "reset", "workers", "--share", "--topic", "orders", "--to", "latest", "--execute"]);
   background(...dev.flags, "consume", "orders", "--group", "billing", "--from-beginning");
   await untilShown(`${site}/groups/billing`, "Caught up");
   for (const [path, text] of WITH_DATA) {

@@ -1,7 +1,7 @@
 //! Share and streams groups in `ottla`'s commands and in the links with the names of Kafka's tools.
 
 use std::path::PathBuf;
-use std::process::Output;
+use std::process::{Output, Stdio};
 use std::time::{Duration, Instant};
 
 use ottla_client::admin::Admin;
@@ -12,7 +12,9 @@ use ottla_protocol::messages::streams_group_heartbeat::request::{
 };
 use ottla_tests::brokers::Brokers;
 use ottla_tests::process::{ottla_binary, printed};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
+use tokio::io::AsyncReadExt;
 use tokio::process::Command;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -122,18 +124,28 @@ async fn a_queue_is_read_described_reset_and_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn records_that_cannot_be_printed_stay_in_the_queue() {
+async fn records_that_are_left_in_a_pipe_stay_in_the_queue() {
     let site = Site::start().await;
     site.fill("jobs").await;
     site.run("ottla groups reset workers --share --topic jobs --to earliest --execute").await;
     let take = r"ottla consume jobs --share workers --format %s:%d\n";
-    let (reader, writer) = std::os::unix::net::UnixStream::pair().unwrap();
-    // Unlike closing, this also holds while another test's child has a copy of the descriptor.
-    reader.shutdown(std::net::Shutdown::Both).unwrap();
-    let mut command = site.command(take);
-    let ended = command.stdout(std::os::fd::OwnedFd::from(writer)).status();
-    tokio::time::timeout(TIMEOUT, ended).await.unwrap().unwrap();
-    assert_eq!(site.run(&format!("{take} -n 4")).await, "a:2\nb:2\nc:2\nd:2\n");
+    for is_interrupted in [false, true] {
+        let mut child = site.command(take).stdout(Stdio::piped()).spawn().unwrap();
+        let mut pipe = child.stdout.take().unwrap();
+        // A part of the first record.
+        let first = tokio::time::timeout(TIMEOUT, pipe.read_u8()).await.unwrap().unwrap();
+        assert_eq!(first, b'a');
+        if is_interrupted {
+            let id = Pid::from_raw(child.id().unwrap().try_into().unwrap()).unwrap();
+            kill_process(id, Signal::INT).unwrap();
+        } else {
+            drop(pipe);
+        }
+        tokio::time::timeout(TIMEOUT, child.wait()).await.unwrap().unwrap();
+    }
+    assert_eq!(site.run(&format!("{take} -n 2")).await, "a:3\nb:1\n");
+    let next = site.json("ottla consume jobs --share workers -n 1").await;
+    assert_eq!((&next["value"], &next["delivery_count"]), (&json!("c"), &json!(1)));
     site.brokers.stop().await;
 }
 

@@ -3,6 +3,7 @@
 mod format;
 mod group;
 mod partitions;
+mod pipe;
 mod queue;
 mod reading;
 mod subscription;
@@ -185,6 +186,8 @@ impl ConsumeArguments {
         }
         Ok(Some(QueueReading {
             acknowledgement: self.acknowledge.unwrap_or(Acknowledgement::Accept),
+            // Small portions would return a released record again and again.
+            follows_pipe: self.acknowledge != Some(Acknowledgement::Release) && pipe::is_stdout(),
             records_max: self.max_records,
             idle_timeout: self.timeout_ms.map(Duration::from_millis),
             ..QueueReading::new(group, self.topics.clone())

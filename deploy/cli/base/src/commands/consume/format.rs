@@ -162,6 +162,9 @@ pub(crate) fn write_json(to: &mut dyn Write, shown: &Shown<'_>) -> io::Result<()
     object.insert("partition".to_owned(), shown.partition.partition.into());
     object.insert("offset".to_owned(), record.offset.into());
     object.insert("timestamp_ms".to_owned(), record.timestamp.into());
+    if let Some(count) = shown.delivery_count {
+        object.insert("delivery_count".to_owned(), count.into());
+    }
     insert(&mut object, "key", record.key);
     insert(&mut object, "value", record.value);
     if !record.headers.is_empty() {

@@ -13,7 +13,7 @@ use ottla_common::kafka_client::ClientError;
 use ottla_common::shutdown::signalled;
 use tokio::time::{Instant, timeout};
 
-use super::{Finished, Shown};
+use super::{Finished, Shown, pipe};
 use crate::output::printable;
 use crate::waiting::announce;
 
@@ -21,6 +21,9 @@ use crate::waiting::announce;
 const POLL_RECORDS_MAX: i32 = 500;
 /// Extends the idle timeout until the group has assigned partitions and each leader has been asked.
 const IDLE_GRACE: Duration = Duration::from_secs(15);
+/// The reader of a pipe that takes longer for a portion gets single records again, so that few
+/// locks expire while it works.
+const PORTION_TIME_MAX: Duration = Duration::from_millis(200);
 const ANNOUNCE_AFTER: Duration = Duration::from_secs(3);
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -31,6 +34,9 @@ pub(crate) struct QueueReading {
     pub acknowledgement: Acknowledgement,
     /// Whether to reject a record that cannot be formatted, instead of failing.
     pub rejects_invalid: bool,
+    /// Whether to acknowledge records only once the reader of standard output, a pipe, has them.
+    /// The portions then begin with one record, and grow while it keeps up.
+    pub follows_pipe: bool,
     pub records_max: Option<u64>,
     /// How many records the member holds at once.
     pub poll_records_max: i32,
@@ -46,6 +52,7 @@ impl QueueReading {
             topics,
             acknowledgement: Acknowledgement::Accept,
             rejects_invalid: false,
+            follows_pipe: false,
             records_max: None,
             poll_records_max: POLL_RECORDS_MAX,
             idle_timeout: None,
@@ -91,6 +98,7 @@ async fn read_all(
     let mut idle_since = began;
     let (mut was_assigned, mut may_announce) = (false, true);
     let records_max = reading.records_max.unwrap_or(u64::MAX);
+    let mut portion = if reading.follows_pipe { 1 } else { reading.poll_records_max };
     while finished.records < records_max {
         if !was_assigned && consumer.is_assigned() {
             (was_assigned, idle_since) = (true, Instant::now());
@@ -100,8 +108,8 @@ async fn read_all(
             announce(&format!("group {} to assign partitions", reading.group));
         }
         let left = records_max - finished.records;
-        let wanted = i32::try_from(left).unwrap_or(i32::MAX).min(reading.poll_records_max);
-        // Only a poll is interrupted, so that printed records are acknowledged.
+        let wanted = i32::try_from(left).unwrap_or(i32::MAX).min(portion);
+        // An acknowledgement is never interrupted.
         let polled = tokio::select! {
             biased;
             signal = &mut stopped => {
@@ -119,9 +127,25 @@ async fn read_all(
             }
             continue;
         };
+        let printing_since = Instant::now();
         let (decisions, printed) = print(&acquired, reading, left, &mut to, &mut write);
         // Before the acknowledgement, so that an accepted record is never only in the buffer.
         to.flush()?;
+        if reading.follows_pipe {
+            tokio::select! {
+                biased;
+                read = pipe::until_read() => read?,
+                signal = &mut stopped => {
+                    signal?;
+                    break;
+                }
+            }
+            let next = match printing_since.elapsed() < PORTION_TIME_MAX {
+                true => i32::try_from(2 * decisions.len()).unwrap_or(i32::MAX),
+                false => 1,
+            };
+            portion = next.clamp(1, reading.poll_records_max);
+        }
         if let Err(error) = consumer.acknowledge(&acquired, &decisions).await {
             let error = error.to_string();
             eprintln!("Warning: printed records may be delivered again: {}", printable(&error));

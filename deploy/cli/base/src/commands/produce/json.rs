@@ -37,6 +37,8 @@ struct Fields {
     _topic: Option<IgnoredAny>,
     #[serde(rename = "offset")]
     _offset: Option<IgnoredAny>,
+    #[serde(rename = "delivery_count")]
+    _delivery_count: Option<IgnoredAny>,
     #[serde(rename = "tstype")]
     _timestamp_type: Option<IgnoredAny>,
     #[serde(rename = "broker")]
