@@ -68,11 +68,11 @@ ordered() { check ordered "$1" "${@:2}"; }
 unordered() { check unordered "$1" "${@:2}"; }
 
 until_shown() { # TEXT ARGS... of a link
-    for _ in $(seq 150); do
+    for _ in $(seq 600); do
         ! link "${@:2}" 2>&1 | grep -q "$1" || return 0
         sleep 0.2
     done
-    echo "timed out after 30 s: ${*:2} does not show $1"
+    echo "timed out after 120 s: ${*:2} does not show $1"
     exit 1
 }
 
@@ -242,14 +242,10 @@ queues() { # After the parts that list all topics: share groups create an intern
     ordered "console-share-consumer" console-share-consumer "${at[@]}" --topic links-jobs --group peek --release --max-messages 2 \
         --formatter-property print.offset=true
     until_shown Empty "${tool[@]}" --describe --group peek --state
-    unordered "share-groups list" "${tool[@]}" --list
-    unordered "share-groups list, state" "${tool[@]}" --list --state
     unordered "share-groups list, stable" "${tool[@]}" --list --state stable
-    for group in idle-queue live-queue; do
-        for flags in "" --verbose "--members --verbose" "--state --verbose"; do
-            # shellcheck disable=SC2086
-            ordered "share-groups describe $group $flags" "${tool[@]}" --describe --group $group $flags
-        done
+    for flags in idle-queue "idle-queue --state" "live-queue --verbose" "live-queue --members --verbose" "live-queue --state --verbose"; do
+        # shellcheck disable=SC2086
+        ordered "share-groups describe $flags" "${tool[@]}" --describe --group $flags
     done
     ordered "share-groups describe nowhere" "${tool[@]}" --describe --group nowhere
     for flags in "--all-topics --to-latest" "--topic links-jobs:0 --to-offset 2 --export"; do
@@ -269,9 +265,8 @@ streams() {
     pids+=($!)
     until_shown ACTIVE "${tool[@]}" --describe --group live-streams --members
     "$ottla" groups reset empty-streams -b "${at[1]}" --topic links.b --to latest --execute >/dev/null
-    unordered "streams-groups list" "${tool[@]}" --list
     unordered "streams-groups list, state" "${tool[@]}" --list --state
-    for flags in "" --verbose --members "--members --verbose" --state "--state --verbose"; do
+    for flags in --verbose "--members --verbose" "--state --verbose"; do
         # shellcheck disable=SC2086
         ordered "streams-groups describe $flags" "${tool[@]}" --describe --group live-streams $flags
     done

@@ -188,21 +188,19 @@ pub(super) fn active_state(
 }
 
 /// Deletes those of `groups` that are of this kind and empty, and prints the result. Returns the
-/// deleted ones. `other_kind` ends the sentence about a group that is not of this kind.
+/// deleted ones. `other_kind` words the failure for a group that is not of this kind.
 pub(super) async fn delete(
     admin: &Admin,
     kind: &str,
     groups: &[String],
-    other_kind: &str,
+    other_kind: fn(&str) -> String,
 ) -> anyhow::Result<Vec<String>> {
     // DeleteGroups would delete a group of any kind.
     let known = listed(admin, kind).await?;
     let (mut deleted, mut failed) = (Vec::new(), Vec::new());
     for group in groups {
         let failure = match known.iter().find(|known| known.id == *group) {
-            None => {
-                Some(format!("java.lang.IllegalArgumentException: Group '{group}' {other_kind}"))
-            }
+            None => Some(other_kind(group)),
             Some(known) if known.state != "Empty" => Some(format!(
                 "org.apache.kafka.common.errors.GroupNotEmptyException: {} group '{group}' is not \
                  EMPTY.",

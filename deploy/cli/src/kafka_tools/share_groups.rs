@@ -69,7 +69,13 @@ async fn run_action(arguments: &ShareGroups, admin: &Admin) -> anyhow::Result<()
     }
     let groups = flags.groups(admin, KIND).await?;
     if flags.delete {
-        return group_tools::delete(admin, KIND, &groups, "is not a share group.").await.map(drop);
+        let other_kind = |group: &str| {
+            format!(
+                "org.apache.kafka.common.errors.GroupIdNotFoundException: Group '{group}' is not a \
+                 share group."
+            )
+        };
+        return group_tools::delete(admin, KIND, &groups, other_kind).await.map(drop);
     }
     if flags.reset_offsets {
         return reset(arguments, admin, &groups).await;

@@ -184,7 +184,12 @@ async fn delete(admin: &Admin, groups: &[String], with_topics: bool) -> anyhow::
                 .insert(group.clone(), deletable_topics(&topology_of(admin, group).await?, group)?);
         }
     }
-    let other_kind = "does not exist or is not a streams group.";
+    let other_kind = |group: &str| {
+        format!(
+            "java.lang.IllegalArgumentException: Group '{group}' does not exist or is not a \
+             streams group."
+        )
+    };
     let deleted = group_tools::delete(admin, KIND, groups, other_kind).await?;
     topics.retain(|group, topics| deleted.contains(group) && !topics.is_empty());
     let mut failures = Vec::new();
