@@ -32,11 +32,14 @@ import org.apache.kafka.common.message.StreamsGroupHeartbeatRequestData.TaskIds;
 import org.apache.kafka.common.message.StreamsGroupHeartbeatRequestData.TopicInfo;
 import org.apache.kafka.common.message.StreamsGroupHeartbeatRequestData.Topology;
 import org.apache.kafka.common.message.StreamsGroupHeartbeatResponseData;
-import org.apache.kafka.common.protocol.ApiKeys;
+import org.apache.kafka.common.message.StreamsGroupTopologyDescriptionUpdateRequestData;
+import org.apache.kafka.common.protocol.ApiMessage;
 import org.apache.kafka.common.quota.*;
+import org.apache.kafka.common.requests.AbstractRequest;
 import org.apache.kafka.common.requests.AbstractResponse;
 import org.apache.kafka.common.requests.RequestHeader;
 import org.apache.kafka.common.requests.StreamsGroupHeartbeatRequest;
+import org.apache.kafka.common.requests.StreamsGroupTopologyDescriptionUpdateRequest;
 import org.apache.kafka.common.resource.*;
 import org.apache.kafka.common.serialization.*;
 
@@ -110,8 +113,8 @@ public class AdminCalls {
         }
     }
 
-    static Object sorted(Set<?> operations) {
-        return operations == null ? null : operations.stream().map(String::valueOf).sorted().toList();
+    static Object sorted(Collection<?> items) {
+        return items == null ? null : items.stream().map(String::valueOf).sorted().toList();
     }
 
     static String described(TopicDescription topic) {
@@ -663,12 +666,16 @@ public class AdminCalls {
 
     // Kafka Streams is not among the tools' libraries, so this program sends a member's heartbeats itself.
     static StreamsGroupHeartbeatResponseData send(StreamsGroupHeartbeatRequestData request) throws Exception {
-        RequestHeader header = new RequestHeader(ApiKeys.STREAMS_GROUP_HEARTBEAT, (short) 1, "member", 1);
-        ByteBuffer body = new StreamsGroupHeartbeatRequest.Builder(request).build((short) 1).serializeWithHeader(header);
+        return (StreamsGroupHeartbeatResponseData) send(new StreamsGroupHeartbeatRequest.Builder(request).build((short) 1));
+    }
+
+    static ApiMessage send(AbstractRequest request) throws Exception {
+        RequestHeader header = new RequestHeader(request.apiKey(), request.version(), "member", 1);
+        ByteBuffer body = request.serializeWithHeader(header);
         try (Socket socket = new Socket(bootstrap.split(":")[0], Integer.parseInt(bootstrap.split(":")[1]))) {
             socket.getOutputStream().write(ByteBuffer.allocate(4 + body.remaining()).putInt(body.remaining()).put(body).array());
             DataInputStream in = new DataInputStream(socket.getInputStream());
-            return (StreamsGroupHeartbeatResponseData) AbstractResponse.parseResponse(ByteBuffer.wrap(in.readNBytes(in.readInt())), header).data();
+            return AbstractResponse.parseResponse(ByteBuffer.wrap(in.readNBytes(in.readInt())), header).data();
         }
     }
 
@@ -720,7 +727,10 @@ public class AdminCalls {
         int[] epoch = {send(joining("counter", T)).memberEpoch()};
         waitFor("the tasks", () -> (epoch[0] = send(staying("counter", epoch[0])).memberEpoch()) > 0 && streamsGroup("counter").startsWith("Stable"));
         tell("streams: join again", () -> answer(joining("counter", T)));
-        tell("streams: endpoints", () -> send(staying("counter", epoch[0]).setEndpointInformationEpoch(-1)).partitionsByUserEndpoint());
+        tell("streams: endpoints", () -> send(staying("counter", epoch[0]).setEndpointInformationEpoch(-1)).partitionsByUserEndpoint().stream()
+            .map(entry -> entry.userEndpoint() + " " + sorted(entry.activePartitions()) + " " + sorted(entry.standbyPartitions())).toList());
+        tell("streams: a description of the topology", () -> send(new StreamsGroupTopologyDescriptionUpdateRequest.Builder(
+            new StreamsGroupTopologyDescriptionUpdateRequestData().setGroupId("counter").setMemberId("m")).build((short) 0)));
         tell("streams: describeStreamsGroups", () -> streamsGroup("counter"));
         tell("streams: the changelog", () -> described(get(admin.describeTopics(List.of("counter-changelog")).allTopicNames())
             .get("counter-changelog")) + configsOf(new ConfigResource(Type.TOPIC, "counter-changelog"), "cleanup.policy"));

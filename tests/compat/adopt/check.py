@@ -1,6 +1,7 @@
 """The story of `run.sh`. Usage: check.py OTTLA MODE..."""
 
 import itertools
+import json
 import os
 import shutil
 import subprocess
@@ -12,11 +13,17 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, Topi
 from confluent_kafka.admin import AdminClient, ScramCredentialInfo, ScramMechanism, UserScramCredentialUpsertion
 
 from servers import Failed, until
-from servers.adoption import KAFKA, TIMEOUT_S, Site
+from servers.adoption import COMPAT, KAFKA, SMALL_JVM, TIMEOUT_S, Site, printed
 
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
 OLD_FORMATS = {"format-0": "0.9.0", "format-1": "0.10.2"}
 KEYS = 5
+# Share and streams groups that get their assignments without waiting.
+QUICK_GROUPS = {"group.streams.initial.rebalance.delay.ms": 0} | {
+    f"group.{kind}.{key}": value for kind in ("share", "streams")
+    for key, value in [("min.heartbeat.interval.ms", 200), ("heartbeat.interval.ms", 200), ("assignment.interval.ms", 0)]}
+# With these, the share coordinator soon wants to delete records.
+PRUNING = {"share.coordinator.cold.partition.snapshot.interval.ms": 500, "share.coordinator.state.topic.prune.interval.ms": 100}
 
 
 def expect(what, got, wanted):
@@ -30,7 +37,7 @@ class Story:
         self.config = {"bootstrap.servers": site.bootstrap, "log_level": 0}
         # The number of partitions by topic, the values that the groups have not read, and the last value of each key.
         self.topics, self.unread, self.latest = {}, [], {}
-        self.committed = []
+        self.committed, self.read_count = [], 0
 
     def create(self, topic, partitions, *configs):
         flags = [word for config in configs for word in ("--config", config)]
@@ -96,12 +103,24 @@ class Story:
 
         until(is_in_sync, "all replicas are in sync", TIMEOUT_S, pause_s=0.3)
 
+    def java_reads(self, group, kind, topic, count):
+        print(self.site.bootstrap, group, kind, topic, count, file=self.java.stdin, flush=True)
+        return sorted(next((line for line in self.java.stdout if line.startswith("read")), "").split()[1:])
+
+    def group_types(self):
+        has_succeeded, output = self.site.attempt("groups", "list", "--json")
+        groups = [json.loads(line) for line in output.splitlines() if has_succeeded and line.startswith("{")]
+        return {(group["group"], group["type"].lower()) for group in groups}
+
     def groups_continue(self):
         """Each group must get exactly the records that were written since it last read."""
-        for protocol in ["classic", "consumer"][:1 + self.site.is_kraft]:
-            print(self.site.bootstrap, f"java-{protocol}", protocol, "plain", len(self.unread), file=self.java.stdin, flush=True)
-            answer = next((line for line in self.java.stdout if line.startswith("read")), "")
-            expect(f"what Java's {protocol} group read", sorted(answer.split()[1:]), sorted(self.unread))
+        kinds = ["classic", "consumer", "share", "streams"] if self.site.is_kraft else ["classic"]
+        if self.read_count and self.site.is_kraft:
+            until(lambda: {(f"java-{kind}", kind) for kind in kinds} <= self.group_types(), "all groups are there", TIMEOUT_S)
+        self.read_count += len(self.unread)
+        for kind in kinds:
+            wanted = self.unread + [f"total={self.read_count}"] * (kind == "streams")
+            expect(f"what Java's {kind} group read", self.java_reads(f"java-{kind}", kind, "plain", len(self.unread)), sorted(wanted))
         consumer = Consumer({**self.config, "group.id": "librdkafka", "auto.offset.reset": "earliest", "fetch.wait.max.ms": 10})
         consumer.subscribe(["plain"])
         values = []
@@ -115,6 +134,17 @@ class Story:
         consumer.close()
         expect("what librdkafka's group read", sorted(values), sorted(self.unread))
         self.unread = []
+
+    def delay_a_record(self):
+        """Ottla's own configs of groups, and its additions to their state."""
+        self.create("delayed", 1)
+        self.site.run("configs", "set", "group", "delaying", "share.auto.offset.reset=earliest", "share.delay.header=at")
+        self.until_in_sync()
+        producer = self.producer()
+        for value, headers in ("waiting", {"at": "2200-01-01T00:00:00Z"}), ("due", {}):
+            producer.produce("delayed", value, value, headers=headers)
+        expect("unsent delayed records", producer.flush(TIMEOUT_S), 0)
+        expect("what the group with delays read", self.java_reads("delaying", "share", "delayed", 1), ["due"])
 
     def create_user(self, name):
         """In ZooKeeper mode only the controller takes this request, and librdkafka finds it."""
@@ -172,6 +202,8 @@ class Story:
         self.create("deleted", 1)
         site.run("topics", "delete", "deleted", "--yes")
         del self.topics["deleted"]
+        if site.is_kraft:
+            site.run("configs", "set", "group", "java-share", "share.auto.offset.reset=earliest")
         self.until_in_sync()
         for topic, version in OLD_FORMATS.items() if site.mode == "old" else []:
             self.create(topic, 1, f"message.format.version={version}")
@@ -215,11 +247,14 @@ class Story:
             expect("whether Kafka refuses adopted folders", site.launch_kafka(1).process.wait(TIMEOUT_S) != 0, True)
         else:
             site.stop(["zookeeper"])
-        site.start_ottla()
+        site.start_ottla(PRUNING)
         self.expect_contents(before)
         site.run("adopt", "confirm")
         step("adopted")
 
+        if site.is_kraft:
+            site.run("configs", "set", "group", "java-share", "share.delivery.order=key")
+            self.delay_a_record()
         open_transactions.append(self.use("ottla"))
         before = self.contents()
         self.refuses(["adopt", "--back", *first], "is running")
@@ -227,9 +262,15 @@ class Story:
         if not site.is_kraft:
             self.refuses(["adopt", "--back", *first], "set zookeeper.connect=")
             site.write_files(site.coordinators)
-        expect("whether the last run ends the way back", "start Kafka" in site.on_each_node("adopt", "--back"), True)
+        returned = site.on_each_node("adopt", "--back")
+        expect("whether the last run ends the way back", "start Kafka" in returned, True)
+        expect("whether it warns of delayed records", "delay records: delaying" in returned, site.is_kraft)
         site.start_kafka()
         self.expect_contents(before)
+        if site.is_kraft:
+            # Kafka refuses to change the configs of a group that has unknown ones.
+            site.run("configs", "set", "group", "delaying", "share.delivery.count.limit=4")
+            expect("whether Kafka delivers the waiting record", "waiting" in self.java_reads("delaying", "share", "delayed", 1), True)
         step("given back")
 
         open_transactions.append(self.use("again"))
@@ -240,6 +281,9 @@ class Story:
         self.expect_contents(before)
         site.run("adopt", "verify")
         self.groups_continue()
+        if site.is_kraft:
+            values = self.write(self.producer(), "delayed", 1)
+            expect("what the group read after its delays", self.java_reads("delaying", "share", "delayed", 1), values)
         site.stop_ottla()
         errors = [line for node in site.brokers for line in site.processes[f"ottla-{node}"].printed() if " ERROR " in line]
         expect("errors of Ottla's brokers", errors, [])
@@ -249,13 +293,14 @@ class Story:
 def main(ottla, *modes):
     base = os.path.abspath(os.environ.get("KEEP") or tempfile.mkdtemp(prefix="adopt-"))
     began, count = time.monotonic(), int(os.environ.get("BROKERS", "1"))
-    java = subprocess.Popen([KAFKA, "source", os.path.join(os.path.dirname(__file__), "Group.java")], text=True,
-                            stdin=subprocess.PIPE, stdout=subprocess.PIPE, env={**os.environ, "KAFKA_TIER": "1"})
+    jars = printed(KAFKA, "libs", f"{COMPAT}/exactly_once/streams-pom.xml")
+    java = subprocess.Popen(["java", *SMALL_JVM, f"-Dlog4j2.configurationFile={COMPAT}/java/log4j2-tools.properties", "-cp", f"{jars}/*",
+                             f"{COMPAT}/adopt/Group.java", f"{base}/streams"], text=True, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
     try:
         for mode in modes:
             if mode not in ("kraft", "zookeeper", "old"):
                 return f"unknown mode {mode}: expected kraft, zookeeper or old"
-            with Site(ottla, f"{base}/{mode}", mode, count) as site:
+            with Site(ottla, f"{base}/{mode}", mode, count, QUICK_GROUPS if mode == "kraft" else {}) as site:
                 Story(site, java).run(lambda what: print(f"{mode}: {what} ({time.monotonic() - began:.0f} s)", flush=True))
     except Failed as failed:
         return f"FAILED: {failed}\nlogs: {base}"

@@ -87,7 +87,9 @@ class Site:
                       {"controller.quorum.bootstrap.servers": self.address("controller")})
             settings |= {"node.id": node, "process.roles": ",".join(roles), "controller.listener.names": "CONTROLLER", **quorum,
                          "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-                         "broker.heartbeat.interval.ms": 300}
+                         "broker.heartbeat.interval.ms": 300, "share.coordinator.state.topic.num.partitions": 3,
+                         "share.coordinator.state.topic.replication.factor": count,
+                         "share.coordinator.state.topic.min.isr": min(count, 2)}
         else:
             settings |= {"broker.id": node, "zookeeper.connect": zookeeper,
                          "authorizer.class.name": "kafka.security.authorizer.AclAuthorizer"}
@@ -148,9 +150,10 @@ class Site:
     def broker_command(self, node):
         return [self.ottla, "broker", "--config", self.file(node), "--coordinators", self.coordinators]
 
-    def start_ottla(self):
+    def start_ottla(self, settings=None):
+        flags = [word for key, value in (settings or {}).items() for word in ("--override", f"{key}={value}")]
         for node in self.brokers:
-            self.start(f"ottla-{node}", self.broker_command(node))
+            self.start(f"ottla-{node}", [*self.broker_command(node), *flags])
         for node in self.brokers:
             self.until_it_prints(f"ottla-{node}", " listens on ")
 
