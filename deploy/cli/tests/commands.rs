@@ -78,7 +78,7 @@ fn completions_know_the_commands() {
 fn links_take_kafkas_flags() {
     let dir = tempfile::tempdir().unwrap();
     let (code, made, _) = ottla(&["kafka-links", dir.path().to_str().unwrap()]);
-    assert_eq!((code, made.lines().count()), (0, 26));
+    assert_eq!((code, made.lines().count()), (0, 29));
     let again = ottla(&["kafka-links", dir.path().to_str().unwrap()]);
     assert_eq!(again.0, 0, "older links are replaced");
     let tool = dir.path().join("kafka-topics.sh");
