@@ -7,7 +7,7 @@ usage: share_crashes.py kill  --binaries FOLDER [--rounds 5] [--seed N] [--keep 
 One group is plain, one has delayed delivery, and one order by key. Their members are processes with librdkafka's share
 consumer; they release some records and accept the others. A round of `kill` kills a member of each group, then a broker, then
 all servers. One of `power` cuts the power instead. These must hold:
-- every record that was produced is accepted by a member of each group;
+- every record that was produced is accepted by a member of each group, and the group's lag ends at 0;
 - no record is delivered again after its acceptance was answered;
 - no record is delivered before its time in the second group, or before its predecessor of the same key in the third.
 """
@@ -15,6 +15,7 @@ all servers. One of `power` cuts the power instead. These must hold:
 import argparse
 import collections
 import contextlib
+import itertools
 import os
 import random
 import shutil
@@ -32,7 +33,11 @@ from servers import Failed, network, power_cut, until
 from servers.cluster import NODES, PARTITIONS, TOPIC, Cluster
 
 GROUPS = {"plain": {}, "delayed": {"share.delay.header": "due"}, "ordered": {"share.delivery.order": "key"}}
-MEMBERS, KEYS, RECORDS_PER_SECOND, LOCK_MS = 2, 100, 200, 3000
+MEMBERS, KEYS, RECORDS_PER_SECOND = 2, 200, 200
+# A killed member keeps its partitions for the session timeout. A lock must outlast a member that waits for a busy processor,
+# and a record all its failed deliveries.
+SESSION_MS, LOCK_MS, DELIVERIES_MAX = 4000, 15000, 25
+INTERNAL_TOPICS = ("__consumer_offsets", "__share_group_state")
 PLACES = [(kind, node) for kind in ("coordinator", "broker") for node in NODES]
 QUIET = {"log_level": 0, "reconnect.backoff.max.ms": 200}
 
@@ -40,16 +45,25 @@ QUIET = {"log_level": 0, "reconnect.backoff.max.ms": 200}
 class ShareCluster(Cluster):
     def broker_settings(self, node):
         return {**super().broker_settings(node), "offsets.topic.num.partitions": 3,
-                "share.coordinator.state.topic.num.partitions": 3, "group.share.delivery.count.limit": 10,
-                "group.share.min.record.lock.duration.ms": LOCK_MS, "group.share.record.lock.duration.ms": LOCK_MS,
+                "share.coordinator.state.topic.num.partitions": 3, "group.share.max.delivery.count.limit": DELIVERIES_MAX,
+                "group.share.record.lock.duration.ms": LOCK_MS,
+                "group.share.min.session.timeout.ms": SESSION_MS, "group.share.session.timeout.ms": SESSION_MS,
                 "group.share.min.heartbeat.interval.ms": 500, "group.share.heartbeat.interval.ms": 500}
+
+    def is_whole(self):
+        """Also the internal topics: a group stands still while the only in-sync replica of its coordinator is down."""
+        found = self.ottla("topics", "describe", *INTERNAL_TOPICS) or []
+        in_sync = [len(partition["isr"]) for topic in found for partition in topic["partitions"]]
+        return set(in_sync) == {3} and super().is_whole()
 
 
 def consume(bootstrap, group, path):
     """A member. Each line of its history is an event, its time, a partition, an offset, and the earliest time at which
     the broker can have acquired the record."""
     history = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT)
-    member = ShareConsumer({"bootstrap.servers": bootstrap, "group.id": group, "share.acknowledgement.mode": "explicit", **QUIET})
+    # The client fetches from one broker at a time, so an idle one holds up the next record of a key elsewhere.
+    member = ShareConsumer({"bootstrap.servers": bootstrap, "group.id": group, "share.acknowledgement.mode": "explicit",
+                            "fetch.wait.max.ms": 50, **QUIET})
     member.subscribe([TOPIC])
     since = time.time()
 
@@ -66,10 +80,11 @@ def consume(bootstrap, group, path):
         note("delivered", records)
         # The client fetches again only after it has returned what it had.
         since = time.time()
-        accepted = [it for it in records if it.delivery_count() > 2 or random.random() > 0.05]
+        accepts = [it.delivery_count() > 2 or random.random() > 0.05 for it in records]
+        accepted = list(itertools.compress(records, accepts))
         note("accepting", accepted)
-        for record in records:
-            member.acknowledge(record, AcknowledgeType.ACCEPT if record in accepted else AcknowledgeType.RELEASE)
+        for record, is_accepted in zip(records, accepts):
+            member.acknowledge(record, AcknowledgeType.ACCEPT if is_accepted else AcknowledgeType.RELEASE)
         try:
             stored = {partition.partition for partition, error in member.commit_sync(10).items() if error is None}
         except KafkaException:
@@ -79,7 +94,7 @@ def consume(bootstrap, group, path):
 
 class Group:
     def __init__(self, cluster, base, name):
-        self.name, self.path = name, os.path.join(base, f"{name}.history")
+        self.cluster, self.name, self.path = cluster, name, os.path.join(base, f"{name}.history")
         self.command = [sys.executable, __file__, "member", cluster.bootstrap(), name, self.path]
         self.file, self.rest = open(self.path, "a+"), ""
         # By event, then by partition and offset: pairs of the time and the earliest acquisition.
@@ -105,10 +120,29 @@ class Group:
             self.events[name][int(partition), int(offset)].append((float(at), float(since)))
         return self.events[event]
 
+    def until(self, condition, what):
+        try:
+            until(condition, f"group {self.name} {what}")
+        except Failed as failed:
+            raise Failed(f"{failed}; {self.cluster.ottla('groups', 'describe', self.name)}; {self.cluster.ended()}") from None
+
+    def has_finished(self):
+        lags = self.cluster.ottla("lag", self.name) or []
+        return [each["lag"] for each in lags] == [0] * PARTITIONS
+
+    def until_finished(self):
+        """Waits for as long as the group makes progress."""
+        while not self.has_finished():
+            before = len(self.read("accepting"))
+            self.until(lambda: len(self.read("accepting")) > before or self.has_finished(), "has no lag")
+
     def problems(self, produced):
         delivered, accepting, answered = map(self.read, ("delivered", "accepting", "answered"))
         latest = {}
         for place, (key, due_ms) in sorted(produced.items()):
+            if place not in accepting:
+                yield f"{place} was never accepted"
+                continue
             first_at = min(at for at, _ in delivered[place])
             last_since = max(since for _, since in delivered[place])
             if any(at < last_since for at, _ in answered.get(place, [])):
@@ -147,16 +181,17 @@ def configure(cluster):
     cluster.retry("topics", "create", TOPIC, "--partitions", str(PARTITIONS), "--replication-factor", "3",
                   "--config", "min.insync.replicas=2")
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap(), **QUIET})
+    common = {"share.auto.offset.reset": "earliest", "share.delivery.count.limit": str(DELIVERIES_MAX)}
     for group, configs in GROUPS.items():
         entries = [ConfigEntry(key, value, incremental_operation=AlterConfigOpType.SET)
-                   for key, value in {"share.auto.offset.reset": "earliest", **configs}.items()]
+                   for key, value in {**common, **configs}.items()]
         for done in admin.incremental_alter_configs([ConfigResource("group", group, incremental_configs=entries)]).values():
             done.result(60)
 
 
 def until_all_progress(groups):
     for group, before in [(group, len(group.read("answered"))) for group in groups]:
-        until(lambda: len(group.read("answered")) > before + 100, f"group {group.name} accepts more records")
+        group.until(lambda: len(group.read("answered")) > before + 100, "accepts more records")
 
 
 def inject(cluster, groups, with_power):
@@ -204,10 +239,7 @@ def run(arguments, stack):
     load.is_over.set()
     load.join()
     for group in groups:
-        until(lambda: load.produced.keys() <= group.read("accepting").keys(), f"group {group.name} has accepted every record")
-    # A record that is still unfinished comes again when its lock has expired.
-    time.sleep(2 * LOCK_MS / 1000)
-    for group in groups:
+        group.until_finished()
         if problems := list(group.problems(load.produced)):
             raise Failed(f"group {group.name}, {len(problems)} problems: {problems[:3]}")
         deliveries = sum(map(len, group.read("delivered").values()))
