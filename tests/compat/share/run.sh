@@ -47,6 +47,9 @@ build_librdkafka() { # FOLDER
     local crate
     crate=$(SUITES_DIR=$1 crate_source rdkafka-sys 4.11.1) || return
     rm -rf "$1/source" && cp -r "$crate/librdkafka" "$1/source" && chmod -R u+w "$1/source" || return
+    # The build has no zstd. The producers of 0174 wait for the disks after every few records, which can outlast its time limits.
+    patch_with_sed '/do_test_compression_codec("zstd")/d' "$1"/source/tests/0171-*.c &&
+        patch_with_sed 's/max_wait_ticks = config.*/max_wait_ticks = 1200;/' "$1"/source/tests/0174-*.c || return
     # Without libcurl, no test can ask an identity provider.
     { cmake -S "$1/source" -B "$1/build" -DCMAKE_BUILD_TYPE=Debug -DCMAKE_C_FLAGS_DEBUG=-O0 -DCMAKE_CXX_FLAGS_DEBUG=-O0 \
         -DRDKAFKA_BUILD_TESTS=ON -DRDKAFKA_BUILD_EXAMPLES=OFF -DWITH_CURL=OFF -DWITH_ZSTD=OFF -DENABLE_LZ4_EXT=OFF &&
@@ -63,7 +66,7 @@ part_librdkafka() {
     local tests=${TESTS:-0170 0171 0172 0173 0174 0175 0176 0177 0178 0179 0181 0184 0185}
     for test in $tests; do
         if [ $running -lt "${JOBS:-5}" ]; then running=$((running + 1)); else wait -n || true; fi
-        (cd "$scratch" && TESTS=$test TEST_KAFKA_VERSION=4.2.0 timeout 1200 "$work/build/tests/test-runner" -L -p1 \
+        (cd "$scratch" && TESTS=$test TEST_KAFKA_VERSION=4.2.0 timeout 2400 "$work/build/tests/test-runner" -L -p1 \
             >"$work/$test.log" 2>&1 && : >"$test.passed") &
     done
     # Not a bare `wait`: the cluster is a child too.
