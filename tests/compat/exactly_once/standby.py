@@ -11,6 +11,9 @@ import sys
 from programs import HERE, STEP_TIMEOUT_S, STREAMS_GROUPS, Failed, JavaProgram, committed, three_brokers, until
 
 PARTITIONS, WORDS, ROUNDS = 2, 50, 20
+# No broker is killed here, and none may seem lost on a busy machine: a failed transaction makes a task rebuild its state.
+SETTINGS = {**STREAMS_GROUPS, "group.streams.num.standby.replicas": 1,
+            "coordinator.session.timeout.ms": 30000, "replica.lag.time.max.ms": 30000}
 
 
 def options():
@@ -59,7 +62,7 @@ def count_words(cluster, total):
 
 def main():
     given = options()
-    with three_brokers(given.binaries, {**STREAMS_GROUPS, "group.streams.num.standby.replicas": 1}) as (cluster, base):
+    with three_brokers(given.binaries, SETTINGS) as (cluster, base):
         cluster.retry("topics", "create", "lines", "-p", str(PARTITIONS), "-r", "3", "--if-not-exists")
         cluster.retry("topics", "create", "counts", "-p", "1", "-r", "3", "--if-not-exists")
         lost, heir = instances = [instance(cluster, base, given.class_path, number) for number in (1, 2)]
