@@ -66,9 +66,6 @@ impl ConsumerGroup {
         let found = self.members.find(sender, owned.as_ref())?;
         let mut updated = with_request(&found.member, request, client)?;
         updated.hidden_topics = self.hidden_topics(&updated.topic_regex, client, context);
-        // A member that missed the last response does not know all that it was given, so its report
-        // cannot confirm a revocation.
-        let owned = owned.filter(|_| !found.is_behind);
         let (next, records) = self.advance(&found, &updated, owned.as_ref(), context);
         let timers = timers(&found, &next, context);
         let needs_assignment = request.member_epoch == 0 || found.is_behind || is_full(request);
@@ -133,9 +130,15 @@ impl ConsumerGroup {
         };
         let target = target.map(|target| subscribed_part(target, updated, regexes, context.image));
         let goal = Goal { epoch: goal_epoch, target: &target.unwrap_or_default(), owned };
-        let progress = reconcile(&updated.progress, &goal, |topic, partition| {
-            !self.holders.contains_key(&(*topic, partition))
-        });
+        // A member that missed the last response first learns what it was given. Clients report
+        // their partitions only when those change, so it could never confirm that it has revoked
+        // one of which it has not heard.
+        let progress = match found.is_behind {
+            true => updated.progress.clone(),
+            false => reconcile(&updated.progress, &goal, |topic, partition| {
+                !self.holders.contains_key(&(*topic, partition))
+            }),
+        };
         let next = ConsumerMember { progress, ..updated.clone() };
         // The progress record holds the member's epoch and partitions; write it if they are new.
         if found.before().is_none() || next.progress != updated.progress {

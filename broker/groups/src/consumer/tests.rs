@@ -37,6 +37,22 @@ struct Consumer {
     has_joined: bool,
 }
 
+impl Consumer {
+    fn of_foo(id: &str) -> Self {
+        Self {
+            id: id.to_owned().into(),
+            instance: None,
+            assignor: None,
+            topics: BTreeSet::from(["foo"]),
+            regex: "",
+            epoch: 0,
+            owned: Assignment::new(),
+            is_unsure: false,
+            has_joined: false,
+        }
+    }
+}
+
 type Decided<R> = Result<ConsumerDecision<R>, GroupError>;
 
 struct World {
@@ -419,22 +435,28 @@ fn partitions_have_one_owner_at_a_time_and_all_are_assigned_in_the_end() {
 }
 
 #[test]
+fn a_member_learns_of_a_missed_partition_before_it_has_to_revoke_it() {
+    let mut world = World::new(1);
+    world.consumers.extend(["a", "b"].map(Consumer::of_foo));
+    world.settle();
+    world.leave(1);
+    world.beat(0, true);
+    world.pass(2_000);
+    world.consumers.push(Consumer::of_foo("c"));
+    world.beat(1, false);
+    for count in [6, 3] {
+        world.beat(0, false);
+        assert_eq!(world.consumers[0].owned.values().flatten().count(), count);
+    }
+    world.settle();
+}
+
+#[test]
 fn a_group_of_a_thousand_settles_in_few_rounds() {
     let mut world = World::new(1);
     world.set_topic("foo", 1_000);
     for number in 0..1_000 {
-        let id = format!("m{number:04}").into();
-        world.consumers.push(Consumer {
-            id,
-            instance: None,
-            assignor: None,
-            topics: BTreeSet::from(["foo"]),
-            regex: "",
-            epoch: 0,
-            owned: Assignment::new(),
-            is_unsure: false,
-            has_joined: false,
-        });
+        world.consumers.push(Consumer::of_foo(&format!("m{number:04}")));
     }
     for round in 0..4 {
         for index in 0..world.consumers.len() {
