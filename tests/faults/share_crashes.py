@@ -33,7 +33,7 @@ from servers import Failed, network, power_cut, until
 from servers.cluster import NODES, PARTITIONS, TOPIC, Cluster
 
 GROUPS = {"plain": {}, "delayed": {"share.delay.header": "due"}, "ordered": {"share.delivery.order": "key"}}
-MEMBERS, KEYS, RECORDS_PER_SECOND = 2, 200, 200
+MEMBERS, KEYS, RECORDS_PER_SECOND, BACKLOG_MAX = 2, 200, 200, 1500
 # A killed member keeps its partitions for the session timeout. A lock must outlast a member that waits for a busy processor,
 # and a record all its failed deliveries.
 SESSION_MS, LOCK_MS, DELIVERIES_MAX = 4000, 15000, 25
@@ -96,7 +96,7 @@ class Group:
     def __init__(self, cluster, base, name):
         self.cluster, self.name, self.path = cluster, name, os.path.join(base, f"{name}.history")
         self.command = [sys.executable, __file__, "member", cluster.bootstrap(), name, self.path]
-        self.file, self.rest = open(self.path, "a+"), ""
+        self.file, self.rest, self.lock = open(self.path, "a+"), "", threading.Lock()
         # By event, then by partition and offset: pairs of the time and the earliest acquisition.
         self.events = collections.defaultdict(lambda: collections.defaultdict(list))
         self.members = [subprocess.Popen(self.command) for _ in range(MEMBERS)]
@@ -113,16 +113,20 @@ class Group:
             member.wait()
 
     def read(self, event):
-        if any(member.poll() is not None for member in self.members):
-            raise Failed(f"a member of group {self.name} has exited")
-        *lines, self.rest = (self.rest + self.file.read()).split("\n")
-        for name, at, partition, offset, since in map(str.split, lines):
-            self.events[name][int(partition), int(offset)].append((float(at), float(since)))
+        with self.lock:
+            *lines, self.rest = (self.rest + self.file.read()).split("\n")
+            for name, at, partition, offset, since in map(str.split, lines):
+                self.events[name][int(partition), int(offset)].append((float(at), float(since)))
         return self.events[event]
 
     def until(self, condition, what):
+        def holds():
+            if any(member.poll() is not None for member in self.members):
+                raise Failed(f"a member of group {self.name} has exited")
+            return condition()
+
         try:
-            until(condition, f"group {self.name} {what}")
+            until(holds, f"group {self.name} {what}")
         except Failed as failed:
             raise Failed(f"{failed}; {self.cluster.ottla('groups', 'describe', self.name)}; {self.cluster.ended()}") from None
 
@@ -157,15 +161,19 @@ class Group:
 
 
 class Load(threading.Thread):
-    def __init__(self, cluster):
+    """Pauses while a group is far behind, so that a slow machine does not add to the work."""
+
+    def __init__(self, cluster, groups):
         super().__init__(daemon=True)
+        self.groups = groups
         self.producer = Producer({"bootstrap.servers": cluster.bootstrap(), "enable.idempotence": True, **QUIET})
         # By partition and offset: key and time.
         self.produced, self.is_over = {}, threading.Event()
 
     def run(self):
         while not self.is_over.wait(10 / RECORDS_PER_SECOND):
-            for _ in range(10):
+            backlog = len(self.produced) - min(len(group.read("accepting")) for group in self.groups)
+            for _ in range(10 if backlog < BACKLOG_MAX else 0):
                 key, due_ms = str(random.randrange(KEYS)), int(time.time() * 1000) + random.randrange(-2000, 6000)
 
                 def acknowledged(error, record, facts=(key, due_ms)):
@@ -226,10 +234,11 @@ def run(arguments, stack):
     cluster.start()
     until(lambda: cluster.are_registered(3), "all brokers are registered")
     configure(cluster)
-    groups, load = [], Load(cluster)
+    groups = []
     for name in GROUPS:
         groups.append(Group(cluster, base, name))
         stack.callback(groups[-1].stop)
+    load = Load(cluster, groups)
     stack.callback(load.is_over.set)
     load.start()
     for _ in range(arguments.rounds):

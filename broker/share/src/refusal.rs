@@ -28,9 +28,3 @@ impl From<ErrorCode> for Refusal {
         Self { code, message: None }
     }
 }
-
-impl From<(ErrorCode, &'static str)> for Refusal {
-    fn from(denial: (ErrorCode, &'static str)) -> Self {
-        Self::new(denial.0, denial.1)
-    }
-}

@@ -47,6 +47,11 @@ impl Acknowledged {
     }
 }
 
+pub(super) fn denied(resource: Resource<'_>) -> Refusal {
+    let (code, message) = resource.denial();
+    Refusal::new(code, message)
+}
+
 impl Context {
     /// The member that a request is from, if it may consume for the group.
     pub(crate) fn share_member(
@@ -62,7 +67,7 @@ impl Context {
         let group_id = group_id.filter(|id| !id.is_empty());
         let group_id = group_id.ok_or(invalid("The group id must not be empty."))?;
         if !self.is_authorized(Operation::Read, Resource::Group(group_id)) {
-            return Err(Resource::Group(group_id).denial().into());
+            return Err(denied(Resource::Group(group_id)));
         }
         let lengths = 1..=MEMBER_ID_LENGTH_MAX;
         let member_id = member_id.filter(|id| lengths.contains(&id.encode_utf16().count()));
@@ -74,7 +79,7 @@ impl Context {
     pub(crate) fn share_source(&self, id: PartitionId) -> Result<Arc<Partition>, Refusal> {
         let name = &self.image.topic_by_id(id.topic_id).ok_or(ErrorCode::UnknownTopicId)?.name;
         if !self.is_authorized(Operation::Read, Resource::Topic(name)) {
-            return Err(Resource::Topic(name).denial().into());
+            return Err(denied(Resource::Topic(name)));
         }
         let partition = self.parts.replicas.partition(name, id.partition)?;
         match partition.topic_id() == id.topic_id {

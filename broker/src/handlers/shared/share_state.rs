@@ -8,6 +8,7 @@ use ottla_share::state::ShareKey;
 
 use super::authorization::{Operation, Resource};
 use super::context::Context;
+use super::share_requests::denied;
 use crate::network::Reply;
 use crate::share::state_client::LocalAnswer;
 
@@ -16,7 +17,7 @@ pub(crate) fn serve<C: StateCall>(context: &Context, request: &C::Request) -> Re
     let (group_id, calls) = C::calls(request);
     let group_id = Arc::<str>::from(group_id);
     let run = |(id, call)| match call {
-        _ if !is_authorized => (id, LocalAnswer::refused(Resource::Cluster.denial().into())),
+        _ if !is_authorized => (id, LocalAnswer::refused(denied(Resource::Cluster))),
         Ok(call) => {
             let key = ShareKey { group_id: group_id.clone(), id };
             (id, context.parts.share.state.run_here::<C>(&key, &call))
