@@ -165,7 +165,10 @@ proptest! {
             // Consumers accept gaps in the offsets, which a producer must not send.
             let mut pairs = (1_000i64..).zip(&read);
             let consecutive = pairs.all(|(offset, record)| record.offset == offset);
-            prop_assert!(!consecutive, "{:?}", checked);
+            // They also accept an LZ4 frame that lacks only its end mark.
+            let ended = with_payload(&batch, &[&payload, LZ4_END_MARK].concat());
+            let lacks_end = codec == Compression::Lz4 && validate_records(&ended, limits).is_ok();
+            prop_assert!(!consecutive || lacks_end, "{:?}", checked);
         }
     }
 
