@@ -165,6 +165,9 @@ impl Recovery<'_> {
         {
             return true;
         }
+        if self.is_deleted_before(next.base_offset()) {
+            return false;
+        }
         if self.options.was_clean || self.options.recovery_point_is_lost {
             // The gap may be one that compaction left.
             return false;
@@ -177,6 +180,12 @@ impl Recovery<'_> {
             warn!(%file, end_offset, next, "the end of a segment was not completely written");
         }
         is_hole
+    }
+
+    /// Whether all records before `offset` were deleted, so that a gap there is no damage. A log
+    /// has one after it was truncated to a start that lies inside a batch.
+    fn is_deleted_before(&self, offset: i64) -> bool {
+        offset <= self.options.log_start_offset
     }
 
     fn next_checked(
@@ -230,6 +239,7 @@ impl Recovery<'_> {
         };
         Ok(match following {
             Some(following) => (next_offset - gap..next_offset).contains(&following),
+            None if self.is_deleted_before(batch.header.base_offset) => false,
             None => next_offset - gap == self.whole_until(),
         })
     }

@@ -31,8 +31,8 @@ impl Model {
 }
 
 pub(super) fn seed() -> u64 {
-    let given = std::env::var("OTTLA_SEED").ok().and_then(|seed| seed.parse().ok());
-    given.unwrap_or_else(|| fastrand::u64(..))
+    let given = |name| std::env::var(name).ok().and_then(|seed| seed.parse().ok());
+    given("OTTLA_SEED").or_else(|| given("OTTLA_FIRST_SEED")).unwrap_or_else(|| fastrand::u64(..))
 }
 
 fn check(log: &Log, model: &Model, random: &mut fastrand::Rng) {
@@ -149,6 +149,29 @@ fn run(seed: u64) {
         }
         check(&log, &model, &mut random);
         assert!(log.log_start_offset() == model.start, "step {step}");
+    }
+}
+
+#[test]
+fn records_behind_a_start_inside_a_truncated_batch_survive_a_crash() {
+    // The last batch follows the first in its segment, or is too large for that.
+    for (value_bytes, recovery_point) in [(10, 5), (600, 0)] {
+        let fixture = Fixture::new(LogConfig {
+            segment_bytes: 2000,
+            message_timestamp_before_max_ms: i64::MAX,
+            ..LogConfig::default()
+        });
+        let log = fixture.open();
+        append(&log, records(BatchOptions::default(), 2, NOW_MS, 100)).unwrap();
+        append(&log, records(BatchOptions::default(), 4, NOW_MS, 10)).unwrap();
+        log.set_high_watermark(6);
+        log.advance_log_start_offset(5).unwrap();
+        log.truncate_to(5).unwrap();
+        append(&log, records(BatchOptions::default(), 3, NOW_MS, value_bytes)).unwrap();
+        drop(log);
+        let options = OpenOptions { log_start_offset: 5, ..crashed(recovery_point) };
+        let log = fixture.try_open(options).unwrap();
+        assert_eq!(offsets_of(&log), [5, 6, 7], "values of {value_bytes} bytes");
     }
 }
 
