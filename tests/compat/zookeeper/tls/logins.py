@@ -1,6 +1,7 @@
 """kazoo's part of run.sh. usage: logins.py HOST:PORT, in the folder of the certificates"""
 
 import logging
+import os
 import sys
 
 from kazoo.client import KazooClient
@@ -45,3 +46,5 @@ check("the password cannot read the other node", raises(NoAuthError, lambda: dig
 for name, login in [("a foreign certificate", {"certificate": "stranger.pem"}), ("a wrong password", {"password": "wrong"}),
                     ("no login", {})]:
     check(f"{name} is refused", raises(REFUSALS, lambda: connect(**login).get_children("/")))
+# The threads of refused clients may still be in OpenSSL, which a normal exit tears down under them.
+os._exit(0)
