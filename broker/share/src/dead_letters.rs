@@ -35,7 +35,7 @@ pub struct DeadLetters {
 /// log no longer has, or that is too large for the topic, gets a letter without key and value.
 ///
 /// # Errors
-/// If a record is to be copied and cannot be read now.
+/// Fails if a record must be copied but cannot be read now.
 pub fn build(origin: Origin<'_>, records: &[Undeliverable]) -> Result<DeadLetters, ErrorCode> {
     let invalid = |_| ErrorCode::InvalidRecord;
     let mut builder = BatchBuilder::new(BatchOptions::default());

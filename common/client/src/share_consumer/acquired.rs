@@ -21,7 +21,7 @@ const GAP: i8 = 0;
 pub enum Acknowledgement {
     /// The record is finished.
     Accept,
-    /// It is to be delivered again, unless this was its last delivery.
+    /// The broker delivers it again, unless this was its last delivery.
     Release,
     /// It is finished without success, and goes to the group's dead-letter topic if it has one.
     Reject,
