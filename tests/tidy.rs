@@ -43,7 +43,7 @@ const FORBIDDEN_CRATES: [(&str, &[&str]); 7] = [
     ("broker/share", &["ottla-coordinator", "ottla-storage"]),
     ("broker/storage", &["ottla-coordinator", "ottla-metadata"]),
     ("coordinator", &["ottla-broker", "ottla-groups", "ottla-metadata", "ottla-storage"]),
-    ("deploy/cli/base", &["ottla-broker", "ottla-coordinator", "ottla-metadata"]),
+    ("deploy/cli/records", &["ottla-broker", "ottla-coordinator", "ottla-metadata"]),
 ];
 
 /// The folders in which the name of a public type stands once: those of the crates, and the two of
@@ -59,7 +59,7 @@ const TYPE_FOLDERS: &[&str] = &[
     "broker/share/src/",
     "broker/storage/src/",
     "broker/src/",
-    "deploy/cli/base/src/",
+    "deploy/cli/records/src/",
     "deploy/cli/src/",
     "deploy/console/src/",
     "tests/harness/",

@@ -46,7 +46,7 @@ use crate::monitoring::{self, BrokerPages};
 use crate::replication::directories::DirectoryRecord;
 use crate::replication::housekeeping;
 use crate::replication::resignation::KeptLogs;
-use crate::schemas_http::RegistryPort;
+use crate::schemas::http::RegistryPort;
 use parts::{Built, Foundation};
 use waiting::CoordinatorWait;
 

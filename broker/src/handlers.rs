@@ -96,8 +96,8 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Instant;
 
-use ottla_history::incidents::Incident;
-use ottla_history::report::{ClientName, IncidentKind};
+use ottla_diagnostics::incidents::Incident;
+use ottla_diagnostics::report::{ClientName, IncidentKind};
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::ApiKey;
 use ottla_protocol::request::{ApiRequest, RequestHeader};

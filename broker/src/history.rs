@@ -1,7 +1,7 @@
 //! What the broker remembers of the last minutes, for `ottla why`. Handlers note what clients do,
 //! `sampling` adds offsets, sizes and changes of the cluster, and DescribeCluster hands it out.
 //!
-//! All of it is in memory, and bounded by [`ottla_history::limits`].
+//! All of it is in memory, and bounded by [`ottla_diagnostics::limits`].
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicI64, AtomicU8, Ordering};
@@ -10,12 +10,12 @@ use std::sync::{Arc, OnceLock};
 use dashmap::DashMap;
 use ottla_common::clock::monotonic_ms;
 use ottla_common::types::TopicId;
-use ottla_history::age_ms;
-use ottla_history::flows::{Flows, Transfer, Visitor};
-use ottla_history::incidents::{Incident, Incidents};
-use ottla_history::limits::{CLUSTER_EVENTS_MAX, HISTORY_MS};
-use ottla_history::report::{ClientName, ClusterChange, ClusterEvent, IncidentReport};
-use ottla_history::series::Series;
+use ottla_diagnostics::age_ms;
+use ottla_diagnostics::flows::{Flows, Transfer, Visitor};
+use ottla_diagnostics::incidents::{Incident, Incidents};
+use ottla_diagnostics::limits::{CLUSTER_EVENTS_MAX, HISTORY_MS};
+use ottla_diagnostics::report::{ClientName, ClusterChange, ClusterEvent, IncidentReport};
+use ottla_diagnostics::series::Series;
 use parking_lot::Mutex;
 
 /// How often a connection's fetches that return nothing are noted.

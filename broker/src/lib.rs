@@ -23,7 +23,6 @@ mod quotas;
 pub mod replication;
 mod sampling;
 pub mod schemas;
-mod schemas_http;
 mod search;
 pub mod security;
 pub mod serve;

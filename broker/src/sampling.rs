@@ -7,7 +7,7 @@ use std::time::Duration;
 use ottla_common::shutdown::Shutdown;
 use ottla_common::tasks;
 use ottla_common::types::BrokerId;
-use ottla_history::report::ClusterChange;
+use ottla_diagnostics::report::ClusterChange;
 use ottla_metadata::image::{MetadataImage, TopicChange, TopicImage};
 use ottla_metadata::watcher::ImageHandle;
 use tokio::time::MissedTickBehavior;

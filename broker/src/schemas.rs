@@ -10,6 +10,7 @@
 //!
 //! Nothing is read, and no task runs, before the first request needs a schema.
 
+pub(crate) mod http;
 pub(crate) mod leader;
 pub(crate) mod view;
 
@@ -26,7 +27,7 @@ use ottla_common::clock::wall_time_ms;
 use ottla_common::log_throttle::KeyedLogThrottle;
 use ottla_common::net::host_of;
 use ottla_common::tasks;
-use ottla_groups::machine::Record;
+use ottla_machine::Record;
 use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::watcher::ImageHandle;
 use ottla_protocol::error_code::ErrorCode;

@@ -22,7 +22,7 @@
 //! - `requests`, `reads`: what goes into a shard, and what can be seen of it.
 //! - `records`: the formats in the log.
 //!
-//! `ottla_groups::machine` defines shards, turns and parked requests.
+//! `ottla_machine` defines shards, turns and parked requests.
 
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 

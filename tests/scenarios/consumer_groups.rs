@@ -36,9 +36,9 @@ use ottla_groups::consumer::{
     ConsumerContext, ConsumerDecision, ConsumerGroup, ConsumerGroupSettings, ConsumerTimer,
 };
 use ottla_groups::decision::{GroupClient, GroupError};
-use ottla_groups::machine::{Now, TimerChange};
 use ottla_groups::membership::commits::Committer;
 use ottla_groups::membership::progress::{Progress, is_leaving};
+use ottla_machine::{Now, TimerChange};
 use ottla_metadata::image::{MetadataImage, PartitionImage, TopicImage};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::consumer_group_describe::response;

@@ -38,14 +38,14 @@ use ottla_broker::internal_topics::timers::Timers;
 use ottla_common::types::{Uuid, Zxid};
 use ottla_groups::classic::{ClassicGroupRecord, JoinRequest};
 use ottla_groups::decision::{GroupClient, GroupResponse};
-use ottla_groups::machine::Effects;
-use ottla_groups::machine::{
-    Ids, LogPosition, Now, Record, StateMachine, Ticket, TimerChange, TopicChanges,
-};
 use ottla_groups::records::GroupRecord;
 use ottla_groups::settings::GroupSettings;
 use ottla_groups::shard::{
     Commit, FetchedOffset, Group, GroupShard, GroupTimer, GroupTurn, OffsetToCommit,
+};
+use ottla_machine::Effects;
+use ottla_machine::{
+    Ids, LogPosition, Now, Record, StateMachine, Ticket, TimerChange, TopicChanges,
 };
 use ottla_metadata::image::{Guarded, MetadataImage, TopicImage};
 use ottla_protocol::ErrorCode;

@@ -37,13 +37,13 @@ use ottla_common::cluster_tree::ConfigKind;
 use ottla_common::types::{TopicId, Uuid, Zxid};
 use ottla_groups::classic::JoinRequest;
 use ottla_groups::decision::{GroupClient, GroupError, GroupResponse};
-use ottla_groups::machine::{
-    Effects, Ids, LogPosition, Now, Record, StateMachine, Ticket, TimerChange, TopicChanges,
-};
 use ottla_groups::records::GroupRecord;
 use ottla_groups::shard::{Commit, GroupShard, GroupTimer, GroupTurn, OffsetToCommit};
 use ottla_groups::share::records::ShareGroupRecord;
 use ottla_groups::streams::records::StreamsGroupRecord;
+use ottla_machine::{
+    Effects, Ids, LogPosition, Now, Record, StateMachine, Ticket, TimerChange, TopicChanges,
+};
 use ottla_metadata::image::{Guarded, MetadataImage, PartitionImage, TopicImage};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::join_group::JoinGroupRequest;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_groups::machine::{Ids, LogPosition, Now, Record, StateMachine, Turn};
+use ottla_machine::{Ids, LogPosition, Now, Record, StateMachine, Turn};
 use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::config::broker::{ShareCoordinatorConfig, ShareDeliveryConfig};
 use ottla_metadata::image::{MetadataImage, PartitionImage, TopicImage};

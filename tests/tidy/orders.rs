@@ -43,15 +43,12 @@ const COMMON: Order = &[
 const CLIENT: Order = &[
     ("partitioner", &[]),
     ("units", &[]),
-    ("fake_cluster", &["partitioner", "units"]),
-    ("cluster", &["fake_cluster"]),
+    ("cluster", &["partitioner", "units"]),
     ("membership", &["cluster"]),
     ("consumer", &["membership"]),
     ("share_consumer", &["cluster"]),
     ("producer", &["consumer"]),
     ("admin", &["producer"]),
-    ("registry", &["cluster"]),
-    ("operations", &["admin", "registry"]),
 ];
 
 const COORDINATOR: Order = &[
@@ -144,7 +141,7 @@ const SHARE: Order = &[
     ("dead_letters", &["partition"]),
 ];
 
-const CLI_BASE: Order = &[
+const CLI_RECORDS: Order = &[
     ("output", &[]),
     ("flag_values", &[]),
     ("key_values", &["flag_values", "output"]),
@@ -197,7 +194,7 @@ pub(crate) const MODULES: &[(&str, Order)] = &[
     ("broker/share/src/", SHARE),
     ("broker/adopt/src/", ADOPT),
     ("broker/src/", BROKER),
-    ("deploy/cli/base/src/", CLI_BASE),
+    ("deploy/cli/records/src/", CLI_RECORDS),
     ("deploy/cli/src/", CLI),
     ("deploy/console/src/", CONSOLE),
 ];

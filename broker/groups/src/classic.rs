@@ -37,8 +37,8 @@ use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::join_group::JoinGroupResponse;
 
 use super::consumer_protocol::CONSUMER_PROTOCOL;
-use crate::machine::TimerChange;
 use decision::DecisionBuilder;
+use ottla_machine::TimerChange;
 use rebalance::InitialDelay;
 
 pub use decision::{ClassicContext, ClassicDecision, ClassicTimer, join_error, sync_error};

@@ -37,10 +37,10 @@ use ottla_protocol::wire::KafkaString;
 
 use super::assignors::Assignor;
 use super::decision::{GroupContext, GroupDecision};
-use crate::machine::TimerChange;
 use crate::membership::epochs::{GroupEpochs, GroupState};
 use crate::membership::roster::Roster;
 use member::ConsumerMember;
+use ottla_machine::TimerChange;
 use records::ConsumerGroupRecord;
 use subscription_counts::SubscriptionCounts;
 use target::Regexes;

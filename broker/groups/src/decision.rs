@@ -29,7 +29,7 @@ use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::join_group::JoinGroupResponse;
 use ottla_protocol::messages::sync_group::SyncGroupResponse;
 
-use crate::machine::{Now, Ticket, TimerChange};
+use ottla_machine::{Now, Ticket, TimerChange};
 
 /// What a group may look at besides its own state. `S` is the settings of its kind.
 #[derive(Clone, Copy, Debug)]

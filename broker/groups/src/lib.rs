@@ -1,7 +1,6 @@
 //! The group coordinator: groups and their committed offsets, as pure state machines that
 //! the broker runs over the partitions of `__consumer_offsets`.
 //!
-//! - `machine`: what a state machine over an internal topic is. Transactions are one too.
 //! - `shard`: the state machine of one partition, with all of its groups. Finds the group of a
 //!   request and carries out its decision.
 //! - `decision`: the shape that all kinds of groups share, and how to add one.
@@ -19,7 +18,6 @@ pub mod classic;
 pub mod consumer;
 mod consumer_protocol;
 pub mod decision;
-pub mod machine;
 pub mod membership;
 mod offsets;
 mod record_set;

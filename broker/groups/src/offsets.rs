@@ -10,7 +10,7 @@ use ottla_common::types::TopicId;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::messages::records::offset_commit::{OffsetCommitKey, OffsetCommitValue};
 
-use crate::machine::{LogPosition, Producer};
+use ottla_machine::{LogPosition, Producer};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommittedOffset {

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use ottla_protocol::wire::{Decode, Encode, Reader, WireError};
 
-use crate::machine::Record;
+use ottla_machine::Record;
 
 pub(crate) fn read<V: Decode>(value: Option<&Bytes>) -> Result<Option<V>, WireError> {
     let Some(value) = value else { return Ok(None) };
@@ -39,7 +39,7 @@ macro_rules! record_set {
             /// # Errors
             /// Damaged bytes, or a later version.
             pub fn decode(
-                record: &$crate::machine::Record,
+                record: &ottla_machine::Record,
             ) -> Result<Option<Self>, ottla_protocol::wire::WireError> {
                 let mut key = ottla_protocol::wire::Reader::new(record.key.clone());
                 let kind = key.i16()?;
@@ -55,7 +55,7 @@ macro_rules! record_set {
             /// A text that is too long; requests cannot carry one.
             pub fn encode(
                 &self,
-            ) -> Result<$crate::machine::Record, ottla_protocol::wire::WireError> {
+            ) -> Result<ottla_machine::Record, ottla_protocol::wire::WireError> {
                 match self {
                     $(Self::$variant(key, value) => {
                         $crate::record_set::write(<$key>::TYPE, key, value.as_ref())

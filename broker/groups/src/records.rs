@@ -7,10 +7,10 @@ use ottla_protocol::wire::{Decode, Reader, WireError};
 
 use super::classic::ClassicGroupRecord;
 use super::consumer::records::ConsumerGroupRecord;
-use crate::machine::Record;
 use crate::record_set::read;
 use crate::share::records::ShareGroupRecord;
 use crate::streams::records::StreamsGroupRecord;
+use ottla_machine::Record;
 
 /// The version that offsets are written in: the first with a topic id, which tells a topic from a
 /// later one of the same name. Kafka 4.4 reads it.

@@ -24,7 +24,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ottla_history::report::GroupChange;
+use ottla_diagnostics::report::GroupChange;
 use ottla_metadata::dynamic_config::DynamicConfig;
 use ottla_metadata::limits::GROUPS_PER_SHARD_MAX;
 use ottla_protocol::error_code::ErrorCode;
@@ -44,8 +44,8 @@ use super::decision::GroupResponse;
 use super::offsets::GroupOffsets;
 use super::records::GroupRecord;
 use super::settings::GroupSettings;
-use crate::machine::{LogPosition, Producer, Record, StateMachine, Ticket, TopicChanges, Turn};
 use crate::membership::timers::MemberTimer;
+use ottla_machine::{LogPosition, Producer, Record, StateMachine, Ticket, TopicChanges, Turn};
 
 pub use group::Group;
 pub use offset_requests::{Commit, OffsetToCommit};

@@ -2,7 +2,7 @@
 //! between them are asserted in this file too, so that an invalid pair does not compile.
 //!
 //! A *multi* is an atomic write of several nodes of the coordinator's tree, as in ZooKeeper.
-//! `ottla_groups::machine` defines shards and turns.
+//! `ottla_machine` defines shards and turns.
 
 use std::time::Duration;
 

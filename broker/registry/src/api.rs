@@ -16,10 +16,10 @@ mod subjects;
 use serde_json::json;
 
 use crate::error::ApiError;
-use crate::formats::Format;
 use crate::names::{self, DEFAULT_CONTEXT};
 use crate::records::{LastIds, SchemaRecord};
 use crate::state::Registry;
+use ottla_schemas::Format;
 use session::Session;
 
 /// The release of Confluent's registry whose responses ours follow.

@@ -5,7 +5,7 @@ use md5::{Digest, Md5};
 use serde_json::{Map, Value};
 
 use crate::error::ApiError;
-use crate::formats::tree_bytes;
+use ottla_schemas::tree_bytes;
 
 /// The metadata property that repeats a version which a client has chosen.
 pub(crate) const VERSION_PROPERTY: &str = "confluent:version";

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::contract::{Contract, items};
 use crate::error::ApiError;
-use crate::formats::Format;
+use ottla_schemas::Format;
 
 /// The MD5 of a definition, which names it in every registry.
 pub(crate) type Guid = [u8; 16];

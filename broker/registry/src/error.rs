@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::formats::SchemaError;
+use ottla_schemas::SchemaError;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]

@@ -6,7 +6,6 @@
 //! that must be committed before it is sent. The state changes only when they are replayed.
 
 pub mod api;
-pub mod formats;
 pub mod limits;
 pub mod validation;
 

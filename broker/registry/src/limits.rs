@@ -1,4 +1,4 @@
-//! The limits of a registry. Those of single schemas are in [`crate::formats::limits`]. They apply
+//! The limits of a registry. Those of single schemas are in [`ottla_schemas::limits`]. They apply
 //! to requests: whatever the log holds is replayed.
 
 /// A request's body. JSON's escapes can double the size of a schema.

@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use crate::definition::{Definition, Forms, Stored, digest};
 use crate::error::ApiError;
-use crate::formats::limits::{IMPORT_BYTES_MAX, IMPORT_DEPTH_MAX, IMPORTS_MAX};
-use crate::formats::{Import, Schema, SchemaSource, Strictness};
 use crate::names;
 use crate::state::Registry;
+use ottla_schemas::limits::{IMPORT_BYTES_MAX, IMPORT_DEPTH_MAX, IMPORTS_MAX};
+use ottla_schemas::{Import, Schema, SchemaSource, Strictness};
 
 pub(crate) struct Resolver<'a> {
     registry: &'a Registry,

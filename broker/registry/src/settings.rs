@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::contract::Contract;
 use crate::definition::text;
 use crate::error::ApiError;
-use crate::formats::{Policy, tree_bytes};
+use ottla_schemas::{Policy, tree_bytes};
 
 const LEVEL: &str = "compatibilityLevel";
 const POLICY: &str = "compatibilityPolicy";

@@ -5,11 +5,11 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::definition::Stored;
-use crate::formats::{Frame, Framed, Schema, SchemaId, Strictness};
 use crate::limits::{BATCH_PARSED_BYTES_MAX, PARSED_BYTES_MAX};
 use crate::names::DEFAULT_CONTEXT;
 use crate::resolver::Resolver;
 use crate::state::{Registry, Usage};
+use ottla_schemas::{Frame, Framed, Schema, SchemaId, Strictness};
 
 /// The subject under which a record's schema must be registered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

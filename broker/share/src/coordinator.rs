@@ -14,7 +14,7 @@ mod wire;
 
 use std::collections::BTreeMap;
 
-use ottla_groups::machine::{LogPosition, Producer, Record, StateMachine, TopicChanges, Turn};
+use ottla_machine::{LogPosition, Producer, Record, StateMachine, TopicChanges, Turn};
 use ottla_metadata::config::broker::ShareCoordinatorConfig;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::uuid::Uuid;

@@ -28,7 +28,7 @@ mod spans;
 
 use std::ops::RangeInclusive;
 
-use ottla_groups::machine::Now;
+use ottla_machine::Now;
 use ottla_metadata::config::broker::ShareDeliveryConfig;
 
 use crate::limits::TRACKED_RECORDS_MAX;

@@ -10,7 +10,7 @@
 //! Missing: nothing.
 
 use ottla_common::types::TopicPartition;
-use ottla_groups::machine::Producer;
+use ottla_machine::Producer;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::add_offsets_to_txn::{
     AddOffsetsToTxnRequest, AddOffsetsToTxnResponse,

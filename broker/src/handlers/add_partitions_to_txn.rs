@@ -17,7 +17,7 @@
 use std::future::ready;
 
 use ottla_common::types::{TopicPartition, is_internal_name};
-use ottla_groups::machine::Producer;
+use ottla_machine::Producer;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::add_partitions_to_txn::request::AddPartitionsToTxnTransaction;
 use ottla_protocol::messages::add_partitions_to_txn::response::{

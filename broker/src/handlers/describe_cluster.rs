@@ -118,8 +118,8 @@ fn describe(context: &Context, request: &DescribeClusterRequest) -> DescribeClus
         });
         traffic::add(&mut response, &report);
     }
-    if let Some(query) = ottla_history::wire::query(request) {
-        ottla_history::wire::add(&mut response, &history::report(context, &query));
+    if let Some(query) = ottla_diagnostics::wire::query(request) {
+        ottla_diagnostics::wire::add(&mut response, &history::report(context, &query));
     }
     response
 }

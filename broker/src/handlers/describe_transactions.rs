@@ -96,7 +96,7 @@ mod tests {
     use ottla_common::types::TopicPartition;
 
     use super::*;
-    use ottla_groups::machine::Producer;
+    use ottla_machine::Producer;
 
     #[test]
     fn partitions_are_grouped_by_topic_and_hidden_topics_left_out() {

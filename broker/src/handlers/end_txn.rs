@@ -12,7 +12,7 @@
 //!
 //! Missing: nothing.
 
-use ottla_groups::machine::Producer;
+use ottla_machine::Producer;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::end_txn::{EndTxnRequest, EndTxnResponse};
 

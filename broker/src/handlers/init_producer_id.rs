@@ -15,7 +15,7 @@
 //!
 //! Missing: two-phase commits, which need version 6.
 
-use ottla_groups::machine::Producer;
+use ottla_machine::Producer;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 

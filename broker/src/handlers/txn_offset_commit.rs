@@ -15,8 +15,8 @@
 //! Missing: nothing.
 
 use ottla_common::types::TopicPartition;
-use ottla_groups::machine::Producer;
 use ottla_groups::shard::{Commit, OffsetToCommit};
+use ottla_machine::Producer;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::txn_offset_commit::response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,

@@ -3,7 +3,7 @@
 //! A turn is one call of a state machine; `shard` appends its records as one write.
 
 use bytes::{Bytes, BytesMut};
-use ottla_groups::machine::{Producer, Record};
+use ottla_machine::{Producer, Record};
 use ottla_protocol::record_batch::BatchError;
 use ottla_protocol::records::{BatchBuilder, BatchOptions};
 

@@ -7,7 +7,7 @@
 use std::io;
 
 use bytes::Bytes;
-use ottla_groups::machine::{LogPosition, Producer, Record, StateMachine};
+use ottla_machine::{LogPosition, Producer, Record, StateMachine};
 use ottla_protocol::record_batch::{BatchError, RecordBatch, batches};
 use ottla_protocol::records::{EndTransactionMarker, RecordLimits};
 use ottla_storage::log::Log;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use ottla_common::clock::Clock;
 use ottla_common::shutdown::Shutdown;
 use ottla_common::tasks;
-use ottla_groups::machine::{Now, Producer, StateMachine, Ticket, TopicChanges, TurnOf};
+use ottla_machine::{Now, Producer, StateMachine, Ticket, TopicChanges, TurnOf};
 use ottla_metadata::image::{MetadataImage, TopicChange};
 use ottla_metadata::watcher::ImageHandle;
 use ottla_protocol::compression::Compression;
@@ -131,7 +131,7 @@ impl<M: StateMachine> Runtime<M> {
 
     /// Checks, before a turn in a transaction, whether the transaction's coordinator has to confirm
     /// it first. The result goes to
-    /// [`Turn::verified_by`](ottla_groups::machine::Turn::verified_by).
+    /// [`Turn::verified_by`](ottla_machine::Turn::verified_by).
     ///
     /// # Errors
     /// NOT_COORDINATOR, COORDINATOR_LOAD_IN_PROGRESS; INVALID_PRODUCER_EPOCH if the producer was

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_common::verification::Verification;
-use ottla_groups::machine::{
+use ottla_machine::{
     Effects, Ids, LogPosition, Now, Producer, Record, StateMachine, Ticket, TimerChange, Turn,
     TurnOf, TurnTransaction,
 };

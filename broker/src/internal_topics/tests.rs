@@ -12,7 +12,7 @@ use bytes::Bytes;
 use ottla_common::clock::{Clock, ManualTime};
 use ottla_common::shutdown::Shutdown;
 use ottla_common::types::{BrokerId, Uuid, Zxid};
-use ottla_groups::machine::{
+use ottla_machine::{
     Ids, LogPosition, Now, Producer, Record, StateMachine, Ticket, TopicChanges, Turn, TurnOf,
 };
 use ottla_metadata::config::topic::TopicConfig;

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_groups::machine::TimerChange;
+use ottla_machine::TimerChange;
 
 #[derive(Debug)]
 pub struct Timers<T> {

@@ -10,8 +10,8 @@ use ottla_common::clock::monotonic_ms;
 use ottla_common::cluster_tree::InterBrokerSecret;
 use ottla_common::log_throttle::KeyedLogThrottle;
 use ottla_common::types::BrokerId;
-use ottla_history::incidents::Incident;
-use ottla_history::report::{ClientName, IncidentKind};
+use ottla_diagnostics::incidents::Incident;
+use ottla_diagnostics::report::{ClientName, IncidentKind};
 use ottla_metadata::watcher::ImageHandle;
 use parking_lot::Mutex;
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use ottla_common::clock::{monotonic_ms, wall_time_ms};
 use ottla_common::problems::Problems;
 use ottla_common::types::Zxid;
-use ottla_groups::machine::Now;
+use ottla_machine::Now;
 use ottla_metadata::config::broker::ShareDeliveryConfig;
 use ottla_metadata::dynamic_config::DynamicConfig;
 use ottla_metadata::features::SHARE_VERSION;

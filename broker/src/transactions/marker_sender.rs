@@ -25,7 +25,7 @@ use futures_util::FutureExt as _;
 use ottla_common::clock::monotonic_ms;
 use ottla_common::shutdown::Shutdown;
 use ottla_common::types::BrokerId;
-use ottla_groups::machine::Producer;
+use ottla_machine::Producer;
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::watcher::ImageHandle;
 use ottla_protocol::error_code::ErrorCode;

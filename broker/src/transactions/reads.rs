@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_common::types::TopicPartition;
-use ottla_groups::machine::Producer;
+use ottla_machine::Producer;
 use ottla_protocol::error_code::ErrorCode;
 
 use super::requests::TransactionalProducer;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_common::types::TopicPartition;
-use ottla_groups::machine::{Producer, Record};
+use ottla_machine::{Producer, Record};
 use ottla_protocol::messages::records::transaction_log::{
     PartitionsSchema, TransactionLogKey, TransactionLogValue,
 };

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_common::types::TopicPartition;
-use ottla_groups::machine::{
+use ottla_machine::{
     LogPosition, Producer, Record, StateMachine, Ticket, TimerChange, TopicChanges, Turn,
 };
 use ottla_metadata::features::TRANSACTION_VERSION;

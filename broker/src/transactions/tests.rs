@@ -6,10 +6,8 @@ mod random;
 use std::collections::BTreeMap;
 
 use ottla_common::types::TopicPartition;
-use ottla_groups::machine::Effects;
-use ottla_groups::machine::{
-    Ids, LogPosition, Now, Producer, Record, StateMachine, Ticket, TimerChange,
-};
+use ottla_machine::Effects;
+use ottla_machine::{Ids, LogPosition, Now, Producer, Record, StateMachine, Ticket, TimerChange};
 use ottla_metadata::features::{FinalizedLevels, TRANSACTION_VERSION};
 use ottla_metadata::image::MetadataImage;
 

@@ -15,7 +15,7 @@
 use std::collections::BTreeSet;
 
 use ottla_common::types::TopicPartition;
-use ottla_groups::machine::Producer;
+use ottla_machine::Producer;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_storage::log::producers::marker::EPOCH_BUMPS_FROM;
 

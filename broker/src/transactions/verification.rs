@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use ottla_common::metrics::Histogram;
 use ottla_common::types::{BrokerId, TopicPartition};
-use ottla_groups::machine::Producer;
+use ottla_machine::Producer;
 use ottla_metadata::config::broker::TransactionsConfig;
 use ottla_metadata::watcher::ImageHandle;
 use ottla_protocol::error_code::ErrorCode;

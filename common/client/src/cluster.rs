@@ -135,7 +135,7 @@ impl Cluster {
     /// Like [`Cluster::refresh`], but from a random broker. For callers that cannot reach a leader:
     /// a broker that is partitioned from the rest of the cluster would return the old leader again
     /// and again.
-    pub(crate) async fn refresh_anywhere(
+    pub async fn refresh_anywhere(
         &self,
         topics: &[&str],
     ) -> Result<Arc<ClusterMetadata>, ClientError> {
@@ -316,7 +316,7 @@ impl Cluster {
     }
 
     /// Sends a request to one broker, with retries.
-    pub(crate) async fn send_to<R: ApiRequest + Sync>(
+    pub async fn send_to<R: ApiRequest + Sync>(
         &self,
         broker: BrokerId,
         request: &R,
@@ -336,7 +336,7 @@ impl Cluster {
     }
 
     /// `retry` for attempts that go to leaders of `topics`, which may have changed.
-    pub(crate) async fn retry_refreshing<T, F, A>(
+    pub async fn retry_refreshing<T, F, A>(
         &self,
         topics: &[&str],
         mut attempt: F,
@@ -374,7 +374,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::fake_cluster::FakeCluster;
+    use ottla_fake_cluster::FakeCluster;
 
     #[tokio::test]
     async fn a_bootstrap_server_that_hangs_does_not_block_the_others() {

@@ -25,9 +25,9 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::cluster::{Cluster, Isolation};
 
 pub use fetched::FetchedPartition;
-pub(crate) use fetched::visible;
+pub use fetched::{Visible, visible};
 use fetcher::{Command, Fetcher, Outcome};
-pub(crate) use single_fetch::{raw_fetch, single_fetch};
+pub use single_fetch::{raw_fetch, single_fetch};
 
 /// The position at which to start reading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

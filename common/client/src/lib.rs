@@ -2,20 +2,15 @@
 //!
 //! [`cluster`] knows the brokers and the leaders of partitions, and keeps a connection to each
 //! broker. [`producer`], [`consumer`], [`membership`] and [`admin`] build on it; [`partitioner`]
-//! maps keys to partitions. [`operations`] has the tasks of operators that take several requests.
-//! [`share_consumer`] reads a topic as a queue. [`registry`] is a client of schema registries.
+//! maps keys to partitions. [`share_consumer`] reads a topic as a queue.
 
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
 pub mod admin;
 pub mod cluster;
 pub mod consumer;
-#[cfg(test)]
-mod fake_cluster;
 pub mod membership;
-pub mod operations;
 mod partitioner;
 pub mod producer;
-pub mod registry;
 pub mod share_consumer;
 pub mod units;

@@ -15,6 +15,7 @@
 
 pub mod compression;
 pub mod crc32c;
+pub mod delivery_time;
 pub mod error_code;
 pub mod frame;
 pub mod messages;

@@ -1,4 +1,4 @@
-//! The commands of `ottla`, one file for each. Those that handle records are in `ottla_cli_base`.
+//! The commands of `ottla`, one file for each. Those that handle records are in `ottla_cli_records`.
 
 pub(crate) mod acls;
 mod adopt;
@@ -31,7 +31,7 @@ pub(crate) mod why;
 use std::ffi::OsString;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
-use ottla_cli_base::commands as records;
+use ottla_cli_records::commands as records;
 
 use crate::context::{Context, GlobalArguments, block_on};
 use crate::output::warn_of;

@@ -27,7 +27,7 @@ pub(crate) fn run(line: &[OsString]) -> anyhow::Result<()> {
         return zookeeper::run(&environment);
     }
     let kafka::Servers { broker, coordinator } = kafka::servers(&environment)?;
-    ottla_cli_dev::container::run(broker, coordinator)
+    ottla_cli_servers::container::run(broker, coordinator)
 }
 
 /// Replaces this process by a command of `ottla`, or else by the program `first`.

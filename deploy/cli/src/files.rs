@@ -4,8 +4,8 @@ use std::io::Read;
 use std::path::Path;
 
 use anyhow::Context;
-use ottla_client::operations::reassignment::{Plan, PlanError};
 use ottla_common::text::{decode, read_text};
+use ottla_operations::reassignment::{Plan, PlanError};
 use serde::de::DeserializeOwned;
 
 use crate::output::misuse;
@@ -41,8 +41,8 @@ pub(crate) fn plan(path: &Path) -> anyhow::Result<Plan> {
 
 #[cfg(test)]
 mod tests {
-    use ottla_client::operations::reassignment::Placed;
     use ottla_common::types::{BrokerId, TopicPartition};
+    use ottla_operations::reassignment::Placed;
 
     use super::Plan;
 

@@ -3,7 +3,7 @@
 //! unchanged.
 //!
 //! There is one file for each tool, with its flags and texts. Those that handle records are in
-//! `ottla_cli_base`.
+//! `ottla_cli_records`.
 
 mod acls;
 mod configs;
@@ -33,7 +33,7 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use ottla_cli_base::kafka_tools::{
+use ottla_cli_records::kafka_tools::{
     AlreadyPrinted, TopicPattern, client_options, parse, run_record_tool, with,
 };
 use ottla_common::kafka_client::ClientError;

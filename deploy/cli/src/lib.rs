@@ -4,7 +4,7 @@
 //! tool prints.
 //!
 //! Nothing here runs for each record or request, so this crate needs no optimization: such code is
-//! in `ottla_cli_base`, and the servers of `ottla dev` start in `ottla_cli_dev`. A command builds
+//! in `ottla_cli_records`, and the servers of `ottla dev` start in `ottla_cli_servers`. A command builds
 //! its own runtime ([`context::block_on`]), because the servers have theirs.
 
 mod acl_flags;
@@ -22,7 +22,7 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
-use ottla_cli_base::{context, key_values, output};
+use ottla_cli_records::{context, key_values, output};
 
 /// Runs the command that the process was started with.
 pub fn run() -> ExitCode {

@@ -6,9 +6,9 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use ottla_client::admin::Admin;
-use ottla_client::operations::lag::Offsets;
 use ottla_common::text::lines;
 use ottla_common::types::TopicPartition;
+use ottla_operations::lag::Offsets;
 
 use crate::files;
 use crate::output::misuse;

@@ -1,8 +1,8 @@
 //! Why a page, a part of one or a change failed, in words for the visitor.
 
-use ottla_client::operations::OperationError;
-use ottla_client::registry::RegistryError;
 use ottla_common::kafka_client::ClientError;
+use ottla_operations::OperationError;
+use ottla_operations::registry::RegistryError;
 use ottla_protocol::error_code::ErrorCode;
 
 use crate::text::sentence;

@@ -1,7 +1,7 @@
 //! The URLs of the pages. Pure.
 
-use ottla_client::operations::why::Subject;
 use ottla_common::http_client::encode_segment;
+use ottla_operations::why::Subject;
 
 /// A name as a part of a path. Browsers drop `.` and `..` even if they are encoded, and the server
 /// drops empty parts, so these get a `~` in front.

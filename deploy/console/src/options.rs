@@ -1,10 +1,10 @@
 //! What the command line decides for a console.
 
 use ottla_client::cluster::ClusterOptions;
-use ottla_client::registry::RegistryClient;
 use ottla_common::coordination::login::CoordinatorLogin;
 use ottla_common::kafka_client::SaslLogin;
 use ottla_common::tls::Acceptor;
+use ottla_operations::registry::RegistryClient;
 
 /// Makes the client of a schema registry, for the user who has logged in or for everybody.
 pub type RegistryFor =

@@ -18,7 +18,7 @@ mod why;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use ottla_client::operations::why::Subject;
+use ottla_operations::why::Subject;
 
 use crate::failure::{Failure, Outcome};
 use crate::links::name_in;

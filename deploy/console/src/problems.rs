@@ -3,9 +3,9 @@
 //! A snapshot gives suspects. Some are problems for certain, such as a broker that is down. For the
 //! others `why` decides, and for all it names the cause.
 
-use ottla_client::operations::mirror::{Phase, Progress};
-use ottla_client::operations::why::{Answer, Subject, Verdict};
 use ottla_common::mirror::status::LinkStatus;
+use ottla_operations::mirror::{Phase, Progress};
+use ottla_operations::why::{Answer, Subject, Verdict};
 
 use crate::snapshot::{GroupRow, Snapshot, TopicRow};
 use crate::text::{count, count_of, duration};

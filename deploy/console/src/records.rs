@@ -7,10 +7,10 @@ pub(crate) mod stream;
 
 use bytes::Bytes;
 use maud::{Markup, html};
-use ottla_client::operations::search::Hit;
-use ottla_client::registry::{Decoded, Decoder, Part};
+use ottla_operations::registry::{Decoded, Decoder, Part};
+use ottla_operations::search::Hit;
 use ottla_protocol::records::Record;
-use ottla_registry::formats::Json;
+use ottla_schemas::Json;
 
 use crate::limits::{ROW_CHARACTERS_MAX, SHOWN_BYTES_MAX};
 use crate::ui::json::{coloured, marked};

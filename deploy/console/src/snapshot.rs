@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_client::cluster::TopicMetadata;
-use ottla_client::operations::rates::Rate;
 use ottla_common::mirror::status::LinkStatus;
 use ottla_common::types::TopicPartition;
+use ottla_operations::rates::Rate;
 
 pub(crate) use reader::SnapshotReader;
 

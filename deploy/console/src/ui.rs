@@ -9,8 +9,8 @@ pub(crate) mod listing;
 pub(crate) mod plot;
 
 use maud::{Markup, html};
-use ottla_client::operations::why::Subject;
 use ottla_common::text::printable;
+use ottla_operations::why::Subject;
 
 use crate::failure::{Failure, FailureKind, Outcome};
 use crate::visit::Visit;

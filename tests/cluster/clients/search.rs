@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 
 use ottla_client::admin::{Admin, NewPartitions, NewTopic, QuotaPart};
 use ottla_client::cluster::{Cluster, ClusterOptions, Isolation};
-use ottla_client::operations::search::{
-    Filter, Hit, Order, Progress, Search, SearchEvent, SearchOptions, record,
-};
 use ottla_client::producer::{Producer, ProducerOptions, ProducerRecord};
 use ottla_common::kafka_client::ClientError;
+use ottla_operations::search::{
+    Filter, Hit, Order, Progress, Search, SearchEvent, SearchOptions, record,
+};
 use ottla_protocol::compression::Compression;
 use ottla_tests::brokers::Brokers;
 

@@ -1,7 +1,6 @@
 //! Records, topics, configs and offsets follow the source.
 
 use ottla_client::admin::{ConfigChange, ConfigResource, NewPartitions};
-use ottla_client::operations::configs;
 use ottla_client::producer::ProducerOptions;
 use ottla_common::http::Method;
 use ottla_common::http_client::HttpClient;
@@ -9,6 +8,7 @@ use ottla_common::kafka_client::{ClientOptions, Connection};
 use ottla_common::mirror::requests::{LinkChange, MirrorRequest};
 use ottla_common::mirror::{LinkSettings, NameFilter};
 use ottla_common::tls::ConnectorOptions;
+use ottla_operations::configs;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::compression::Compression;
 use ottla_protocol::messages::join_group::JoinGroupRequest;

@@ -3,9 +3,6 @@
 use std::time::Instant;
 
 use ottla_client::admin::{Admin, ConfigChange, ConfigResource, NewTopic};
-use ottla_client::operations::configs;
-use ottla_client::operations::topic_clients::topic_clients;
-use ottla_client::operations::why::{CONSOLE_CLIENT_ID, Cause, Subject, Verdict, explain};
 use ottla_common::acl::{
     AclBinding, AclEntry, AclOperation, HostPattern, Permission, ResourcePattern, ResourceType,
 };
@@ -13,8 +10,11 @@ use ottla_common::config::Secret;
 use ottla_common::kafka_client::{
     ClientOptions, ClientSecurity, Connection, SaslLogin, SaslMechanism,
 };
-use ottla_history::report::HistoryQuery;
-use ottla_history::wire;
+use ottla_diagnostics::report::HistoryQuery;
+use ottla_diagnostics::wire;
+use ottla_operations::configs;
+use ottla_operations::topic_clients::topic_clients;
+use ottla_operations::why::{CONSOLE_CLIENT_ID, Cause, Subject, Verdict, explain};
 use ottla_protocol::messages::init_producer_id::InitProducerIdRequest;
 use ottla_protocol::messages::metadata::MetadataRequest;
 use tokio::net::TcpListener;

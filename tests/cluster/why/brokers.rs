@@ -3,9 +3,9 @@
 use std::sync::atomic::Ordering;
 
 use ottla_client::admin::{ConfigChange, ConfigResource, NewTopic};
-use ottla_client::operations::configs;
-use ottla_client::operations::why::{Cause, Subject};
 use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_operations::configs;
+use ottla_operations::why::{Cause, Subject};
 
 use super::rig::{GROUP, Rig, TOPIC, client, group, retry, send, topic};
 

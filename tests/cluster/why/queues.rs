@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use ottla_client::operations::lag::{Lags, Offsets};
-use ottla_client::operations::offset_reset::OffsetKind;
-use ottla_client::operations::why::Cause;
 use ottla_client::share_consumer::{Acknowledgement, Acquired, ShareConsumer};
 use ottla_common::types::BrokerId;
+use ottla_operations::lag::{Lags, Offsets};
+use ottla_operations::offset_reset::OffsetKind;
+use ottla_operations::why::Cause;
 
 use super::rig::{APP, GROUP, Rig, TIMEOUT, TOPIC, connect, group, named, partition, retry};
 

@@ -9,7 +9,7 @@
 use std::sync::LazyLock;
 
 use libfuzzer_sys::fuzz_target;
-use ottla_registry::formats::{
+use ottla_schemas::{
     Format, Framed, Json, PayloadError, Schema, Strictness, write_frame,
 };
 

@@ -8,7 +8,7 @@
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use libfuzzer_sys::fuzz_target;
-use ottla_registry::formats::{Format, Import, Policy, Schema, SchemaError, Strictness};
+use ottla_schemas::{Format, Import, Policy, Schema, SchemaError, Strictness};
 
 /// The findings that a schema can have against itself.
 const UNDECIDED: [&str; 2] = ["TOO_COMPLEX", "AMBIGUOUS_FIELD_ALIAS"];

@@ -4,10 +4,10 @@
 
 use bytes::Bytes;
 use ottla_common::types::Uuid;
-use ottla_groups::machine::{LogPosition, Record};
 use ottla_groups::records::GroupRecord;
 use ottla_groups::share::records::ShareGroupRecord;
 use ottla_groups::streams::records::StreamsGroupRecord;
+use ottla_machine::{LogPosition, Record};
 use ottla_protocol::messages::streams_group_heartbeat::StreamsGroupHeartbeatRequest;
 
 use super::World;

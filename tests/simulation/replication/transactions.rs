@@ -31,7 +31,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_broker::replication::partition::{FirstWrite, Verification, VerificationGuard};
 use ottla_broker::transactions::MarkerWork;
-use ottla_groups::machine::Producer;
+use ottla_machine::Producer;
 use ottla_protocol::ErrorCode;
 
 use crate::Simulation;

@@ -11,8 +11,8 @@ use ottla_protocol::messages::sync_group::SyncGroupResponse;
 use super::member::MemberId;
 use super::record::ClassicGroupRecord;
 use crate::decision::{GroupContext, GroupDecision, GroupResponse};
-use crate::machine::{Now, Ticket, TimerChange};
 use crate::settings::GroupSettings;
+use ottla_machine::{Now, Ticket, TimerChange};
 
 /// What classic groups may look at.
 pub type ClassicContext<'a> = GroupContext<'a, GroupSettings>;

@@ -12,7 +12,7 @@ use super::decision::{ClassicContext, ClassicDecision, ClassicTimer, DecisionBui
 use super::member::{ClassicMember, MemberId};
 use super::{ClassicGroup, MEMBER_ID_REQUIRED_FROM, State};
 use crate::decision::GroupClient;
-use crate::machine::{Ids, Ticket};
+use ottla_machine::{Ids, Ticket};
 
 /// How long the JoinGroup of a new member may be parked. The client does not know its id yet, so it
 /// cannot send heartbeats, and the broker cannot tell whether it is still there.

@@ -10,7 +10,7 @@ use ottla_protocol::messages::join_group::JoinGroupRequest;
 use ottla_protocol::messages::records::group_metadata::MemberMetadata;
 
 use crate::decision::GroupClient;
-use crate::machine::Ticket;
+use ottla_machine::Ticket;
 
 /// Unique within the group.
 pub type MemberId = Arc<str>;

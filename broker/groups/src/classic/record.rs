@@ -10,7 +10,7 @@ use ottla_protocol::wire::{Decode, Reader, WireError};
 use super::member::ClassicMember;
 use super::{ClassicGroup, State};
 use crate::consumer_protocol::read_subscription;
-use crate::machine::Record;
+use ottla_machine::Record;
 
 /// The version that groups are written in: Kafka's highest without compact fields.
 const VALUE_VERSION: i16 = 3;

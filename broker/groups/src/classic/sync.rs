@@ -12,7 +12,7 @@ use ottla_protocol::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
 use super::decision::{ClassicContext, ClassicDecision, ClassicTimer, DecisionBuilder, sync_error};
 use super::member::{ClassicMember, MemberId};
 use super::{ClassicGroup, State, expect_heartbeat};
-use crate::machine::Ticket;
+use ottla_machine::Ticket;
 
 impl ClassicMember {
     /// Answers its SyncGroup with an error, if one is parked.

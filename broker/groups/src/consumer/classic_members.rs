@@ -23,9 +23,9 @@ use crate::consumer_protocol::{
     CONSUMER_PROTOCOL, by_topic_id, read_subscription, write_assignment,
 };
 use crate::decision::GroupClient;
-use crate::machine::TimerChange;
 use crate::membership::progress::MemberState;
 use crate::membership::sender::RequestMember;
+use ottla_machine::TimerChange;
 
 /// The response to a JoinGroup.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -22,11 +22,11 @@ use super::target::{Regexes, all_names, assign, names_of, preferred_assignor, su
 use super::{ConsumerContext, ConsumerDecision, ConsumerGroup, ConsumerTimer, member_timers};
 use crate::assignors::Assignment;
 use crate::decision::{GroupClient, GroupError};
-use crate::machine::TimerChange;
 use crate::membership::epochs::metadata_hash;
 use crate::membership::progress::add_partitions;
 use crate::membership::reconcile::{Goal, reconcile};
 use crate::membership::sender::{RequestMember, Sender, update};
+use ottla_machine::TimerChange;
 
 /// The response to a member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -12,9 +12,9 @@ use super::records::RecordBuilder;
 use super::target::all_names;
 use super::{ConsumerContext, ConsumerDecision, ConsumerGroup, ConsumerTimer, member_timers};
 use crate::decision::GroupError;
-use crate::machine::TimerChange;
 use crate::membership::epochs::metadata_hash;
 use crate::membership::progress::LEAVE_GROUP_STATIC_MEMBER_EPOCH;
+use ottla_machine::TimerChange;
 
 impl ConsumerGroup {
     /// Handles a heartbeat with an epoch of -1 (the member leaves) or -2 (a static member leaves,

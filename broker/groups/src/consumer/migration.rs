@@ -18,8 +18,8 @@ use crate::classic::{ClassicGroup, ClassicGroupRecord, ClassicMember};
 use crate::consumer_protocol::{
     CONSUMER_PROTOCOL, read_assignment, read_subscription, write_assignment,
 };
-use crate::machine::TimerChange;
 use crate::membership::progress::{OwnedPartitions, Progress};
+use ottla_machine::TimerChange;
 
 /// Whether a classic group with members may become a consumer group.
 pub(crate) fn may_upgrade(group: &ClassicGroup, settings: &ConsumerGroupSettings) -> bool {

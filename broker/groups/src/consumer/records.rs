@@ -35,9 +35,9 @@ use super::ConsumerGroup;
 use super::member::ConsumerMember;
 use super::subscription::ResolvedRegex;
 use crate::assignors::Assignment;
-use crate::machine::Record;
 use crate::membership::progress::{Progress, add_partitions};
 use crate::record_set::{read, write};
+use ottla_machine::Record;
 
 /// A decoded record. Without a value it is a tombstone.
 #[derive(Clone, Debug, PartialEq)]

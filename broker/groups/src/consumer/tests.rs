@@ -17,8 +17,8 @@ use super::records::ConsumerGroupRecord;
 use super::*;
 use crate::assignors::Assignment;
 use crate::decision::{GroupClient, GroupError};
-use crate::machine::Now;
 use crate::membership::progress::LEAVE_GROUP_STATIC_MEMBER_EPOCH;
+use ottla_machine::Now;
 
 const TOPICS: [&str; 3] = ["bar", "foo", "qux"];
 

@@ -6,7 +6,7 @@ use ottla_protocol::wire::KafkaString;
 use super::roster::{GroupMember, Roster};
 use super::sender::RequestMember;
 use crate::decision::GroupContext;
-use crate::machine::TimerChange;
+use ottla_machine::TimerChange;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MemberTimer {

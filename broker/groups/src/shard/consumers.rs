@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use ottla_history::report::GroupChange;
+use ottla_diagnostics::report::GroupChange;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::messages::consumer_group_describe::response::DescribedGroup;
 use ottla_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;

@@ -9,9 +9,9 @@ use super::{GroupTimer, GroupTurn};
 use crate::classic::ClassicTimer;
 use crate::consumer::ConsumerTimer;
 use crate::decision::GroupDecision;
-use crate::machine::TimerChange;
 use crate::membership::timers::MemberTimer;
 use crate::records::GroupRecord;
+use ottla_machine::TimerChange;
 
 /// The timers of one kind of group.
 pub(super) trait KindTimer {

@@ -4,7 +4,7 @@
 //! deleted. A turn is one call of the shard's state machine, and collects the records and timers
 //! that result. This code only adds tombstones; the state changes when they are replayed.
 
-use ottla_history::report::GroupChange;
+use ottla_diagnostics::report::GroupChange;
 use ottla_metadata::image::MetadataImage;
 
 use super::decisions::{carry_out, write};

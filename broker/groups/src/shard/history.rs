@@ -6,12 +6,12 @@ use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use ottla_history::limits::{COMMIT_SERIES_MAX, GROUP_EVENTS_MAX, GROUPS_MAX, HISTORY_MS};
-use ottla_history::report::{
+use ottla_diagnostics::limits::{COMMIT_SERIES_MAX, GROUP_EVENTS_MAX, GROUPS_MAX, HISTORY_MS};
+use ottla_diagnostics::report::{
     ClientName, CommitReport, GroupChange, GroupEvent, GroupReport, Point,
 };
-use ottla_history::series::Series;
-use ottla_history::{age_ms, clipped};
+use ottla_diagnostics::series::Series;
+use ottla_diagnostics::{age_ms, clipped};
 use ottla_protocol::messages::records::offset_commit::OffsetCommitKey;
 
 use super::{Group, GroupShard, GroupTurn};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_history::report::GroupChange;
+use ottla_diagnostics::report::GroupChange;
 
 use super::decisions::carry_out;
 use super::history::NotedMember;

@@ -30,8 +30,8 @@ use crate::consumer::migration::{Downgrade, may_upgrade, upgrade};
 use crate::consumer::{ConsumerContext, ConsumerDecision, ConsumerGroup};
 use crate::consumer_protocol::CONSUMER_PROTOCOL;
 use crate::decision::{GroupClient, GroupError, GroupResponse};
-use crate::machine::Ticket;
 use crate::membership::sender::unknown_member;
+use ottla_machine::Ticket;
 
 impl GroupShard {
     /// Creates a consumer group with the first heartbeat of its first member. If there is a classic

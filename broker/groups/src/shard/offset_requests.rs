@@ -14,9 +14,9 @@ use super::decisions::{carry_out, write};
 use super::{Group, GroupShard, GroupTurn};
 use crate::classic::{ClassicContext, ClassicGroup, State};
 use crate::consumer::ConsumerGroup;
-use crate::machine::Producer;
 use crate::membership::commits::{Committer, MEMBER_EPOCH_VERSION};
 use crate::records::GroupRecord;
+use ottla_machine::Producer;
 
 /// The first version of OffsetCommit whose clients know GROUP_ID_NOT_FOUND.
 const GROUP_NOT_FOUND_FROM: i16 = 9;

@@ -12,7 +12,7 @@ use ottla_protocol::messages::records::group_metadata::{GroupMetadataValue, Memb
 
 use super::*;
 use crate::decision::GroupClient;
-use crate::machine::{Ids, Now, TimerChange};
+use ottla_machine::{Ids, Now, TimerChange};
 
 const PRODUCER: Producer = Producer { id: 7, epoch: 3 };
 

@@ -10,9 +10,9 @@ use super::member::StreamsMember;
 use super::records::StreamsRecords;
 use super::{StreamsDecision, StreamsGroup};
 use crate::decision::GroupError;
-use crate::machine::TimerChange;
 use crate::membership::progress::LEAVE_GROUP_STATIC_MEMBER_EPOCH;
 use crate::membership::timers::{MemberTimer, cancel_all};
+use ottla_machine::TimerChange;
 
 impl StreamsGroup {
     /// Handles a heartbeat with an epoch of -1 (the member leaves) or -2 (a static member leaves,

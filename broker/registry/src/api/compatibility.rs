@@ -11,10 +11,10 @@ use super::session::{Session, Which};
 use super::{Right, matching};
 use crate::contract::Contract;
 use crate::error::ApiError;
-use crate::formats::{Format, Json, Schema, Strictness};
 use crate::limits::REASONS_MAX;
 use crate::settings::Config;
 use crate::state::Version;
+use ottla_schemas::{Format, Json, Schema, Strictness};
 
 /// The metadata property that lists names which no field may have.
 const RESERVED_PROPERTY: &str = "confluent:reserved";

@@ -8,11 +8,11 @@ use super::session::Session;
 use crate::contract::Contract;
 use crate::definition::{Definition, Reference, digest};
 use crate::error::ApiError;
-use crate::formats::limits::{IMPORTS_MAX, SCHEMA_BYTES_MAX};
 use crate::limits::CONTRACT_BYTES_MAX;
 use crate::names;
 use crate::resolver::missing;
 use crate::state::Version;
+use ottla_schemas::limits::{IMPORTS_MAX, SCHEMA_BYTES_MAX};
 
 /// The definition in a request's body, with the version -1 of references pinned to the latest.
 pub(super) fn asked(

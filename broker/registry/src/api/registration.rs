@@ -8,13 +8,13 @@ use super::{Right, compatibility};
 use crate::contract::{Contract, VERSION_PROPERTY};
 use crate::definition::{Definition, Stored, number};
 use crate::error::ApiError;
-use crate::formats::{Format, Schema, Strictness};
 use crate::limits::VERSIONS_MAX;
 use crate::names;
 use crate::records::{Key, SchemaValue};
 use crate::resolver::missing;
 use crate::settings::{Config, Mode};
 use crate::state::Version;
+use ottla_schemas::{Format, Schema, Strictness};
 
 /// The id and the version that a request names. Clients send -1 or 0 for none.
 #[derive(Clone, Copy)]

@@ -5,13 +5,13 @@ use serde_json::Value;
 use super::{Call, Caller, Decision, Right};
 use crate::definition::Stored;
 use crate::error::ApiError;
-use crate::formats::{Format, Schema, SchemaId, Strictness, tree_bytes};
 use crate::limits::{BODY_TREE_BYTES_MAX, CONTEXTS_MAX, REGISTRY_BYTES_MAX};
 use crate::names::{self, DEFAULT_CONTEXT};
 use crate::records::{self, Key, SchemaRecord};
 use crate::resolver::Resolver;
 use crate::settings::Mode;
 use crate::state::{Registry, Version};
+use ottla_schemas::{Format, Schema, SchemaId, Strictness, tree_bytes};
 
 pub(super) struct Session<'a> {
     pub registry: &'a Registry,

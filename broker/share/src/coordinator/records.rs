@@ -1,7 +1,7 @@
 //! The records of `__share_group_state`, in Kafka's formats, with the tagged fields of
 //! [`tags`](crate::state::tags).
 
-use ottla_groups::machine::Record;
+use ottla_machine::Record;
 use ottla_protocol::messages::records::share_snapshot::{
     self, ShareSnapshotKey, ShareSnapshotValue,
 };

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_groups::machine::{Ids, Now};
+use ottla_machine::{Ids, Now};
 use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::image::{MetadataImage, PartitionImage, TopicImage};
 use ottla_protocol::record_batch::batches;

@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use ottla_groups::machine::Now;
+use ottla_machine::Now;
 use ottla_protocol::ErrorCode;
 
 use super::spans::Phase;

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_groups::machine::Now;
+use ottla_machine::Now;
 use ottla_protocol::ErrorCode;
 
 use super::reading::{Chunk, ChunkBatch, ChunkReader, LogRange, RecordSource};

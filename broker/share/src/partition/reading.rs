@@ -7,8 +7,8 @@ use std::ops::{Range, RangeInclusive};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use ottla_history::delivery_time;
 use ottla_protocol::ErrorCode;
+use ottla_protocol::delivery_time;
 use ottla_protocol::record_batch::{BatchError, BatchHeader, RecordBatch};
 use ottla_protocol::records::{RecordLimits, RecordView};
 

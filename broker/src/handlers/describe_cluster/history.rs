@@ -7,13 +7,13 @@
 use std::collections::{BTreeMap, HashSet};
 
 use ottla_common::clock::wall_time_ms;
-use ottla_history::age_ms;
-use ottla_history::limits::REPORTED_FLOWS_MAX;
-use ottla_history::report::{
+use ottla_diagnostics::age_ms;
+use ottla_diagnostics::limits::REPORTED_FLOWS_MAX;
+use ottla_diagnostics::report::{
     ClientName, DirReport, GroupReport, HistoryQuery, HistoryReport, IncidentKind, IncidentReport,
     Point, ReplicaReport,
 };
-use ottla_history::series::Growth;
+use ottla_diagnostics::series::Growth;
 use ottla_storage::dir::log_dirs::LogDir;
 
 use crate::handlers::shared::authorization::{Operation, Resource};

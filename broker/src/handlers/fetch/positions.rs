@@ -1,8 +1,8 @@
 //! Notes in the broker's history where a consumer reads.
 
-use ottla_history::flows::Transfer;
-use ottla_history::incidents::Incident;
-use ottla_history::report::IncidentKind;
+use ottla_diagnostics::flows::Transfer;
+use ottla_diagnostics::incidents::Incident;
+use ottla_diagnostics::report::IncidentKind;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::fetch::response::PartitionData;
 use ottla_protocol::wire::Records;

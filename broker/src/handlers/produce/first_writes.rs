@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 
 use ottla_common::types::TopicPartition;
-use ottla_groups::machine::Producer;
+use ottla_machine::Producer;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::produce::ProduceRequest;
 use ottla_protocol::messages::produce::request::{PartitionProduceData, TopicProduceData};

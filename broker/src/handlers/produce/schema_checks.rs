@@ -15,8 +15,8 @@ use ottla_protocol::record_batch::{BatchError, RecordBatch};
 use ottla_protocol::records::{HeadersView, RecordLimits};
 use ottla_protocol::wire::Records;
 use ottla_registry::Registry;
-use ottla_registry::formats::{KEY_SCHEMA_HEADER, VALUE_SCHEMA_HEADER};
 use ottla_registry::validation::{ParsedSchemas, Subject, Validator};
+use ottla_schemas::{KEY_SCHEMA_HEADER, VALUE_SCHEMA_HEADER};
 use ottla_storage::error::RecordError;
 use tracing::warn;
 

@@ -13,8 +13,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use ottla_common::clock::monotonic_ms;
-use ottla_history::incidents::Incident;
-use ottla_history::report::IncidentKind;
+use ottla_diagnostics::incidents::Incident;
+use ottla_diagnostics::report::IncidentKind;
 use ottla_metadata::config::quotas::QuotaKey;
 use ottla_protocol::ErrorCode;
 use parking_lot::Mutex;

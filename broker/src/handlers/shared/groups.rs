@@ -5,8 +5,8 @@
 //! they write. A `Ticket` identifies a request that the group may answer later.
 
 use ottla_groups::decision::{GroupClient, GroupError, GroupResponse};
-use ottla_groups::machine::Ticket;
 use ottla_groups::shard::{GroupShard, GroupTurn};
+use ottla_machine::Ticket;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::response::ApiResponse;
 use ottla_protocol::wire::KafkaString;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use ottla_common::acl::{Access, ResourceType};
-use ottla_history::flows::{Transfer, Visitor};
-use ottla_history::incidents::Incident;
-use ottla_history::report::IncidentKind;
+use ottla_diagnostics::flows::{Transfer, Visitor};
+use ottla_diagnostics::incidents::Incident;
+use ottla_diagnostics::report::IncidentKind;
 use ottla_metadata::image::{MetadataImage, TopicImage};
 use ottla_protocol::request::RequestHeader;
 use ottla_protocol::{ApiKey, ErrorCode};

@@ -288,7 +288,7 @@ fn no_answer(name: &str) -> ClientError {
 mod tests {
     use super::*;
     use crate::cluster::{Cluster, ClusterOptions};
-    use crate::fake_cluster::FakeCluster;
+    use ottla_fake_cluster::FakeCluster;
 
     #[tokio::test]
     async fn a_deletion_is_sent_again_when_the_controller_has_moved() {

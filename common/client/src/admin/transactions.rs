@@ -182,7 +182,7 @@ impl Admin {
     }
 
     /// The idempotent producers that one replica of a partition knows.
-    pub(crate) async fn describe_producers_on(
+    pub async fn describe_producers_on(
         &self,
         broker: BrokerId,
         partition: &TopicPartition,

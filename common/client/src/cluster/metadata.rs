@@ -101,7 +101,7 @@ impl ClusterMetadata {
     }
 
     /// The error of a topic in the last response that contained it.
-    pub(crate) fn topic_error(&self, name: &str) -> Option<ErrorCode> {
+    pub fn topic_error(&self, name: &str) -> Option<ErrorCode> {
         self.errors.get(name).copied()
     }
 

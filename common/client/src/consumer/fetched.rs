@@ -52,7 +52,7 @@ impl FetchedPartition {
 }
 
 /// The visible batches of a response.
-pub(crate) struct Visible {
+pub struct Visible {
     pub batches: Vec<RecordBatch>,
     /// The offset after the last complete batch, or the old position if there was none.
     pub next_offset: i64,
@@ -60,7 +60,7 @@ pub(crate) struct Visible {
 
 /// Splits the records of a response into batches and removes those that must not be seen. `aborted`
 /// has the producer id and first offset of each aborted transaction (only with `ReadCommitted`).
-pub(crate) fn visible(
+pub fn visible(
     records: Bytes,
     position: i64,
     aborted: &[(i64, i64)],

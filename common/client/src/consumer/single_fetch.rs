@@ -16,7 +16,7 @@ const RESPONSE_BYTES_MAX: i32 = 16 << 20;
 
 /// Fetches up to `partition_bytes` from each position, sorted by partition, and returns a result
 /// for each that is in the response.
-pub(crate) async fn single_fetch(
+pub async fn single_fetch(
     cluster: &Cluster,
     leader: BrokerId,
     positions: &[(TopicPartition, i64)],
@@ -34,7 +34,7 @@ pub(crate) async fn single_fetch(
 }
 
 /// Like [`single_fetch`], but returns the partitions as the broker has sent them.
-pub(crate) async fn raw_fetch(
+pub async fn raw_fetch(
     cluster: &Cluster,
     leader: BrokerId,
     positions: &[(TopicPartition, i64)],

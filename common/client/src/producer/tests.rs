@@ -10,7 +10,7 @@ use ottla_protocol::records::RecordLimits;
 use super::*;
 use crate::cluster::ClusterOptions;
 use crate::consumer::{Consumer, ConsumerOptions, Position};
-use crate::fake_cluster::{FakeCluster, Faults, TOPIC};
+use ottla_fake_cluster::{FakeCluster, Faults, TOPIC};
 
 const PARTITIONS: i32 = 3;
 

@@ -3,12 +3,12 @@
 mod explain;
 
 use clap::{Args, Subcommand};
-use ottla_client::operations::acls::matching;
 use ottla_common::acl::{
     AclBinding, AclEntry, AclFilter, HostPattern, PatternFilter, PatternType, Permission,
     ResourcePattern,
 };
 use ottla_common::principal::Principal;
+use ottla_operations::acls::matching;
 
 use crate::acl_flags::{OperationArguments, ResourceArguments, or_all};
 use crate::context::Context;

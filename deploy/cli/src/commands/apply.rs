@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use clap::Args;
 use ottla_client::admin::Admin;
-use ottla_client::operations::OperationError;
 use ottla_common::kafka_client::ClientError;
+use ottla_operations::OperationError;
 use ottla_protocol::ErrorCode::TopicAlreadyExists;
 use serde_json::json;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Arg, Args, Command, FromArgMatches};
 use clap_complete::Shell;
-use ottla_cli_base::profiles::Profiles;
+use ottla_cli_records::profiles::Profiles;
 
 use super::definition;
 use crate::context::{Context, GlobalArguments, block_on};

@@ -4,7 +4,7 @@ use clap::{Subcommand, ValueEnum};
 use ottla_client::admin::{
     ConfigChange, ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource,
 };
-use ottla_client::operations::configs::{alter, describe, source_name};
+use ottla_operations::configs::{alter, describe, source_name};
 
 use crate::context::Context;
 use crate::key_values::config_pairs;

@@ -5,17 +5,17 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use clap::Args;
-use ottla_cli_base::properties::Properties;
-use ottla_cli_base::registry::{self, RegistryArguments};
+use ottla_cli_records::properties::Properties;
+use ottla_cli_records::registry::{self, RegistryArguments};
 use ottla_client::cluster::ClusterOptions;
-use ottla_client::operations::why::CONSOLE_CLIENT_ID;
-use ottla_client::registry::{Login, RegistryClient};
 use ottla_common::coordination::login::CoordinatorLogin;
 use ottla_common::kafka_client::ClientOptions;
 use ottla_common::logging::{self, LogFormat};
 use ottla_common::shutdown::signalled;
 use ottla_common::tls::{Acceptor, AcceptorOptions, Store};
 use ottla_console::{ConsoleOptions, RegistryFor, RunningConsole};
+use ottla_operations::registry::{Login, RegistryClient};
+use ottla_operations::why::CONSOLE_CLIENT_ID;
 
 use crate::context::Context;
 use crate::output::{misuse, refuse};

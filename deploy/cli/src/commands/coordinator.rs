@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 use clap::Subcommand;
-use ottla_cli_base::waiting::announced;
+use ottla_cli_records::waiting::announced;
 use ottla_common::coordination::client::{Client, ClientConfig};
 use ottla_common::coordination::login::CoordinatorLogin;
 

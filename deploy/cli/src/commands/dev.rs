@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use clap::Args;
-use ottla_cli_dev::{DevAddresses, DevOptions, DevRegistry, SecurityProperties};
+use ottla_cli_servers::{DevAddresses, DevOptions, DevRegistry, SecurityProperties};
 
 use super::console::{DevCluster, DevConsoleArguments};
 use super::secure::{Addresses, LocalSecurity};
@@ -81,7 +81,7 @@ pub(crate) fn run(output: Output, arguments: DevArguments) -> anyhow::Result<()>
         security: security.map(properties_of).transpose()?,
     };
     let console = RefCell::new(None);
-    ottla_cli_dev::run(&options, &|addresses| {
+    ottla_cli_servers::run(&options, &|addresses| {
         let DevAddresses {
             coordinator,
             metrics,

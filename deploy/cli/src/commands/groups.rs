@@ -8,11 +8,11 @@ use std::time::Duration;
 use anyhow::bail;
 use clap::{Args, Subcommand};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use ottla_cli_base::flag_values::interval_ms;
+use ottla_cli_records::flag_values::interval_ms;
 use ottla_client::admin::{Admin, GroupDescription, TaskIds};
-use ottla_client::operations::lag::{Lags, consumer_groups};
-use ottla_client::operations::offset_reset::group_state;
 use ottla_common::types::TopicPartition;
+use ottla_operations::lag::{Lags, consumer_groups};
+use ottla_operations::offset_reset::group_state;
 use serde_json::{Value, json};
 
 use crate::context::Context;

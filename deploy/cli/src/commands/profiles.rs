@@ -7,8 +7,8 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use clap::Subcommand;
-use ottla_cli_base::profiles::{DEFAULT, Profiles, in_environment};
-use ottla_cli_base::properties::{Properties, is_verbatim};
+use ottla_cli_records::profiles::{DEFAULT, Profiles, in_environment};
+use ottla_cli_records::properties::{Properties, is_verbatim};
 use ottla_common::text::lines;
 use serde_json::Value;
 

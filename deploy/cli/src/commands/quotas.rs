@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 use ottla_client::admin::{ClientQuotaEntity, ClientQuotas, QuotaPart};
-use ottla_client::operations::quotas::{describe, values};
+use ottla_operations::quotas::{describe, values};
 
 use super::users::user_name;
 use crate::context::Context;

@@ -6,8 +6,8 @@ mod import;
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
-use ottla_cli_base::registry::RegistryArguments;
-use ottla_client::registry::{Compatibility, RegistryClient, Schema, SchemaVersion};
+use ottla_cli_records::registry::RegistryArguments;
+use ottla_operations::registry::{Compatibility, RegistryClient, Schema, SchemaVersion};
 use serde_json::{Value, json};
 
 use crate::context::Context;

@@ -5,12 +5,12 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use clap::Args;
-use ottla_cli_base::flag_values::interval_ms;
-use ottla_cli_base::waiting::announced;
-use ottla_client::operations::lag::{self, GroupLag};
-use ottla_client::operations::rates::{Rate, Rates, TrafficReading};
-use ottla_client::operations::status::{Health, survey};
-use ottla_client::operations::topics;
+use ottla_cli_records::flag_values::interval_ms;
+use ottla_cli_records::waiting::announced;
+use ottla_operations::lag::{self, GroupLag};
+use ottla_operations::rates::{Rate, Rates, TrafficReading};
+use ottla_operations::status::{Health, survey};
+use ottla_operations::topics;
 use serde::Serialize;
 use serde_json::Value;
 

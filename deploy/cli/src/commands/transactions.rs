@@ -9,10 +9,10 @@ use std::time::Duration;
 use anyhow::anyhow;
 use clap::{Args, Subcommand};
 use ottla_client::admin::{Admin, HangingTransaction, TransactionDescription, TransactionFilter};
-use ottla_client::operations::producers::{partitions_of, producers_of};
 use ottla_client::units::duration_ms;
 use ottla_common::clock::wall_time_ms;
 use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_operations::producers::{partitions_of, producers_of};
 use ottla_protocol::error_code::ErrorCode;
 use serde_json::{Value, json};
 

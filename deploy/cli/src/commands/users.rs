@@ -2,9 +2,9 @@
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
-use ottla_client::operations::users::{parse_iterations, set_password};
 use ottla_common::principal::Principal;
 use ottla_common::scram::{ITERATIONS_DEFAULT, ScramMechanism};
+use ottla_operations::users::{parse_iterations, set_password};
 use serde_json::json;
 
 use crate::context::Context;

@@ -5,8 +5,8 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use ottla_client::operations::why::{self, Answer, Finding, Subject, Verdict, WhyOptions};
 use ottla_client::units::duration_ms;
+use ottla_operations::why::{self, Answer, Finding, Subject, Verdict, WhyOptions};
 
 use crate::context::Context;
 use crate::output::{Color, Output, paint, printable};

@@ -6,12 +6,12 @@ use std::io::{self, BufRead, IsTerminal};
 
 use clap::Parser;
 use ottla_client::admin::Admin;
-use ottla_client::operations::acls::matching;
 use ottla_common::acl::{
     AclBinding, AclEntry, AclFilter, AclOperation, CLUSTER_NAME, HostPattern, PatternFilter,
     PatternType, Permission, ResourcePattern, ResourceType,
 };
 use ottla_common::principal::{InvalidPrincipal, Principal};
+use ottla_operations::acls::matching;
 
 use super::client_options::CommonArguments;
 use super::{check_options, print};

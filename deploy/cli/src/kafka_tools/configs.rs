@@ -8,10 +8,10 @@ use clap::Parser;
 use ottla_client::admin::{
     Admin, ConfigChange, ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource,
 };
-use ottla_client::operations::configs::{self, source_name};
 use ottla_client::units::config_value;
 use ottla_common::config::Settings;
 use ottla_common::kafka_client::ClientError;
+use ottla_operations::configs::{self, source_name};
 
 use super::client_options::CommonArguments;
 use super::quotas::Entities;

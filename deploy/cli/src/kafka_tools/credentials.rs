@@ -1,9 +1,9 @@
 //! `kafka-configs` for the SCRAM credentials of users.
 
 use ottla_client::admin::{Admin, ConfigChange};
-use ottla_client::operations::users;
 use ottla_common::config::Secret;
 use ottla_common::scram::{ITERATIONS, ScramMechanism};
+use ottla_operations::users;
 
 use super::print;
 use crate::output::{misuse, printable};

@@ -5,10 +5,10 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use clap::Parser;
-use ottla_cli_base::flag_values::time;
+use ottla_cli_records::flag_values::time;
 use ottla_client::admin::Admin;
-use ottla_client::operations::lag::offsets_now;
 use ottla_common::types::TopicPartition;
+use ottla_operations::lag::offsets_now;
 
 use super::client_options::CommonArguments;
 use super::{AlreadyPrinted, TopicPattern, print};

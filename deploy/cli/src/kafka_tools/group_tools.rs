@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use clap::Args;
 use ottla_client::admin::{Admin, GroupDescription, ListedGroup};
-use ottla_client::operations::offset_reset::is_inactive;
 use ottla_client::units::duration_ms;
 use ottla_common::kafka_client::ClientError;
+use ottla_operations::offset_reset::is_inactive;
 use ottla_protocol::error_code::ErrorCode;
 
 use super::client_options::CommonArguments;

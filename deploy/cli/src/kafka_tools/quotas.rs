@@ -3,7 +3,7 @@
 use ottla_client::admin::{
     Admin, ClientQuotaEntity, ClientQuotas, ConfigChange, ConfigOperation, QuotaMatch, QuotaPart,
 };
-use ottla_client::operations::quotas;
+use ottla_operations::quotas;
 
 use super::{credentials, message_of, print};
 use crate::output::misuse;

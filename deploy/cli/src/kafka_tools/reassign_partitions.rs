@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use clap::Parser;
 use ottla_client::admin::Admin;
-use ottla_client::operations::balance;
-use ottla_client::operations::reassignment::{self, Plan, Progress, log_dirs, throttles};
 use ottla_client::units::size_bytes;
 use ottla_common::types::TopicPartition;
+use ottla_operations::balance;
+use ottla_operations::reassignment::{self, Plan, Progress, log_dirs, throttles};
 use serde::Deserialize;
 
 use super::client_options::CommonArguments;

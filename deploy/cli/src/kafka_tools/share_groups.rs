@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Parser;
 use ottla_client::admin::{Admin, GroupDescription};
-use ottla_client::operations::offset_reset::OffsetKind;
 use ottla_common::kafka_client::ClientError;
 use ottla_common::types::TopicPartition;
+use ottla_operations::offset_reset::OffsetKind;
 
 use super::consumer_groups::describe::{assignment_text, names, or_dash};
 use super::consumer_groups::print_error;

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Parser;
 use ottla_client::admin::{Admin, Topology};
-use ottla_client::operations::lag::{Offsets, committed_offsets};
-use ottla_client::operations::offset_reset::OffsetKind;
 use ottla_common::types::TopicPartition;
+use ottla_operations::lag::{Offsets, committed_offsets};
+use ottla_operations::offset_reset::OffsetKind;
 use ottla_protocol::error_code::ErrorCode;
 
 use super::consumer_groups::describe::names;

@@ -9,10 +9,10 @@ use clap::Parser;
 use ottla_client::admin::{
     Admin, ConfigEntry, ConfigResource, ConfigSource, NewTopic, OngoingReassignment,
 };
-use ottla_client::operations::configs::{self, value_text};
-use ottla_client::operations::topics::{self, Partition, Topic, leader};
 use ottla_common::kafka_client::ClientError;
 use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_operations::configs::{self, value_text};
+use ottla_operations::topics::{self, Partition, Topic, leader};
 use ottla_protocol::error_code::ErrorCode;
 
 use super::client_options::CommonArguments;

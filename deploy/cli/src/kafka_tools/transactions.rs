@@ -8,9 +8,9 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand};
 use ottla_client::admin::{Admin, OpenTransaction, TransactionFilter};
 use ottla_client::cluster::TopicMetadata;
-use ottla_client::operations::producers::{partitions_of, producers_of};
 use ottla_common::clock::wall_time_ms;
 use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_operations::producers::{partitions_of, producers_of};
 use ottla_protocol::error_code::ErrorCode;
 
 use super::client_options::CommonArguments;

@@ -7,9 +7,9 @@ use ottla_client::admin::{
     Admin, ConfigChange, ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource,
     NewPartitions, Results,
 };
-use ottla_client::operations::{OperationError, balance, reassignment, replication_factor, topics};
 use ottla_common::acl::{AclBinding, AclFilter};
 use ottla_common::kafka_client::ClientError;
+use ottla_operations::{OperationError, balance, reassignment, replication_factor, topics};
 use ottla_protocol::ErrorCode;
 
 use super::changes::{Action, Change, Setting};

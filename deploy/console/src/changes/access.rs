@@ -2,7 +2,6 @@
 
 use futures_util::FutureExt;
 use ottla_client::admin::{ClientQuotaEntity, QuotaPart};
-use ottla_client::operations::{quotas, users};
 use ottla_client::units::config_value;
 use ottla_common::acl::{
     AclBinding, AclEntry, AclOperation, CLUSTER_NAME, HostPattern, PatternType, Permission,
@@ -11,6 +10,7 @@ use ottla_common::acl::{
 use ottla_common::config::Secret;
 use ottla_common::principal::Principal;
 use ottla_common::scram::{ITERATIONS_DEFAULT, ScramMechanism};
+use ottla_operations::{quotas, users};
 
 use super::form::{Done, Form, Plan, effect, field};
 use crate::failure::{Failure, Outcome};

@@ -1,10 +1,10 @@
 //! Changes of groups and transactions.
 
 use futures_util::FutureExt;
-use ottla_client::operations::offset_reset::{self, OffsetKind, Target};
 use ottla_client::units::time_ms;
 use ottla_common::clock::wall_time_ms;
 use ottla_common::types::TopicPartition;
+use ottla_operations::offset_reset::{self, OffsetKind, Target};
 
 use super::form::{Done, Form, Plan, effect, field, number};
 use crate::failure::{Failure, FailureKind, Outcome};

@@ -4,9 +4,9 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use ottla_client::admin::Admin;
 use ottla_client::producer::{Producer, ProducerOptions, ProducerRecord};
-use ottla_client::registry::{Encoder, Part, RegistryClient, indent_json};
+use ottla_operations::registry::{Encoder, Part, RegistryClient, indent_json};
 use ottla_protocol::records::{Record, RecordHeader};
-use ottla_registry::formats::Json;
+use ottla_schemas::Json;
 
 use super::form::{Done, Form, Plan, effect, field, number, pairs};
 use crate::failure::{Failure, Outcome};

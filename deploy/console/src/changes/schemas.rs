@@ -1,7 +1,7 @@
 //! Changes of the schema registry.
 
 use futures_util::FutureExt;
-use ottla_client::registry::{RegistryClient, Schema};
+use ottla_operations::registry::{RegistryClient, Schema};
 
 use super::form::{Done, Form, Plan, effect, field};
 use crate::failure::{Failure, Outcome};

@@ -2,10 +2,10 @@
 
 use futures_util::FutureExt;
 use ottla_client::admin::{ConfigChange, ConfigResource, ElectionType, NewTopic};
-use ottla_client::operations::{configs, topics};
 use ottla_client::units::config_value;
 use ottla_common::trash_requests::{RestoreOptions, TopicInTrash};
 use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_operations::{configs, topics};
 use ottla_protocol::error_code::ErrorCode;
 
 use super::form::{Done, Form, Plan, effect, field, number, pairs};

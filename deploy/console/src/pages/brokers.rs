@@ -2,8 +2,8 @@
 
 use maud::{Markup, html};
 use ottla_client::admin::ConfigResource;
-use ottla_client::operations::why::Subject;
 use ottla_common::types::BrokerId;
+use ottla_operations::why::Subject;
 
 use super::topic::{partition_state, replicas};
 use crate::failure::Outcome;

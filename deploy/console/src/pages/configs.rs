@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 use ottla_client::admin::{ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource};
-use ottla_client::operations::configs;
+use ottla_operations::configs;
 
 use crate::failure::Outcome;
 use crate::ui::listing::{Listing, unlabelled, words};

@@ -2,8 +2,8 @@
 
 use maud::{Markup, html};
 use ottla_client::admin::{ConfigResource, GroupMember, TaskIds};
-use ottla_client::operations::why::Subject;
 use ottla_common::types::TopicPartition;
+use ottla_operations::why::Subject;
 
 use super::groups::{behind, state};
 use crate::failure::Outcome;

@@ -1,7 +1,7 @@
 //! The list of groups.
 
 use maud::{Markup, html};
-use ottla_client::operations::why::Subject;
+use ottla_operations::why::Subject;
 
 use crate::failure::Outcome;
 use crate::history::Metric;

@@ -1,10 +1,8 @@
 //! The mirrors of other clusters, each with its progress, its topics and the next step.
 
 use maud::{Markup, html};
-use ottla_client::operations::mirror::{
-    Phase, Progress, next_step, problem_sentences, stop_sentences,
-};
 use ottla_common::mirror::status::LinkStatus;
+use ottla_operations::mirror::{Phase, Progress, next_step, problem_sentences, stop_sentences};
 
 use crate::failure::Outcome;
 use crate::limits::PAGE_ROWS;

@@ -1,7 +1,7 @@
 //! The first page: problems, then figures, plots, and what is busiest.
 
 use maud::{Markup, html};
-use ottla_client::operations::why::Subject;
+use ottla_operations::why::Subject;
 
 use crate::failure::Outcome;
 use crate::history::{EventKind, Metric, cluster_or_broker};

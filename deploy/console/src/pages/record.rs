@@ -4,9 +4,9 @@ use std::fmt::Write as _;
 
 use bytes::Bytes;
 use maud::{Markup, html};
-use ottla_client::operations::search;
-use ottla_client::registry::Part;
 use ottla_common::http::{HttpResponse, StatusCode};
+use ottla_operations::registry::Part;
+use ottla_operations::search;
 use ottla_protocol::records::Record;
 
 use crate::failure::{Failure, Outcome};

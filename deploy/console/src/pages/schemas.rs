@@ -2,7 +2,7 @@
 
 use futures_util::{StreamExt, stream};
 use maud::{Markup, html};
-use ottla_client::registry::{DiffLine, RegistryClient, SchemaVersion, diff};
+use ottla_operations::registry::{DiffLine, RegistryClient, SchemaVersion, diff};
 
 use crate::failure::{Failure, Outcome};
 use crate::limits::SHOWN_BYTES_MAX;

@@ -5,9 +5,9 @@ mod records;
 use maud::{Markup, html};
 use ottla_client::admin::ConfigResource;
 use ottla_client::cluster::PartitionMetadata;
-use ottla_client::operations::topic_clients::{TopicClient, topic_clients};
-use ottla_client::operations::why::Subject;
 use ottla_common::clock::wall_time_ms;
+use ottla_operations::topic_clients::{TopicClient, topic_clients};
+use ottla_operations::why::Subject;
 
 use crate::failure::Outcome;
 use crate::history::{EventKind, Metric};

@@ -1,7 +1,7 @@
 //! The answer of `why`: one sentence, the evidence with times, and the next step.
 
 use maud::{Markup, html};
-use ottla_client::operations::why::{self, Finding, Subject, Verdict, WhyOptions};
+use ottla_operations::why::{self, Finding, Subject, Verdict, WhyOptions};
 
 use crate::failure::Outcome;
 use crate::links;

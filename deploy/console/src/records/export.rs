@@ -3,11 +3,11 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use ottla_client::operations::search::{Hit, Order, Search, SearchEvent};
-use ottla_client::registry::Part;
 use ottla_common::http::{BodySender, HttpResponse};
 use ottla_common::tasks;
-use ottla_registry::formats::Json;
+use ottla_operations::registry::Part;
+use ottla_operations::search::{Hit, Order, Search, SearchEvent};
+use ottla_schemas::Json;
 
 use super::{Content, query};
 use crate::failure::{Failure, Outcome};

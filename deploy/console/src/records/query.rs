@@ -1,8 +1,8 @@
 //! The records that a URL asks for.
 
 use ottla_client::cluster::Isolation;
-use ottla_client::operations::search::{Filter, Order, Search, SearchOptions};
 use ottla_common::clock::wall_time_ms;
+use ottla_operations::search::{Filter, Order, Search, SearchOptions};
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::failure::{Failure, Outcome};

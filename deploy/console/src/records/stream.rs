@@ -4,9 +4,9 @@
 use std::time::{Duration, Instant};
 
 use maud::{Markup, html};
-use ottla_client::operations::search::{Order, Progress, Search, SearchEvent};
 use ottla_common::http::{BodySender, HttpResponse};
 use ottla_common::tasks;
+use ottla_operations::search::{Order, Progress, Search, SearchEvent};
 
 use super::query;
 use crate::failure::{Failure, Outcome};

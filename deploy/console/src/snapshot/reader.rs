@@ -10,11 +10,11 @@ use ottla_client::admin::Admin;
 use ottla_client::cluster::{
     ClusterMetadata, EARLIEST_TIMESTAMP, Isolation, LATEST_TIMESTAMP, TopicMetadata,
 };
-use ottla_client::operations::mirror;
-use ottla_client::operations::rates::{Rate, TrafficReading};
 use ottla_common::clock::{monotonic_ms, wall_time_ms};
 use ottla_common::kafka_client::ClientError;
 use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_operations::mirror;
+use ottla_operations::rates::{Rate, TrafficReading};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::describe_log_dirs::response::DescribeLogDirsResult;
 use ottla_protocol::metadata_age;

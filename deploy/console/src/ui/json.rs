@@ -3,7 +3,7 @@
 
 use maud::{Markup, html};
 use ottla_common::text::printable;
-use ottla_registry::formats::Json;
+use ottla_schemas::Json;
 
 use crate::text::{count_of, is_unprintable};
 

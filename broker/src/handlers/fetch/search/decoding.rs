@@ -7,7 +7,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 
 use ottla_protocol::records::RecordView;
-use ottla_registry::formats::{Framed, Schema, SchemaId};
+use ottla_schemas::{Framed, Schema, SchemaId};
 use ottla_search::Content;
 use ottla_search::framing::Part;
 

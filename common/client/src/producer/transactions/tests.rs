@@ -11,8 +11,8 @@ use ottla_protocol::records::RecordLimits;
 use super::*;
 use crate::cluster::{ClusterOptions, Isolation};
 use crate::consumer::{Consumer, ConsumerOptions, Position};
-use crate::fake_cluster::{CoordinatorFault, FakeCluster, Faults, TOPIC};
 use crate::producer::{Delivery, ProducerRecord};
+use ottla_fake_cluster::{CoordinatorFault, FakeCluster, Faults, TOPIC};
 
 /// The levels of `transaction.version` with different protocols.
 const LEVELS: [i16; 2] = [1, 2];

@@ -6,13 +6,13 @@ use std::net::IpAddr;
 use anyhow::Context as _;
 use clap::Args;
 use ottla_client::admin::{Admin, ConfigResource};
-use ottla_client::operations::acls::matching;
-use ottla_client::operations::configs;
 use ottla_common::acl::{
     Access, AclBinding, AclFilter, AclOperation, AclPolicy, AclSet, CLUSTER_NAME, PatternFilter,
     Requester, ResourcePattern, ResourceType, WILDCARD, WILDCARD_PRINCIPAL,
 };
 use ottla_common::principal::Principal;
+use ottla_operations::acls::matching;
+use ottla_operations::configs;
 use serde_json::json;
 
 use super::{spellings, warn_of_flaws};

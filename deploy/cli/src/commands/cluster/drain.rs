@@ -1,12 +1,12 @@
 //! `ottla cluster drain`, `undrain` and `remove`.
 
 use anyhow::ensure;
-use ottla_cli_base::waiting::announced;
+use ottla_cli_records::waiting::announced;
 use ottla_client::admin::Admin;
-use ottla_client::operations::drain;
-use ottla_client::operations::reassignment::PROGRESS_PAUSE;
 use ottla_common::coordination::client::Client;
 use ottla_common::types::BrokerId;
+use ottla_operations::drain;
+use ottla_operations::reassignment::PROGRESS_PAUSE;
 use serde_json::json;
 
 use crate::commands::coordinator;

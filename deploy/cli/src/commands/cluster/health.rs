@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use clap::Args;
-use ottla_cli_base::waiting::announced;
+use ottla_cli_records::waiting::announced;
 use ottla_client::admin::Admin;
-use ottla_client::operations::health::{ANSWER_TIMEOUT, HealthProblem, HealthReport};
 use ottla_client::units;
 use ottla_common::text::with_causes;
+use ottla_operations::health::{ANSWER_TIMEOUT, HealthProblem, HealthReport};
 use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 

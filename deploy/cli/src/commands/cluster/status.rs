@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ottla_client::admin::Admin;
-use ottla_client::operations::status::{BrokerStatus, ClusterStatus};
+use ottla_operations::status::{BrokerStatus, ClusterStatus};
 use serde_json::{Value, json};
 
 use crate::output::{Output, size_text};

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 use clap::Args;
-use ottla_cli_base::flag_values::interval_ms;
+use ottla_cli_records::flag_values::interval_ms;
 use ottla_common::coordination::protocol::admin::{
     AdminRequest, MemberInfo, MemberStatus, StateDigest,
 };

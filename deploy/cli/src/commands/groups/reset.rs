@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use anyhow::ensure;
 use clap::Args;
-use ottla_cli_base::flag_values::time;
+use ottla_cli_records::flag_values::time;
 use ottla_client::admin::Admin;
-use ottla_client::operations::offset_reset::{
+use ottla_operations::offset_reset::{
     OffsetKind, Target, group_state, is_inactive, target_offsets,
 };
 use serde_json::json;

@@ -1,11 +1,11 @@
 //! `ottla mirror promote`, `failover` and `recopy`: the commands that decide about records.
 
 use clap::Args;
-use ottla_cli_base::waiting::announced;
-use ottla_client::operations::mirror::{NextStep, stop_sentences};
+use ottla_cli_records::waiting::announced;
 use ottla_client::units::duration_ms;
 use ottla_common::mirror::requests::{MirrorRequest, PromoteLimits};
 use ottla_common::mirror::status::{MirrorPartitionStatus, OpenedTopic};
+use ottla_operations::mirror::{NextStep, stop_sentences};
 use serde_json::{Value, json};
 
 use super::report::{advise, advise_to_watch, chosen, link, print_step, some_of, time_text};

@@ -1,11 +1,11 @@
 //! `ottla mirror create`, `reverse`, `alter`, `pause`, `resume` and `delete`.
 
 use clap::Args;
-use ottla_cli_base::waiting::announced;
+use ottla_cli_records::waiting::announced;
 use ottla_client::admin::Admin;
-use ottla_client::operations::mirror::{NextStep, Progress};
 use ottla_common::mirror::LinkSettings;
 use ottla_common::mirror::requests::{LinkChange, MirrorReply, MirrorRequest};
+use ottla_operations::mirror::{NextStep, Progress};
 use serde_json::json;
 
 use super::report::{advise_to_watch, link, print_step, some_of, warn_of_problems};

@@ -2,8 +2,8 @@
 
 use anyhow::Context as _;
 use ottla_client::admin::Admin;
-use ottla_client::operations::mirror::{NextStep, next_step};
 use ottla_common::mirror::status::{LinkStatus, MirrorTopicStatus};
+use ottla_operations::mirror::{NextStep, next_step};
 
 use crate::context::Context;
 use crate::output::{Color, paint, printable};

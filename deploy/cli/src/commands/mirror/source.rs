@@ -5,9 +5,9 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::Args;
-use ottla_cli_base::profiles;
-use ottla_cli_base::properties::Properties;
-use ottla_cli_base::waiting::announced;
+use ottla_cli_records::profiles;
+use ottla_cli_records::properties::Properties;
+use ottla_cli_records::waiting::announced;
 use ottla_client::admin::Admin;
 use ottla_client::cluster::{Cluster, ClusterOptions};
 use ottla_common::kafka_client::SASL_KEYS;

@@ -4,15 +4,15 @@ use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use ottla_cli_base::flag_values::interval_ms;
-use ottla_cli_base::waiting::announced;
+use ottla_cli_records::flag_values::interval_ms;
+use ottla_cli_records::waiting::announced;
 use ottla_client::admin::Admin;
-use ottla_client::operations::mirror::{
-    NextStep, Phase, Progress, next_step, problem_sentences, stop_sentences,
-};
 use ottla_client::units::duration_ms;
 use ottla_common::mirror::NameFilter;
 use ottla_common::mirror::status::{LinkStatus, MirrorTopicStatus};
+use ottla_operations::mirror::{
+    NextStep, Phase, Progress, next_step, problem_sentences, stop_sentences,
+};
 use serde_json::{Value, json};
 
 use super::report::{command_line, link, print_step, some_of, time_text};

@@ -3,9 +3,9 @@
 use anyhow::Context as _;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
-use ottla_cli_base::waiting::announced;
-use ottla_client::operations::mirror::NextStep;
-use ottla_client::operations::mirror::verify::{Tally, VerifiedPartition, Verifier};
+use ottla_cli_records::waiting::announced;
+use ottla_operations::mirror::NextStep;
+use ottla_operations::mirror::verify::{Tally, VerifiedPartition, Verifier};
 use serde_json::json;
 
 use super::report::{advise, chosen, link, print_step, some_of};

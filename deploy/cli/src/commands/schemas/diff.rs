@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::Args;
-use ottla_client::registry::{DiffLine, RegistryClient, Schema, SchemaVersion, diff};
+use ottla_operations::registry::{DiffLine, RegistryClient, Schema, SchemaVersion, diff};
 use serde_json::json;
 
 use super::version_number;

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use ottla_client::registry::{Reference, RegistryClient, Schema};
+use ottla_operations::registry::{Reference, RegistryClient, Schema};
 use serde_json::Value;
 
 use crate::files;

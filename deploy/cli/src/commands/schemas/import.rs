@@ -4,10 +4,10 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
-use ottla_cli_base::properties::Properties;
-use ottla_cli_base::registry::named;
-use ottla_client::registry::RegistryClient;
-use ottla_client::registry::import::ImportPlan;
+use ottla_cli_records::properties::Properties;
+use ottla_cli_records::registry::named;
+use ottla_operations::registry::RegistryClient;
+use ottla_operations::registry::import::ImportPlan;
 use serde_json::json;
 
 use crate::output::{Output, count_of, printable};

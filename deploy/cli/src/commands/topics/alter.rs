@@ -2,11 +2,11 @@
 
 use anyhow::ensure;
 use clap::{ArgGroup, Args};
-use ottla_cli_base::waiting::announced;
+use ottla_cli_records::waiting::announced;
 use ottla_client::admin::{Admin, ConfigResource};
-use ottla_client::operations::reassignment::{self, Counts, PROGRESS_PAUSE, Plan};
-use ottla_client::operations::topics::add_partitions;
-use ottla_client::operations::{configs, replication_factor};
+use ottla_operations::reassignment::{self, Counts, PROGRESS_PAUSE, Plan};
+use ottla_operations::topics::add_partitions;
+use ottla_operations::{configs, replication_factor};
 
 use crate::output::{Output, count_of};
 

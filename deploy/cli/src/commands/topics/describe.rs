@@ -6,10 +6,10 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use ottla_client::admin::{Admin, ConfigResource, ConfigSource};
 use ottla_client::cluster::{EARLIEST_TIMESTAMP, Isolation, LATEST_TIMESTAMP};
-use ottla_client::operations::lag::Offsets;
-use ottla_client::operations::topics::{Partition, Topic, describe, leader};
-use ottla_client::operations::{configs, mirror, record_offsets};
 use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_operations::lag::Offsets;
+use ottla_operations::topics::{Partition, Topic, describe, leader};
+use ottla_operations::{configs, mirror, record_offsets};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 

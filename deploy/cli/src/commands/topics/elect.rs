@@ -2,8 +2,8 @@
 
 use clap::Args;
 use ottla_client::admin::{Admin, ElectionType};
-use ottla_client::operations::topics::describe;
 use ottla_common::types::TopicPartition;
+use ottla_operations::topics::describe;
 use ottla_protocol::error_code::ErrorCode;
 
 use crate::output::{Output, misuse};

@@ -4,10 +4,10 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use ottla_cli_base::waiting::announced;
+use ottla_cli_records::waiting::announced;
 use ottla_client::admin::Admin;
-use ottla_client::operations::balance::propose;
-use ottla_client::operations::reassignment::{
+use ottla_operations::balance::propose;
+use ottla_operations::reassignment::{
     Counts, PROGRESS_PAUSE, Plan, Progress, Replica, cancel, is_moving, log_dirs, present,
     progress, start, throttles,
 };

@@ -1,10 +1,10 @@
 //! `ottla topics trim`: deletes the oldest records of partitions.
 
 use clap::Args;
-use ottla_cli_base::flag_values::time;
+use ottla_cli_records::flag_values::time;
 use ottla_client::admin::Admin;
-use ottla_client::operations::lag::Offsets;
-use ottla_client::operations::offset_reset::{Target, target_offsets};
+use ottla_operations::lag::Offsets;
+use ottla_operations::offset_reset::{Target, target_offsets};
 use serde_json::json;
 
 use super::fail_if_any;

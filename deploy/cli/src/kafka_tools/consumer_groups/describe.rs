@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 use ottla_client::admin::{Admin, CommittedOffset, GroupDescription, GroupMember};
-use ottla_client::operations::lag::end_offsets;
 use ottla_common::types::TopicPartition;
+use ottla_operations::lag::end_offsets;
 
 use super::{ConsumerGroups, print, print_error};
 use crate::partitions::warn_of_failures;

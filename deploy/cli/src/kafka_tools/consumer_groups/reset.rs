@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_client::admin::Admin;
-use ottla_client::operations::lag::{Offsets, committed_offsets};
-use ottla_client::operations::offset_reset::{
-    OffsetKind, Target, clamped, group_state, is_inactive, target_offsets,
-};
 use ottla_client::units::duration_ms;
 use ottla_common::clock;
 use ottla_common::types::TopicPartition;
+use ottla_operations::lag::{Offsets, committed_offsets};
+use ottla_operations::offset_reset::{
+    OffsetKind, Target, clamped, group_state, is_inactive, target_offsets,
+};
 
 use super::{ConsumerGroups, ResetFlags, print, print_error};
 use crate::offsets_file::OffsetsFile;

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use ottla_client::admin::{Admin, GroupDescription, MemberTasks};
 use ottla_client::cluster::EARLIEST_TIMESTAMP;
-use ottla_client::operations::lag::{end_offsets, offsets_now};
 use ottla_common::types::TopicPartition;
+use ottla_operations::lag::{end_offsets, offsets_now};
 
 use crate::kafka_tools::consumer_groups::describe::{names, or_dash};
 use crate::kafka_tools::consumer_groups::print_error;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use maud::{Markup, html};
-use ottla_client::operations::search::{Order, SearchEvent};
+use ottla_operations::search::{Order, SearchEvent};
 
 use crate::failure::{Failure, Outcome};
 use crate::limits::PAGE_ROWS;

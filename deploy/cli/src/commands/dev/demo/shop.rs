@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use ottla_client::producer::{Producer, ProducerOptions, ProducerRecord};
-use ottla_client::registry::Encoder;
 use ottla_common::clock::wall_time_ms;
+use ottla_operations::registry::Encoder;
 use ottla_protocol::records::RecordHeader;
 use serde_json::{Value, json};
 

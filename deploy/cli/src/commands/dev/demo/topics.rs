@@ -3,9 +3,9 @@
 use anyhow::Context as _;
 use ottla_client::admin::{Admin, ConfigResource, NewTopic};
 use ottla_client::cluster::Cluster;
-use ottla_client::operations::configs;
-use ottla_client::operations::topics::ensure;
-use ottla_client::registry::{Encoder, RegistryClient, Schema};
+use ottla_operations::configs;
+use ottla_operations::registry::{Encoder, RegistryClient, Schema};
+use ottla_operations::topics::ensure;
 
 pub(super) const ORDERS: &str = "orders";
 pub(super) const DEAD_LETTERS: &str = "orders.dead-letters";

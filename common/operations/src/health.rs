@@ -1,0 +1,274 @@
+//! Whether a cluster is healthy, so that one broker may be stopped.
+//!
+//! It asks every broker. One broker's metadata is not enough: for a moment it still shows a broker
+//! that has just died, or replicas as in sync that no longer are.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use ottla_common::kafka_client::ClientError;
+use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_protocol::messages::describe_cluster::DescribeClusterRequest;
+use ottla_protocol::messages::metadata::{MetadataRequest, MetadataResponse};
+use ottla_protocol::metadata_age;
+use tokio::time::timeout;
+
+use super::status::users_first;
+use ottla_client::admin::{Admin, OngoingReassignment};
+
+/// How long a broker may take to answer.
+pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// In the order in which an operator should look at them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum HealthProblem {
+    Unreachable(String),
+    TooFewBrokers { running: usize, expected: usize },
+    Down(BrokerId),
+    Silent { broker: BrokerId, reason: String },
+    CutOff(BrokerId),
+    NoController,
+    Offline(TopicPartition),
+    UnderReplicated { partition: TopicPartition, missing: Vec<BrokerId> },
+}
+
+impl HealthProblem {
+    /// A name for scripts.
+    pub fn kind(&self) -> &'static str {
+        match self {
+            Self::Unreachable(_) => "unreachable",
+            Self::TooFewBrokers { .. } => "too_few_brokers",
+            Self::Down(_) => "broker_down",
+            Self::Silent { .. } => "broker_silent",
+            Self::CutOff(_) => "broker_without_coordinator",
+            Self::NoController => "no_controller",
+            Self::Offline(_) => "offline",
+            Self::UnderReplicated { .. } => "under_replicated",
+        }
+    }
+}
+
+impl fmt::Display for HealthProblem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unreachable(reason) => f.write_str(reason),
+            Self::TooFewBrokers { running, expected } => {
+                write!(f, "{running} of {expected} brokers are running")
+            }
+            Self::Down(broker) => write!(f, "broker {broker} is down"),
+            Self::Silent { broker, reason } => {
+                write!(f, "broker {broker} does not answer: {reason}")
+            }
+            Self::CutOff(broker) => write!(f, "broker {broker} cannot reach the coordinators"),
+            Self::NoController => f.write_str("there is no controller"),
+            Self::Offline(partition) => write!(f, "{partition} has no leader"),
+            Self::UnderReplicated { partition, missing } => {
+                let missing: Vec<String> = missing.iter().map(ToString::to_string).collect();
+                write!(f, "{partition} is not in sync on broker {}", missing.join(", "))
+            }
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct HealthReport {
+    pub brokers: usize,
+    pub partitions: usize,
+    /// Empty if the cluster is healthy. Users' topics come before internal ones.
+    pub problems: Vec<HealthProblem>,
+}
+
+/// What one broker knows.
+struct View {
+    metadata: MetadataResponse,
+    is_cut_off: bool,
+}
+
+impl HealthReport {
+    pub fn unreachable(reason: String) -> Self {
+        Self { problems: vec![HealthProblem::Unreachable(reason)], ..Self::default() }
+    }
+
+    /// A broker without replicas is missed only if there are fewer than `expected`.
+    pub async fn read(admin: &Admin, expected: usize) -> Self {
+        let known = match timeout(ANSWER_TIMEOUT, admin.cluster().refresh_anywhere(&[])).await {
+            Ok(Ok(known)) => known,
+            Ok(Err(error)) => return Self::unreachable(error.to_string()),
+            Err(_) => return Self::unreachable("a broker does not answer".to_owned()),
+        };
+        let ask = |&broker: &BrokerId| async move {
+            let answer = match timeout(ANSWER_TIMEOUT, view_of(admin, broker)).await {
+                Ok(view) => view.map_err(|error| error.to_string()),
+                Err(_) => Err(format!("timed out after {} s", ANSWER_TIMEOUT.as_secs())),
+            };
+            (broker, answer)
+        };
+        let views = join_all(known.brokers.keys().map(ask)).await;
+        let report = Self::new(&views, &[], expected);
+        let is_behind = |problem: &_| matches!(problem, HealthProblem::UnderReplicated { .. });
+        if report.problems.is_empty() || !report.problems.iter().all(is_behind) {
+            return report;
+        }
+        match timeout(ANSWER_TIMEOUT, admin.list_partition_reassignments()).await {
+            Ok(Ok(moving)) => Self::new(&views, &moving, expected),
+            _ => report,
+        }
+    }
+
+    /// A problem in any view counts. Replicas that a reassignment is adding need not be in sync.
+    fn new(
+        views: &[(BrokerId, Result<View, String>)],
+        moving: &[OngoingReassignment],
+        expected: usize,
+    ) -> Self {
+        let mut findings = Findings {
+            adding: moving.iter().map(|each| (&each.partition, &each.adding[..])).collect(),
+            ..Findings::default()
+        };
+        let (mut of_brokers, mut partitions) = (Vec::new(), 0);
+        for (broker, view) in views {
+            match view {
+                Ok(View { metadata, is_cut_off }) => {
+                    of_brokers.extend(is_cut_off.then_some(HealthProblem::CutOff(*broker)));
+                    partitions = partitions.max(findings.add(metadata));
+                }
+                Err(reason) => {
+                    let reason = reason.clone();
+                    of_brokers.push(HealthProblem::Silent { broker: *broker, reason });
+                }
+            }
+        }
+        let running = views.len();
+        let mut problems = Vec::new();
+        if running < expected.max(1) {
+            problems.push(HealthProblem::TooFewBrokers { running, expected: expected.max(1) });
+        }
+        problems.extend(findings.down.iter().copied().map(HealthProblem::Down));
+        problems.extend(of_brokers);
+        problems.extend(findings.lacks_controller.then_some(HealthProblem::NoController));
+        problems.extend(findings.of_partitions());
+        Self { brokers: running, partitions, problems }
+    }
+}
+
+async fn view_of(admin: &Admin, broker: BrokerId) -> Result<View, ClientError> {
+    let connection = admin.cluster().connection(broker).await?;
+    let all = MetadataRequest { topics: None, ..MetadataRequest::default() };
+    let metadata = connection.send(&all).await?;
+    let cluster = connection.send(&DescribeClusterRequest::default()).await?;
+    Ok(View { metadata, is_cut_off: metadata_age::get(&cluster).is_some() })
+}
+
+/// The problems in all views together.
+#[derive(Default)]
+struct Findings<'a> {
+    adding: BTreeMap<&'a TopicPartition, &'a [BrokerId]>,
+    down: BTreeSet<BrokerId>,
+    lacks_controller: bool,
+    troubled: BTreeMap<TopicPartition, HealthProblem>,
+}
+
+impl Findings<'_> {
+    /// Returns the number of partitions.
+    fn add(&mut self, metadata: &MetadataResponse) -> usize {
+        let running: Vec<i32> = metadata.brokers.iter().map(|broker| broker.node_id).collect();
+        self.lacks_controller |= metadata.controller_id < 0;
+        for topic in &metadata.topics {
+            for each in &topic.partitions {
+                let outside = |of: &[i32]| -> Vec<BrokerId> {
+                    let replicas = each.replica_nodes.iter().filter(|id| !of.contains(id));
+                    replicas.copied().map(BrokerId).collect()
+                };
+                self.down.extend(outside(&running));
+                let name = topic.name.as_deref().unwrap_or_default();
+                let partition = TopicPartition::new(name, each.partition_index);
+                let adding = self.adding.get(&partition).copied().unwrap_or_default();
+                let mut missing = outside(&each.isr_nodes);
+                missing.retain(|broker| !adding.contains(broker));
+                if each.leader_id < 0 {
+                    self.troubled.insert(partition.clone(), HealthProblem::Offline(partition));
+                } else if !missing.is_empty() {
+                    let entry = self.troubled.entry(partition.clone());
+                    entry.or_insert(HealthProblem::UnderReplicated { partition, missing });
+                }
+            }
+        }
+        metadata.topics.iter().map(|topic| topic.partitions.len()).sum()
+    }
+
+    fn of_partitions(self) -> Vec<HealthProblem> {
+        let troubled: Vec<_> = self.troubled.into_iter().collect();
+        let sorted = users_first(&troubled, |(name, _)| &name.topic);
+        sorted.into_iter().map(|(_, problem)| problem.clone()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_protocol::messages::metadata::response::{
+        MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
+    };
+
+    use super::*;
+
+    /// Each topic has one partition on brokers 1 and 2, led by the first of its in-sync replicas.
+    fn view(brokers: &[i32], topics: &[(&str, &[i32])]) -> Result<View, String> {
+        let broker = |&node_id: &i32| MetadataResponseBroker { node_id, ..Default::default() };
+        let topic = |(name, isr): &(&str, &[i32])| MetadataResponseTopic {
+            name: Some((*name).into()),
+            partitions: vec![MetadataResponsePartition {
+                leader_id: isr.first().copied().unwrap_or(-1),
+                replica_nodes: vec![1, 2],
+                isr_nodes: isr.to_vec(),
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let metadata = MetadataResponse {
+            brokers: brokers.iter().map(broker).collect(),
+            controller_id: 1,
+            topics: topics.iter().map(topic).collect(),
+            ..Default::default()
+        };
+        Ok(View { metadata, is_cut_off: false })
+    }
+
+    fn problems(views: Vec<Result<View, String>>, moving: &[OngoingReassignment]) -> Vec<String> {
+        let views: Vec<_> = (1..).map(BrokerId).zip(views).collect();
+        HealthReport::new(&views, moving, 0).problems.iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn one_broker_with_outdated_metadata_does_not_make_a_cluster_healthy() {
+        let whole = || view(&[1, 2], &[("t", &[1, 2])]);
+        assert!(problems(vec![whole(), whole()], &[]).is_empty());
+        let died = vec![whole(), Err("refused".to_owned())];
+        assert_eq!(problems(died, &[]), ["broker 2 does not answer: refused"]);
+        let restarted = vec![whole(), view(&[1, 2], &[("t", &[1])])];
+        assert_eq!(problems(restarted, &[]), ["t-0 is not in sync on broker 2"]);
+    }
+
+    #[test]
+    fn users_topics_come_before_internal_ones() {
+        let views = vec![view(&[1], &[("__consumer_offsets", &[]), ("orders", &[1])])];
+        let expected = [
+            "broker 2 is down",
+            "orders-0 is not in sync on broker 2",
+            "__consumer_offsets-0 has no leader",
+        ];
+        assert_eq!(problems(views, &[]), expected);
+    }
+
+    #[test]
+    fn a_replica_that_is_being_added_need_not_be_in_sync() {
+        let moving = OngoingReassignment {
+            partition: TopicPartition::new("t", 0),
+            replicas: vec![BrokerId(1), BrokerId(2)],
+            adding: vec![BrokerId(2)],
+            removing: Vec::new(),
+        };
+        assert!(problems(vec![view(&[1, 2], &[("t", &[1])])], &[moving]).is_empty());
+    }
+}

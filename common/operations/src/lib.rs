@@ -1,0 +1,31 @@
+//! The tasks of operators, each made of several admin requests. They return data and print nothing,
+//! so that `ottla`'s commands and Kafka's tools share them. [`registry`] is a client of schema
+//! registries.
+
+#![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
+
+pub mod acls;
+pub mod balance;
+pub mod configs;
+pub mod drain;
+mod error;
+pub mod health;
+mod history;
+pub mod lag;
+pub mod mirror;
+pub mod offset_reset;
+pub mod producers;
+pub mod quotas;
+pub mod rates;
+pub mod reassignment;
+pub mod record_offsets;
+pub mod registry;
+pub mod replication_factor;
+pub mod search;
+pub mod status;
+pub mod topic_clients;
+pub mod topics;
+pub mod users;
+pub mod why;
+
+pub use error::OperationError;

@@ -1,0 +1,51 @@
+//! Finds the offsets that a search has to cover in each partition.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use futures_util::future::join_all;
+use ottla_common::kafka_client::ClientError;
+use ottla_common::types::TopicPartition;
+
+use super::SearchOptions;
+use ottla_client::cluster::{Cluster, EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
+
+pub(super) struct Located {
+    /// Those that exist or will exist, within the filter's times.
+    pub offsets: Range<i64>,
+    pub end: i64,
+}
+
+pub(super) async fn locate(
+    cluster: &Cluster,
+    options: &SearchOptions,
+    partitions: &[i32],
+) -> BTreeMap<i32, Result<Located, ClientError>> {
+    let (since, until) = (options.filter.since(), options.filter.until());
+    let ask = |timestamp: i64| async move {
+        let named = |partition: &i32| TopicPartition::new(options.topic.as_str(), *partition);
+        let wanted: Vec<_> = partitions.iter().map(|it| (named(it), timestamp)).collect();
+        let listed = cluster.list_offsets(&wanted, options.isolation).await;
+        let offsets = listed.into_iter().map(|(name, it)| (name.partition, it.map(|it| it.offset)));
+        offsets.collect::<BTreeMap<_, _>>()
+    };
+    // The end is asked for first: what is appended after that is not searched, whatever its time.
+    let ends = ask(LATEST_TIMESTAMP).await;
+    let timestamps = [Some(since.unwrap_or(EARLIEST_TIMESTAMP)), until];
+    let bounds = join_all(timestamps.into_iter().flatten().map(ask)).await;
+    let located = ends.into_iter().map(|(partition, end)| {
+        let bound = |index: usize| {
+            bounds
+                .get(index)
+                .and_then(|offsets| offsets.get(&partition))
+                .cloned()
+                .unwrap_or(Ok(None))
+        };
+        let located = end.and_then(|end| {
+            let end = end.unwrap_or(0);
+            Ok(Located { offsets: bound(0)?.unwrap_or(end)..bound(1)?.unwrap_or(i64::MAX), end })
+        });
+        (partition, located)
+    });
+    located.collect()
+}

@@ -1,0 +1,209 @@
+//! The state of a cluster: the load of each broker and the health of the partitions.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ottla_common::kafka_client::ClientError;
+use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_protocol::{metadata_age, open_listeners};
+
+use super::OperationError;
+use super::drain::is_cordoned;
+use super::topics::{self, Partition, Topic, leader};
+use ottla_client::admin::Admin;
+
+#[derive(Debug)]
+pub struct ClusterStatus {
+    pub cluster_id: String,
+    /// Present only if the answering broker has lost the coordinators.
+    pub metadata_age: Option<Duration>,
+    /// The running brokers, then those that have replicas but are down.
+    pub brokers: Vec<BrokerStatus>,
+    pub topics: usize,
+    pub health: Health,
+    /// The partitions that are being reassigned.
+    pub moving: Vec<TopicPartition>,
+    /// Why the state of some brokers is unknown. They show as up.
+    pub warnings: Vec<OperationError>,
+}
+
+#[derive(Debug, Default)]
+pub struct BrokerStatus {
+    pub id: i32,
+    /// `host:port`.
+    pub address: Option<String>,
+    pub rack: Option<String>,
+    pub is_controller: bool,
+    pub state: BrokerState,
+    pub load: BrokerLoad,
+    /// The size of all its logs; `None` if it does not answer.
+    pub disk_bytes: Option<i64>,
+    /// The listeners that accept anyone without a login.
+    pub open_listeners: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum BrokerState {
+    Up,
+    Draining,
+    Drained,
+    #[default]
+    Down,
+}
+
+impl BrokerState {
+    fn of(is_cordoned: bool, load: BrokerLoad) -> Self {
+        match (is_cordoned, load.replicas) {
+            (false, _) => Self::Up,
+            (true, 0) => Self::Drained,
+            (true, _) => Self::Draining,
+        }
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Up => "up",
+            Self::Draining => "draining",
+            Self::Drained => "drained",
+            Self::Down => "down",
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct BrokerLoad {
+    pub leaders: usize,
+    pub replicas: usize,
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Health {
+    pub partitions: usize,
+    pub under_replicated: Vec<String>,
+    pub offline: Vec<String>,
+    /// The number of partitions that have a leader other than their first replica.
+    pub not_preferred: usize,
+}
+
+impl ClusterStatus {
+    pub async fn read(admin: &Admin) -> Result<Self, ClientError> {
+        let cluster = admin.describe_cluster(true).await?;
+        let described = topics::describe(admin, &[]).await?;
+        let moving = admin.list_partition_reassignments().await?;
+        let (mut loads, health) = survey(&described);
+        let (mut brokers, mut warnings) = (Vec::new(), Vec::new());
+        for broker in &cluster.brokers {
+            let id = broker.broker_id;
+            let load = loads.remove(&id).unwrap_or_default();
+            let is_cordoned = is_cordoned(admin, BrokerId(id)).await.unwrap_or_else(|error| {
+                warnings.push(error);
+                false
+            });
+            brokers.push(BrokerStatus {
+                id,
+                address: Some(format!("{}:{}", broker.host, broker.port)),
+                rack: broker.rack.as_ref().map(ToString::to_string),
+                is_controller: id == cluster.controller_id,
+                state: BrokerState::of(is_cordoned, load),
+                load,
+                disk_bytes: disk_bytes(admin, BrokerId(id)).await,
+                open_listeners: open_listeners::get(broker),
+            });
+        }
+        // A broker that has replicas but is not in the response is down.
+        let down = |(id, load)| BrokerStatus { id, load, ..BrokerStatus::default() };
+        brokers.extend(loads.into_iter().map(down));
+        Ok(Self {
+            cluster_id: cluster.cluster_id.to_string(),
+            metadata_age: metadata_age::get(&cluster),
+            brokers,
+            topics: described.len(),
+            health,
+            moving: moving.into_iter().map(|each| each.partition).collect(),
+            warnings,
+        })
+    }
+}
+
+async fn disk_bytes(admin: &Admin, broker: BrokerId) -> Option<i64> {
+    let dirs = admin.describe_log_dirs(broker, None).await.ok()?;
+    let partitions = dirs.iter().flat_map(|dir| &dir.topics).flat_map(|topic| &topic.partitions);
+    Some(partitions.map(|partition| partition.partition_size).sum())
+}
+
+/// The load of each broker that has replicas, and the health of the partitions.
+pub fn survey(topics: &[Topic]) -> (BTreeMap<i32, BrokerLoad>, Health) {
+    let mut loads: BTreeMap<i32, BrokerLoad> = BTreeMap::new();
+    let mut health = Health::default();
+    for topic in users_first(topics, |topic| topic.name.as_deref().unwrap_or_default()) {
+        for partition in &topic.partitions {
+            for broker in &partition.replica_nodes {
+                loads.entry(*broker).or_default().replicas += 1;
+            }
+            if let Some(leader) = leader(partition) {
+                loads.entry(leader).or_default().leaders += 1;
+            }
+            health.add(topic.name.as_deref().unwrap_or_default(), partition);
+        }
+    }
+    (loads, health)
+}
+
+/// Sorts by name, with internal topics such as `__consumer_offsets` and `_schemas` last.
+pub(super) fn users_first<T>(topics: &[T], name: fn(&T) -> &str) -> Vec<&T> {
+    let mut sorted: Vec<&T> = topics.iter().collect();
+    sorted.sort_by_key(|topic| (name(topic).starts_with('_'), name(topic)));
+    sorted
+}
+
+impl Health {
+    fn add(&mut self, topic: &str, partition: &Partition) {
+        let name = format!("{topic}-{}", partition.partition_index);
+        self.partitions += 1;
+        let leader = leader(partition);
+        if leader.is_none() {
+            self.offline.push(name.clone());
+        } else if leader != partition.replica_nodes.first().copied() {
+            self.not_preferred += 1;
+        }
+        if partition.isr_nodes.len() < partition.replica_nodes.len() {
+            self.under_replicated.push(name);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn partition(partition_index: i32, leader_id: i32, isr: &[i32]) -> Partition {
+        Partition {
+            partition_index,
+            leader_id,
+            replica_nodes: vec![1, 2],
+            isr_nodes: isr.to_vec(),
+            ..Partition::default()
+        }
+    }
+
+    #[test]
+    fn a_cordoned_broker_without_replicas_is_drained() {
+        let with = |replicas| BrokerLoad { leaders: 0, replicas };
+        let states = [(false, 0), (true, 2), (true, 0)]
+            .map(|(is, has)| BrokerState::of(is, with(has)).name());
+        assert_eq!(states, ["up", "draining", "drained"]);
+    }
+
+    #[test]
+    fn partitions_in_trouble_are_counted() {
+        let partitions =
+            vec![partition(0, 1, &[1, 2]), partition(1, 2, &[2]), partition(2, -1, &[1])];
+        let topic = Topic { name: Some("t".into()), partitions, ..Topic::default() };
+        let (loads, health) = survey(&[topic]);
+        assert_eq!(loads[&1], BrokerLoad { leaders: 1, replicas: 3 });
+        assert_eq!(loads[&2], BrokerLoad { leaders: 1, replicas: 3 });
+        assert_eq!((health.partitions, health.not_preferred), (3, 1));
+        assert_eq!(health.under_replicated, ["t-1", "t-2"]);
+        assert_eq!(health.offline, ["t-2"]);
+    }
+}

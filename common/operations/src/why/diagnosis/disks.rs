@@ -1,0 +1,110 @@
+//! Disks that have failed, are full, or will be soon.
+
+use ottla_diagnostics::report::{DirReport, IncidentKind};
+use ottla_protocol::ErrorCode;
+
+use super::FACTS_MAX;
+use crate::why::answer::{Cause, Finding};
+use crate::why::evidence::Evidence;
+use crate::why::words::{self, capital, command, count, duration, size, times};
+
+/// A disk that is full sooner than this deserves an answer now.
+const SOON_MS: u64 = 60 * 60_000;
+
+/// A disk with less room than both of these is nearly full, however slowly it fills.
+const LITTLE_BYTES: u64 = 1 << 30;
+const LITTLE_PERCENT: u64 = 2;
+
+const FREE_SPACE: &str = "Make room: lower the retention of the largest topics, purge deleted \
+                          topics, move partitions away, or enlarge the disk.";
+
+fn dirs(evidence: &Evidence) -> impl Iterator<Item = (i32, &DirReport)> {
+    let brokers = evidence.brokers.iter().filter(|(id, _)| evidence.depends_on(**id));
+    brokers.flat_map(|(id, broker)| broker.dirs.iter().map(|dir| (*id, dir)))
+}
+
+pub(super) fn failed(evidence: &Evidence) -> Option<Finding> {
+    // A broker's other directories keep working.
+    let suffers = |id: i32| {
+        let lacks =
+            |in_sync: &[i32], leader: Option<i32>| !in_sync.contains(&id) || leader.is_none();
+        let mut hosted = evidence.partitions.iter().filter(|it| it.replicas.contains(&id));
+        evidence.subject == super::Subject::Cluster
+            || hosted.any(|it| lacks(&it.in_sync, it.leader))
+    };
+    let (id, dir) = dirs(evidence).find(|(id, dir)| {
+        dir.is_full || dir.usable_bytes == Some(0) || dir.offline_reason.is_some() && suffers(*id)
+    })?;
+    let path = &dir.path;
+    let (sentence, next_step) = match &dir.offline_reason {
+        Some(reason) => (
+            format!("Log directory {path} of broker {id} is offline: {reason}."),
+            "Repair or replace the disk, then restart the broker.",
+        ),
+        None => (
+            format!("The disk of log directory {path} of broker {id} is full, so writes fail."),
+            FREE_SPACE,
+        ),
+    };
+    let mut finding = describe(evidence, id, dir, sentence);
+    let refused = evidence.incidents.iter().filter(|incident| {
+        incident.kind == IncidentKind::WriteRefused
+            && incident.what == ErrorCode::KafkaStorageError.name()
+    });
+    for incident in refused.take(FACTS_MAX) {
+        let (client, often) = (words::client(&incident.client), times(incident.count));
+        let topic = incident.topic.as_deref().unwrap_or("a topic");
+        let text = capital(&format!("{client} could not write to {topic} ({often})."));
+        finding.evidence.push(evidence.fact(incident.last_ago_ms, text));
+    }
+    Some(finding.advise(next_step, command("cluster log-dirs", &[])))
+}
+
+pub(super) fn filling(evidence: &Evidence) -> Option<Finding> {
+    dirs(evidence).filter(|(_, dir)| !dir.is_full).find_map(|(id, dir)| {
+        let (usable, total) = dir.usable_bytes.filter(|bytes| *bytes > 0).zip(dir.total_bytes)?;
+        let growth = u64::try_from(dir.growth_bytes_per_second).ok();
+        let growth = growth.filter(|_| dir.growth_span_ms >= evidence.patience_ms);
+        let left_ms = growth.and_then(|rate| usable.saturating_mul(1000).checked_div(rate));
+        let state = match left_ms.filter(|left_ms| *left_ms < SOON_MS) {
+            Some(left_ms) => format!("will be full in about {}", duration(left_ms)),
+            None if usable < LITTLE_BYTES.min(total / 100 * LITTLE_PERCENT) => {
+                "is nearly full".to_owned()
+            }
+            None => return None,
+        };
+        let sentence = format!("The disk of log directory {} of broker {id} {state}.", dir.path);
+        let finding = describe(evidence, id, dir, sentence);
+        Some(finding.advise(FREE_SPACE, command("cluster log-dirs", &[])))
+    })
+}
+
+fn describe(evidence: &Evidence, id: i32, dir: &DirReport, sentence: String) -> Finding {
+    let mut finding = Finding::of(Cause::DiskFull, sentence);
+    if let Some((usable, total)) = dir.usable_bytes.zip(dir.total_bytes) {
+        finding.now(format!("{} of {} are free.", size(usable), size(total)));
+    }
+    if dir.trash_bytes > 0 {
+        finding.now(format!("The trash holds {}.", size(dir.trash_bytes)));
+    }
+    for (topic, rate) in &dir.growing {
+        let (rate, span) = (size(rate.unsigned_abs()), duration(dir.growth_span_ms));
+        finding.now(format!("Topic {topic} has grown by {rate}/s in the last {span}."));
+    }
+    add_warnings(evidence, &|broker| broker == id, &mut finding);
+    finding
+}
+
+/// Adds what these brokers warn of, such as a compaction that has stalled.
+pub(super) fn add_warnings(evidence: &Evidence, chosen: &dyn Fn(i32) -> bool, to: &mut Finding) {
+    let mut warnings = Vec::new();
+    for (id, broker) in evidence.brokers.iter().filter(|(id, _)| chosen(**id)) {
+        let own = broker.history.iter().flat_map(|history| &history.warnings);
+        warnings.extend(own.map(|warning| format!("Broker {id} warns: {warning}")));
+    }
+    let more = warnings.len().saturating_sub(FACTS_MAX);
+    warnings.into_iter().take(FACTS_MAX).for_each(|warning| to.now(warning));
+    if more > 0 {
+        to.now(format!("The brokers' /health pages list {}.", count(more, "more warning")));
+    }
+}

@@ -1,0 +1,3 @@
+//! Selects the features of the whole workspace.
+
+fn main() {}
