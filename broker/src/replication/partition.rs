@@ -8,7 +8,7 @@
 //! offsets. Appends, of leaders and followers alike, hold the role's lock for reading, so that a
 //! role change never happens in the middle of one.
 //!
-//! The replica manager passes the changes of each metadata image to `Partition::apply`.
+//! The replica manager passes the changes of each metadata image to `Partition::take_role`.
 
 mod compaction;
 mod deleting;
@@ -18,6 +18,7 @@ pub(crate) mod leading;
 pub(crate) mod mirroring;
 mod moving;
 mod reading;
+mod route;
 mod transactions;
 
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicUsize, Ordering};
@@ -42,9 +43,11 @@ pub use super::outcome::{
     ReadRequest, Reader, TransactionMarker,
 };
 pub use following::FollowError;
+use mirroring::Intake;
 pub use moving::MoveStep;
 pub use ottla_common::verification::{Verification, VerificationGuard};
 pub use ottla_storage::log::producers::verification::FirstWrite;
+pub(crate) use route::Route;
 
 /// The `acks` value of a produce that waits for all in-sync replicas.
 pub(crate) const ACKS_ALL: i16 = -1;
@@ -95,10 +98,14 @@ enum Role {
         /// The broker epoch in which this broker took the leadership.
         broker_epoch: i64,
         leadership: Box<Mutex<Leadership>>,
+        intake: Intake,
+        /// Whether the leadership began with [`Intake::Copies`]. It then copies until it ends.
+        copies: bool,
     },
     Follower {
         leader_epoch: i32,
         leader: Option<BrokerId>,
+        intake: Intake,
     },
 }
 
@@ -154,7 +161,7 @@ impl Partition {
             topic_czxid: AtomicI64::new(topic_czxid.0),
             log: ArcSwap::new(log),
             shared,
-            role: RwLock::new(Role::Follower { leader_epoch: -1, leader: None }),
+            role: RwLock::new(Role::Follower { leader_epoch: -1, leader: None, intake: Intake::Own }),
             settings: ArcSwap::from_pointee(settings),
             waiters: Arc::default(),
             throttled: Default::default(),
@@ -252,12 +259,17 @@ impl Partition {
     /// records at the same offsets in the same leader epoch. The controller repeats the election if
     /// the leader has registered again since. Until then, a process that is still running keeps its
     /// leadership as long as its followers follow it.
-    pub fn apply(
+    pub(crate) fn take_role(
         &self,
         state: &PartitionImage,
         broker_epoch: Option<i64>,
+        intake: Intake,
     ) -> Result<(), StorageError> {
         let mut role = self.role.write();
+        // It belongs to the topic, so it holds even if the partition's state is outdated.
+        let (Role::Leader { intake: known, .. } | Role::Follower { intake: known, .. }) =
+            &mut *role;
+        *known = intake;
         if state.leader_epoch < role.leader_epoch() {
             return Ok(());
         }
@@ -279,10 +291,12 @@ impl Partition {
             if role.leader_epoch() < 0 {
                 self.drop_outdated_copy(state)?;
             }
-            self.follow_as_mirror(state.leader_epoch > role.leader_epoch())?;
+            if intake == Intake::Copies && state.leader_epoch > role.leader_epoch() {
+                self.forget_unused_epoch()?;
+            }
             let was_leader = matches!(*role, Role::Leader { .. });
             let leader = state.leader.filter(|_| !is_named);
-            *role = Role::Follower { leader_epoch: state.leader_epoch, leader };
+            *role = Role::Follower { leader_epoch: state.leader_epoch, leader, intake };
             self.hold_tombstones(&role);
             drop(role);
             if was_leader {
@@ -304,10 +318,10 @@ impl Partition {
             }
             Role::Leader { since_epoch, .. } => {
                 let since_epoch = *since_epoch;
-                *role = self.begin_to_lead(state, broker_epoch, since_epoch)?;
+                *role = self.begin_to_lead(state, broker_epoch, since_epoch, intake)?;
             }
             Role::Follower { .. } => {
-                *role = self.begin_to_lead(state, broker_epoch, state.leader_epoch)?;
+                *role = self.begin_to_lead(state, broker_epoch, state.leader_epoch, intake)?;
             }
         }
         self.hold_tombstones(&role);
@@ -330,8 +344,13 @@ impl Partition {
         state: &PartitionImage,
         broker_epoch: i64,
         since_epoch: i32,
+        intake: Intake,
     ) -> Result<Role, StorageError> {
-        if !self.lead_as_mirror(state, since_epoch)? {
+        let copies = intake == Intake::Copies;
+        if copies {
+            self.begin_to_copy(state, since_epoch)?;
+        } else {
+            self.take_planned_cut();
             self.log().assign_leader_epoch(state.leader_epoch)?;
         }
         let beginning = Beginning {
@@ -340,13 +359,13 @@ impl Partition {
             high_watermark: self.log().high_watermark(),
         };
         let leadership = Box::new(Mutex::new(Leadership::begin(beginning, state)));
-        Ok(Role::Leader { since_epoch, leader_epoch: state.leader_epoch, broker_epoch, leadership })
+        Ok(Role::Leader { since_epoch, leader_epoch: state.leader_epoch, broker_epoch, leadership, intake, copies })
     }
 
     /// Takes the partition out of service and fails all waiting requests.
     pub(crate) fn retire(&self) {
         let mut role = self.role.write();
-        *role = Role::Follower { leader_epoch: role.leader_epoch(), leader: None };
+        *role = Role::Follower { leader_epoch: role.leader_epoch(), leader: None, intake: role.intake() };
         drop(role);
         self.waiters.fail(ErrorCode::NotLeaderOrFollower);
         self.tell_followers(FollowerUpdate::MoreToSend);

@@ -514,10 +514,9 @@ impl ReplicaManager {
             };
             if let Some(partition) = &held {
                 partition.set_topic_czxid(topic.czxid);
-                partition.set_intake(intake);
                 configs.apply(partition, placed.replicas.len());
                 self.throttle(partition, &current.overrides);
-                all_applied &= self.apply_state(partition, placed, broker_epoch);
+                all_applied &= self.apply_state(partition, placed, broker_epoch, intake);
                 if is_restored {
                     partition.abort_open_transactions();
                 }
@@ -535,6 +534,7 @@ impl ReplicaManager {
         partition: &Arc<Partition>,
         placed: &PartitionImage,
         broker_epoch: Option<i64>,
+        intake: Intake,
     ) -> bool {
         let log = partition.log();
         if log.latest_leader_epoch().is_some_and(|used| used > placed.leader_epoch) {
@@ -558,7 +558,7 @@ impl ReplicaManager {
             let name = partition.topic_partition();
             error!(partition = %name, %error, "cannot cut a damaged log to fetch it again");
         }
-        let taken = partition.apply(placed, broker_epoch);
+        let taken = partition.take_role(placed, broker_epoch, intake);
         if let Err(error) = &taken {
             error!(partition = %partition.topic_partition(), %error, "cannot lead or follow");
         }

@@ -39,6 +39,17 @@ use super::throttle::Throttles;
 
 const BROKER: BrokerId = BrokerId(1);
 
+impl Partition {
+    /// [`Partition::take_role`] for a topic that is not a mirror.
+    pub(super) fn apply(
+        &self,
+        state: &PartitionImage,
+        broker_epoch: Option<i64>,
+    ) -> Result<(), StorageError> {
+        self.take_role(state, broker_epoch, super::partition::mirroring::Intake::Own)
+    }
+}
+
 fn logs_in(folder: &tempfile::TempDir) -> Arc<LogManager> {
     let config = LogManagerConfig::new(vec![folder.path().to_owned()], BROKER);
     LogManager::open(config, 0).unwrap()

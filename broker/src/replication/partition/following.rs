@@ -68,7 +68,7 @@ impl Partition {
     /// there is no leader, or if the leader lacks committed records.
     pub fn follows(&self) -> Option<(BrokerId, i32)> {
         match &*self.role.read() {
-            Role::Follower { leader_epoch, leader } => {
+            Role::Follower { leader_epoch, leader, .. } => {
                 let leader = leader.filter(|_| !self.refuses(*leader_epoch));
                 Some((leader?, *leader_epoch))
             }
@@ -88,7 +88,7 @@ impl Partition {
     /// records.
     pub fn keeps_committed(&self) -> bool {
         match &*self.role.read() {
-            Role::Follower { leader_epoch, leader: Some(_) } => self.refuses(*leader_epoch),
+            Role::Follower { leader_epoch, leader: Some(_), .. } => self.refuses(*leader_epoch),
             Role::Follower { .. } | Role::Leader { .. } => false,
         }
     }

@@ -89,7 +89,7 @@ impl Partition {
                 let leader = Some(self.shared.broker_id);
                 Successor { leader_epoch: *leader_epoch, leader }
             }
-            Role::Follower { leader_epoch, leader } => {
+            Role::Follower { leader_epoch, leader, .. } => {
                 Successor { leader_epoch: *leader_epoch, leader: *leader }
             }
         }

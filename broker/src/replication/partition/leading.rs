@@ -75,7 +75,7 @@ impl Partition {
             return Err(refused(ErrorCode::NotLeaderOrFollower));
         }
         self.check_takes(&role, request.acks).map_err(refused)?;
-        self.check_writable(origin).map_err(refused)?;
+        role.check_writable(origin).map_err(refused)?;
         if request.acks == ACKS_ALL && leadership.lock().in_sync_count() < settings.min_insync {
             return Err(refused(ErrorCode::NotEnoughReplicas));
         }

@@ -8,7 +8,7 @@
 //!   watermark never moves back within one.
 //! - Consumers may have read more at the source than was copied. They wait.
 
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use bytes::Bytes;
 use ottla_common::clock::wall_time_ms;
@@ -62,10 +62,6 @@ pub(crate) enum CopyError {
 
 #[derive(Default)]
 pub(super) struct Mirroring {
-    takes_copies: AtomicBool,
-    refuses_clients: AtomicBool,
-    /// Whether the current leadership began while `takes_copies` was set.
-    leads_copy: AtomicBool,
     /// The source's last known end offset; `i64::MAX` until a leader of a copy has learned it.
     source_end_offset: AtomicI64,
     /// The cut for the next leadership, with the leader epoch that has planned it. The lock also
@@ -73,54 +69,18 @@ pub(super) struct Mirroring {
     planned: Mutex<Option<(i32, Cut)>>,
 }
 
-impl Partition {
-    /// Call it before [`Partition::apply`] with the same image.
-    pub(crate) fn set_intake(&self, intake: Intake) {
-        self.mirroring.takes_copies.store(intake == Intake::Copies, Ordering::Release);
-        self.mirroring.refuses_clients.store(intake != Intake::Own, Ordering::Release);
+impl Role {
+    pub(super) fn intake(&self) -> Intake {
+        let (Self::Leader { intake, .. } | Self::Follower { intake, .. }) = self;
+        *intake
     }
 
-    pub(crate) fn is_copy(&self) -> bool {
-        self.mirroring.takes_copies.load(Ordering::Acquire) || self.leads_copy()
+    fn leads_copy(&self) -> bool {
+        matches!(self, Self::Leader { copies: true, .. })
     }
 
-    pub(crate) fn leads_copy(&self) -> bool {
-        self.mirroring.leads_copy.load(Ordering::Acquire)
-    }
-
-    /// Prepares the log for a leadership that copies. Returns whether this one does.
-    pub(super) fn lead_as_mirror(
-        &self,
-        state: &PartitionImage,
-        since_epoch: i32,
-    ) -> Result<bool, StorageError> {
-        let copies = self.mirroring.takes_copies.load(Ordering::Acquire);
-        self.mirroring.leads_copy.store(copies, Ordering::Release);
-        let planned = self.mirroring.planned.lock().take();
-        if !copies {
-            return Ok(false);
-        }
-        if since_epoch == state.leader_epoch {
-            self.note_source_end(i64::MAX);
-        }
-        let log = self.log();
-        match planned.filter(|(at, _)| since_epoch <= *at && state.unclean_epoch > Some(*at)) {
-            Some((_, Cut::From(offset))) => log.truncate_to(offset)?,
-            Some((_, Cut::StartOver(offset))) => log.truncate_fully_and_start_at(offset)?,
-            None => self.forget_unused_epoch()?,
-        }
-        Ok(true)
-    }
-
-    pub(super) fn follow_as_mirror(&self, is_new_epoch: bool) -> Result<(), StorageError> {
-        self.mirroring.leads_copy.store(false, Ordering::Release);
-        if is_new_epoch && self.is_copy() { self.forget_unused_epoch() } else { Ok(()) }
-    }
-
-    /// Drops an epoch that this replica has led, without a write, before its topic became a mirror.
-    /// The source does not know it.
-    fn forget_unused_epoch(&self) -> Result<(), StorageError> {
-        self.log().truncate_to(self.log().log_end_offset())
+    fn is_copy(&self) -> bool {
+        self.intake() == Intake::Copies || self.leads_copy()
     }
 
     pub(super) fn check_writable(&self, origin: AppendOrigin) -> Result<(), ErrorCode> {
@@ -130,11 +90,48 @@ impl Partition {
                 Err(ErrorCode::UnsupportedForMessageFormat)
             }
             AppendOrigin::Marker { .. } => Ok(()),
-            _ if self.mirroring.refuses_clients.load(Ordering::Acquire) || self.leads_copy() => {
-                Err(ErrorCode::NotEnoughReplicas)
-            }
-            _ => Ok(()),
+            _ if self.intake() == Intake::Own && !self.leads_copy() => Ok(()),
+            _ => Err(ErrorCode::NotEnoughReplicas),
         }
+    }
+}
+
+impl Partition {
+    pub(crate) fn is_copy(&self) -> bool {
+        // Recursive, since a follower's position is checked under this lock.
+        self.role.read_recursive().is_copy()
+    }
+
+    pub(crate) fn leads_copy(&self) -> bool {
+        self.role.read().leads_copy()
+    }
+
+    pub(super) fn take_planned_cut(&self) -> Option<(i32, Cut)> {
+        self.mirroring.planned.lock().take()
+    }
+
+    /// Prepares the log for a leadership that copies.
+    pub(super) fn begin_to_copy(
+        &self,
+        state: &PartitionImage,
+        since_epoch: i32,
+    ) -> Result<(), StorageError> {
+        let planned = self.take_planned_cut();
+        if since_epoch == state.leader_epoch {
+            self.note_source_end(i64::MAX);
+        }
+        let log = self.log();
+        match planned.filter(|(at, _)| since_epoch <= *at && state.unclean_epoch > Some(*at)) {
+            Some((_, Cut::From(offset))) => log.truncate_to(offset),
+            Some((_, Cut::StartOver(offset))) => log.truncate_fully_and_start_at(offset),
+            None => self.forget_unused_epoch(),
+        }
+    }
+
+    /// Drops an epoch that this replica has led, without a write, before its topic became a mirror.
+    /// The source does not know it.
+    pub(super) fn forget_unused_epoch(&self) -> Result<(), StorageError> {
+        self.log().truncate_to(self.log().log_end_offset())
     }
 
     /// Runs `act` if this broker leads the copy in `leader_epoch`, with its end at `end_offset`.
@@ -147,7 +144,7 @@ impl Partition {
         let role = self.role.read();
         let mut planned = self.mirroring.planned.lock();
         let is_current = role.leader_epoch() == leader_epoch
-            && self.leads_copy()
+            && role.leads_copy()
             && self.check_takes(&role, ACKS_ALL).is_ok()
             && self.log().log_end_offset() == end_offset;
         if is_current { act(&mut planned) } else { Err(CopyError::Outdated) }
@@ -251,9 +248,7 @@ impl Partition {
         let source_end_offset = self.mirroring.source_end_offset.load(Ordering::Relaxed);
         // The source may have led an epoch without a write, which would never be copied.
         let is_to_come = epoch > latest && self.log().log_end_offset() < source_end_offset;
-        (epoch >= latest).then_some(match is_to_come {
-            true => Err(ErrorCode::OffsetNotAvailable),
-            false => Ok((epoch, i64::MAX)),
-        })
+        let end = if is_to_come { Err(ErrorCode::OffsetNotAvailable) } else { Ok((epoch, i64::MAX)) };
+        (epoch >= latest).then_some(end)
     }
 }
