@@ -14,6 +14,9 @@
 //! - Refuses a batch whose records fail their topic's schema validation (`schema_checks`).
 //! - Passes the batches for a mirrored topic on to its source (`forwarding`).
 //!
+//! A request goes through three steps. `admit` checks what needs no other party. Then each batch
+//! gets its [`Route`], which may take a wait. Only then does `act` append anything.
+//!
 //! Version notes: 4 KAFKA_STORAGE_ERROR; 5 log start offset; 7 zstd (KIP-110); 8 record errors
 //! (KIP-467); 9 flexible; 10 the new leader with NOT_LEADER_OR_FOLLOWER (KIP-951); 11
 //! TRANSACTION_ABORTABLE; 12 the broker adds partitions to transactions (KIP-890); 13 topic IDs
@@ -25,12 +28,10 @@ mod first_writes;
 mod forwarding;
 mod schema_checks;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_common::types::BrokerId;
 use ottla_metadata::image::TopicImage;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::compression::Compression;
@@ -48,14 +49,12 @@ use tokio::time::Instant;
 use super::Served;
 use super::shared::authorization::Operation;
 use super::shared::context::Context;
-use super::shared::topics::AskedTopic;
+use super::shared::topics::{AskedTopic, node_endpoints};
+use crate::mirror::forwarding::Answers;
 use crate::network::{Close, Reply};
 use crate::replication::partition::{
-    ACKS_ALL, AppendRefused, AppendRequest, Appended, Partition, Verification,
+    ACKS_ALL, AppendRefused, AppendRequest, Appended, Partition, Route, Verification,
 };
-use first_writes::FirstWrites;
-use forwarding::Forwarded;
-use schema_checks::Refusals;
 
 /// The first version that identifies topics by ID.
 const TOPIC_IDS_FROM: i16 = 13;
@@ -67,209 +66,87 @@ const ZSTD_FROM: i16 = 7;
 const LEADER_HINTS_FROM: i16 = 10;
 
 /// The positions of a batch's topic and partition in the request, which are those in the response.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct BatchPlace {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct BatchPlace {
     topic: usize,
     partition: usize,
 }
 
-/// A batch that was appended but is not committed yet.
+/// A well-formed batch for a partition that this broker has and the client may write to.
+struct Batch {
+    place: BatchPlace,
+    partition: Arc<Partition>,
+    records: Bytes,
+    header: BatchHeader,
+    route: Route,
+    verification: Verification,
+}
+
+impl Batch {
+    fn topic(&self) -> &Arc<str> {
+        &self.partition.topic_partition().topic
+    }
+}
+
+/// A batch that was appended but may not be committed yet.
 struct Uncommitted {
     place: BatchPlace,
-    handle: Arc<Partition>,
+    partition: Arc<Partition>,
     /// The offset after the batch.
     end_offset: i64,
     /// The leader epoch in which the batch was appended.
     leader_epoch: i32,
 }
 
-pub(crate) fn handle(context: Context, request: ProduceRequest) -> Served {
-    if forwarding::concerns(&context, &request) {
-        return Served::Later(Box::pin(forwarding::handle(context, request)));
-    }
-    let unchecked = schema_checks::find(&context, &request);
-    if unchecked.is_empty() || schema_checks::pass_at_once(&context, &unchecked) {
-        return verify_and_append(context, request, Refusals::new(), Forwarded::default());
+pub(crate) fn handle(mut context: Context, mut request: ProduceRequest) -> Served {
+    let (mut batches, response) = admit(&context, &mut request);
+    let unchecked = schema_checks::pending(&context, &batches);
+    let is_decided = unchecked.is_empty()
+        && !forwarding::concerns(&context.image, &batches)
+        && first_writes::guard(&context, &mut batches).is_empty();
+    if is_decided {
+        return Served::Now(act(context, &request, batches, Vec::new(), response));
     }
     Served::Later(Box::pin(async move {
-        let misfits = schema_checks::check(&context, unchecked).await;
-        match verify_and_append(context, request, misfits, Forwarded::default()) {
-            Served::Now(reply) => reply,
-            Served::Later(verifying) => verifying.await,
-        }
+        schema_checks::check(&context, unchecked, &mut batches).await;
+        let permit = forwarding::route(&mut context, &request, &mut batches).await;
+        first_writes::verify(&context, &request, &mut batches).await;
+        let forwarded = forwarding::send(&context, &batches, permit).await;
+        act(context, &request, batches, forwarded, response)
     }))
 }
 
-fn verify_and_append(
-    context: Context,
-    request: ProduceRequest,
-    misfits: Refusals,
-    forwarded: Forwarded,
-) -> Served {
-    let Some(transactional_id) = request.transactional_id.clone() else {
-        let first_writes = FirstWrites::without_id(&context, &request);
-        return Served::Now(append_all(context, request, first_writes, misfits, forwarded));
-    };
-    let mut first_writes = FirstWrites::find(&context, &request, &transactional_id);
-    if first_writes.are_verified() {
-        return Served::Now(append_all(context, request, first_writes, misfits, forwarded));
-    }
-    Served::Later(Box::pin(async move {
-        first_writes.verify(&context, &transactional_id).await;
-        append_all(context, request, first_writes, misfits, forwarded)
-    }))
-}
-
-fn append_all(
-    context: Context,
-    request: ProduceRequest,
-    first_writes: FirstWrites,
-    misfits: Refusals,
-    forwarded: Forwarded,
-) -> Result<Reply, Close> {
-    let acks = request.acks;
-    let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
-    let mut producing = Producing {
-        context: &context,
-        acks,
-        first_writes,
-        misfits,
-        forwarded: &forwarded,
-        uncommitted: Vec::new(),
-        response: ProduceResponse::default(),
-        leaders: BTreeSet::new(),
-    };
-    for topic in request.topic_data {
-        producing.produce_topic(topic);
-    }
-    let Producing { uncommitted, mut response, mut leaders, .. } = producing;
-    if acks == 0 {
-        return match first_error(&response) {
-            None => Ok(Reply::None),
-            Some(error) => Err(Close::Refused(format!("produce with acks=0 failed: {error}"))),
-        };
-    }
-    if forwarded.is_empty() && uncommitted.iter().all(Uncommitted::is_committed) {
-        response.node_endpoints = node_endpoints(&context, &leaders);
-        return context.reply(response);
-    }
-    let deadline = Instant::now() + timeout;
-    Ok(Reply::Later(Box::pin(async move {
-        forwarded.complete(&mut response).await;
-        let mut failed = Vec::new();
-        for waiting in uncommitted {
-            let Uncommitted { handle, end_offset, leader_epoch, .. } = &waiting;
-            if let Err(error) = handle.committed(*end_offset, *leader_epoch, deadline).await {
-                failed.push((waiting, error));
+/// Takes the batches out of the request. Returns those that pass, and a response that has an entry
+/// for each partition and the errors of the others.
+fn admit(context: &Context, request: &mut ProduceRequest) -> (Vec<Batch>, ProduceResponse) {
+    let request_error = first_writes::request_error(context, request);
+    let mut batches = Vec::new();
+    let mut response = ProduceResponse::default();
+    for asked in std::mem::take(&mut request.topic_data) {
+        let found =
+            request_error.map_or_else(|| writable_topic(context, &asked, request.acks), Err);
+        let mut entries = Vec::with_capacity(asked.partition_data.len());
+        batches.reserve(asked.partition_data.len());
+        for data in asked.partition_data {
+            let index = data.index;
+            let place = BatchPlace { topic: response.responses.len(), partition: entries.len() };
+            let mut entry =
+                PartitionProduceResponse { index, base_offset: -1, ..Default::default() };
+            match found.map(|topic| (topic, admit_batch(context, request, topic, place, data))) {
+                Ok((_, Ok(batch))) => batches.push(batch),
+                Ok((topic, Err(refused))) => entry = refusal(context, &topic.name, index, refused),
+                Err(error) => entry.error_code = error.code(),
             }
+            entries.push(entry);
         }
-        // Leaders may have changed meanwhile.
-        let context = Context { image: context.parts.image.load(), ..context };
-        for (waiting, error) in failed {
-            let Some(failed) = fail(&mut response, &waiting, error) else { continue };
-            let topic = &waiting.handle.topic_partition().topic;
-            leaders.extend(set_current_leader(&context, topic, failed));
-        }
-        response.node_endpoints = node_endpoints(&context, &leaders);
-        context.answer().encode(response)
-    })))
-}
-
-impl Uncommitted {
-    fn is_committed(&self) -> bool {
-        self.handle.is_committed(self.end_offset, self.leader_epoch) == Ok(true)
-    }
-}
-
-/// The state of a request while its batches are appended.
-struct Producing<'a> {
-    context: &'a Context,
-    acks: i16,
-    first_writes: FirstWrites,
-    /// The batches that have failed schema validation, or cannot be forwarded.
-    misfits: Refusals,
-    forwarded: &'a Forwarded,
-    uncommitted: Vec<Uncommitted>,
-    response: ProduceResponse,
-    /// The leaders named in the response.
-    leaders: BTreeSet<BrokerId>,
-}
-
-impl Producing<'_> {
-    fn produce_topic(&mut self, topic: TopicProduceData) {
-        let found = match self.first_writes.refusal() {
-            Some(error) => Err(error),
-            None => writable_topic(self.context, &topic, self.acks),
-        };
-        let mut responses = Vec::with_capacity(topic.partition_data.len());
-        for partition in topic.partition_data {
-            let index = partition.index;
-            let produced = match &found {
-                Ok(topic) => {
-                    let place = BatchPlace {
-                        topic: self.response.responses.len(),
-                        partition: responses.len(),
-                    };
-                    self.produce_partition(topic, place, partition).inspect_err(|refused| {
-                        self.context.note_refused_write(&topic.name, refused)
-                    })
-                }
-                Err(error) => Err(AppendRefused::new(*error, -1)),
-            };
-            responses.push(match produced {
-                Ok(appended) => accepted(index, &appended),
-                Err(refused) => refusal(index, refused),
-            });
-            let topic_name = found.as_ref().ok().map(|topic| &*topic.name);
-            if let (Some(response), Some(name)) = (responses.last_mut(), topic_name) {
-                self.leaders.extend(set_current_leader(self.context, name, response));
-            }
-        }
-        self.response.responses.push(TopicProduceResponse {
-            name: topic.name,
-            topic_id: topic.topic_id,
-            partition_responses: responses,
+        response.responses.push(TopicProduceResponse {
+            name: asked.name,
+            topic_id: asked.topic_id,
+            partition_responses: entries,
             ..TopicProduceResponse::default()
         });
     }
-
-    fn produce_partition(
-        &mut self,
-        topic: &TopicImage,
-        place: BatchPlace,
-        data: PartitionProduceData,
-    ) -> Result<Appended, AppendRefused> {
-        if self.forwarded.has(place) {
-            return Ok(Forwarded::PLACEHOLDER);
-        }
-        let checked = check_records(data.records, self.context.version())?;
-        let partition = find_partition(self.context, topic, data.index)?;
-        if let Some(refused) = self.misfits.remove(&place) {
-            return Err(refused);
-        }
-        let verification = if checked.is_transactional {
-            self.first_writes.take(place)?
-        } else {
-            Verification::NotNeeded
-        };
-        let (records, acks) = (checked.bytes, self.acks);
-        let size = records.len() as u64;
-        let appended = partition.append(AppendRequest { records, acks, verification })?;
-        let count = u64::try_from(appended.last_offset - appended.base_offset + 1).unwrap_or(0);
-        let traffic = Traffic { produced_bytes: size, produced_records: count, consumed_bytes: 0 };
-        let client_id = self.context.header.client_id.as_deref();
-        self.context.parts.metrics.count_traffic(&topic.name, client_id, traffic);
-        self.context.note_write(topic, data.index, appended.base_offset, size);
-        if acks == ACKS_ALL {
-            self.uncommitted.push(Uncommitted {
-                place,
-                handle: partition,
-                end_offset: appended.last_offset + 1,
-                leader_epoch: appended.leader_epoch,
-            });
-        }
-        Ok(appended)
-    }
+    (batches, response)
 }
 
 /// Finds a topic of the request, and checks what applies to all its batches.
@@ -290,79 +167,141 @@ fn writable_topic<'a>(
     Ok(found)
 }
 
-fn find_partition(
+/// Checks what depends on the request; the log checks the rest.
+fn admit_batch(
     context: &Context,
+    request: &ProduceRequest,
     topic: &TopicImage,
-    index: i32,
-) -> Result<Arc<Partition>, AppendRefused> {
-    let refused = |code| AppendRefused::new(code, -1);
-    let partition = context.parts.replicas.partition(&topic.name, index).map_err(refused)?;
-    if partition.topic_id() != topic.id {
-        // The topic was created again since the image was loaded.
-        return Err(refused(ErrorCode::UnknownTopicOrPartition));
-    }
-    Ok(partition)
-}
-
-/// Adds the current leader to the response if the client asked the wrong broker (KIP-951). Returns
-/// the leader.
-fn set_current_leader(
-    context: &Context,
-    topic: &str,
-    response: &mut PartitionProduceResponse,
-) -> Option<BrokerId> {
-    let is_misdirected = response.error_code == ErrorCode::NotLeaderOrFollower.code();
-    if !is_misdirected || context.version() < LEADER_HINTS_FROM {
-        return None;
-    }
-    let (leader, leader_epoch) = context.leader_of(topic, response.index)?;
-    let leader_id = leader.0;
-    response.current_leader =
-        LeaderIdAndEpoch { leader_id, leader_epoch, ..LeaderIdAndEpoch::default() };
-    Some(leader)
-}
-
-struct CheckedRecords {
-    bytes: Bytes,
-    is_transactional: bool,
-}
-
-/// Checks what depends on the request's version; the log checks the rest.
-fn check_records(records: Option<Records>, version: i16) -> Result<CheckedRecords, AppendRefused> {
-    let invalid = |message: &str| AppendRefused {
-        message: Some(message.to_owned()),
-        ..AppendRefused::new(ErrorCode::InvalidRecord, -1)
-    };
-    let Some(Records::Bytes(bytes)) = records else {
+    place: BatchPlace,
+    data: PartitionProduceData,
+) -> Result<Batch, AppendRefused> {
+    let invalid = |message: &str| AppendRefused::because(ErrorCode::InvalidRecord, message);
+    let Some(Records::Bytes(records)) = data.records else {
         return Err(invalid("a partition without records"));
     };
-    let header = match BatchHeader::parse(&bytes) {
-        Ok(header) => header,
-        Err(error) => return Err(invalid(&format!("not a record batch of format v2: {error}"))),
+    let header = BatchHeader::parse(&records)
+        .map_err(|error| invalid(&format!("not a record batch of format v2: {error}")))?;
+    if context.version() < ZSTD_FROM && matches!(header.compression(), Ok(Compression::Zstd)) {
+        return Err(ErrorCode::UnsupportedCompressionType.into());
+    }
+    let partition = context.parts.replicas.partition(&topic.name, data.index)?;
+    if partition.topic_id() != topic.id {
+        // The topic was created again since the image was loaded.
+        return Err(ErrorCode::UnknownTopicOrPartition.into());
+    }
+    let route = first_writes::initial_route(request, &header);
+    Ok(Batch { place, partition, records, header, route, verification: Verification::NotNeeded })
+}
+
+/// Appends or refuses the batches that were not forwarded, and replies when `acks` is met.
+fn act(
+    context: Context,
+    request: &ProduceRequest,
+    batches: Vec<Batch>,
+    forwarded: Vec<Answers<BatchPlace>>,
+    mut response: ProduceResponse,
+) -> Result<Reply, Close> {
+    let acks = request.acks;
+    let mut uncommitted = Vec::new();
+    for Batch { place, partition, records, route, verification, .. } in batches {
+        let appended = match route {
+            Route::Append => {
+                append(&context, &partition, AppendRequest { records, acks, verification })
+            }
+            Route::Forward(_) => continue,
+            Route::Refuse(refused) => Err(refused),
+        };
+        let Some(entry) = entry_at(&mut response, place) else { continue };
+        match appended {
+            Ok(appended) => {
+                entry.base_offset = appended.base_offset;
+                entry.log_append_time_ms = appended.log_append_time_ms;
+                entry.log_start_offset = appended.log_start_offset;
+                if acks == ACKS_ALL {
+                    let Appended { last_offset, leader_epoch, .. } = appended;
+                    let end_offset = last_offset + 1;
+                    uncommitted.push(Uncommitted { place, partition, end_offset, leader_epoch });
+                }
+            }
+            Err(refused) => {
+                let topic = &partition.topic_partition().topic;
+                *entry = refusal(&context, topic, entry.index, refused);
+            }
+        }
+    }
+    if acks == 0 {
+        let Some(failed) = entries(&response).find(|entry| entry.error_code != 0) else {
+            return Ok(Reply::None);
+        };
+        let error = ErrorCode::from_code(failed.error_code);
+        return Err(Close::Refused(format!("produce with acks=0 failed: {error}")));
+    }
+    let is_committed = |batch: &Uncommitted| {
+        batch.partition.is_committed(batch.end_offset, batch.leader_epoch) == Ok(true)
     };
-    if version < ZSTD_FROM && matches!(header.compression(), Ok(Compression::Zstd)) {
-        return Err(AppendRefused::new(ErrorCode::UnsupportedCompressionType, -1));
+    if forwarded.is_empty() && uncommitted.iter().all(is_committed) {
+        return context.reply(with_endpoints(&context, response));
     }
-    Ok(CheckedRecords { bytes, is_transactional: header.is_transactional() })
+    let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
+    let deadline = Instant::now() + timeout;
+    Ok(Reply::Later(Box::pin(async move {
+        for answers in forwarded {
+            for (place, answer) in answers.wait().await {
+                if let Some(entry) = entry_at(&mut response, place) {
+                    *entry = answer;
+                }
+            }
+        }
+        let mut failed = Vec::new();
+        for Uncommitted { place, partition, end_offset, leader_epoch } in uncommitted {
+            if let Err(error) = partition.committed(end_offset, leader_epoch, deadline).await {
+                failed.push((place, partition, error));
+            }
+        }
+        // Leaders may have changed meanwhile.
+        let context = Context { image: context.parts.image.load(), ..context };
+        for (place, partition, error) in failed {
+            let Some(entry) = entry_at(&mut response, place) else { continue };
+            entry.error_code = error.code();
+            // After a timeout the batch is still in the log at that offset, and may yet commit.
+            if error != ErrorCode::RequestTimedOut {
+                entry.base_offset = -1;
+            }
+            set_current_leader(&context, &partition.topic_partition().topic, entry);
+        }
+        context.answer().encode(with_endpoints(&context, response))
+    })))
 }
 
-fn accepted(index: i32, appended: &Appended) -> PartitionProduceResponse {
-    PartitionProduceResponse {
-        index,
-        base_offset: appended.base_offset,
-        log_append_time_ms: appended.log_append_time_ms,
-        log_start_offset: appended.log_start_offset,
-        ..PartitionProduceResponse::default()
-    }
+fn append(
+    context: &Context,
+    partition: &Partition,
+    request: AppendRequest,
+) -> Result<Appended, AppendRefused> {
+    let size = request.records.len() as u64;
+    let appended = partition.append(request)?;
+    let count = u64::try_from(appended.last_offset - appended.base_offset + 1).unwrap_or(0);
+    let traffic = Traffic { produced_bytes: size, produced_records: count, consumed_bytes: 0 };
+    let name = partition.topic_partition();
+    context.parts.metrics.count_traffic(&name.topic, context.header.client_id.as_deref(), traffic);
+    context.note_write(partition.topic_id(), name.partition, appended.base_offset, size);
+    Ok(appended)
 }
 
-fn refusal(index: i32, refused: AppendRefused) -> PartitionProduceResponse {
+/// Notes a refusal for `ottla why`, and returns its entry in the response.
+fn refusal(
+    context: &Context,
+    topic: &str,
+    index: i32,
+    refused: AppendRefused,
+) -> PartitionProduceResponse {
+    context.note_refused_write(topic, &refused);
     let record_errors = refused.record_errors.into_iter().map(|error| BatchIndexAndErrorMessage {
         batch_index: error.batch_index,
         batch_index_error_message: Some(error.message.into()),
         ..BatchIndexAndErrorMessage::default()
     });
-    PartitionProduceResponse {
+    let mut entry = PartitionProduceResponse {
         index,
         error_code: refused.code.code(),
         base_offset: -1,
@@ -370,40 +309,36 @@ fn refusal(index: i32, refused: AppendRefused) -> PartitionProduceResponse {
         record_errors: record_errors.collect(),
         error_message: refused.message.map(Into::into),
         ..PartitionProduceResponse::default()
+    };
+    set_current_leader(context, topic, &mut entry);
+    entry
+}
+
+/// Names the current leader if the client asked the wrong broker (KIP-951).
+fn set_current_leader(context: &Context, topic: &str, entry: &mut PartitionProduceResponse) {
+    if entry.error_code == ErrorCode::NotLeaderOrFollower.code()
+        && context.version() >= LEADER_HINTS_FROM
+        && let Some((leader, leader_epoch)) = context.leader_of(topic, entry.index)
+    {
+        entry.current_leader =
+            LeaderIdAndEpoch { leader_id: leader.0, leader_epoch, ..LeaderIdAndEpoch::default() };
     }
 }
 
-/// Replaces a successful result with an error. Returns the changed response.
-fn fail<'a>(
-    response: &'a mut ProduceResponse,
-    waiting: &Uncommitted,
-    error: ErrorCode,
-) -> Option<&'a mut PartitionProduceResponse> {
-    let topic = response.responses.get_mut(waiting.place.topic)?;
-    let response = topic.partition_responses.get_mut(waiting.place.partition)?;
-    response.error_code = error.code();
-    // After a timeout the batch is still in the log at that offset, and may yet be committed.
-    if error != ErrorCode::RequestTimedOut {
-        response.base_offset = -1;
-    }
-    Some(response)
+/// Adds the endpoints of the leaders that the response names.
+fn with_endpoints(context: &Context, mut response: ProduceResponse) -> ProduceResponse {
+    let leaders = entries(&response).map(|entry| entry.current_leader.leader_id);
+    response.node_endpoints = node_endpoints!(NodeEndpoint, context, leaders);
+    response
 }
 
-fn first_error(response: &ProduceResponse) -> Option<ErrorCode> {
-    let partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
-    let mut codes = partitions.map(|response| ErrorCode::from_code(response.error_code));
-    codes.find(|error| !error.is_none())
+fn entries(response: &ProduceResponse) -> impl Iterator<Item = &PartitionProduceResponse> {
+    response.responses.iter().flat_map(|topic| &topic.partition_responses)
 }
 
-/// The endpoints of the leaders named in the response.
-fn node_endpoints(context: &Context, leaders: &BTreeSet<BrokerId>) -> Vec<NodeEndpoint> {
-    let reachable = leaders.iter().filter_map(|id| context.reachable_broker(*id));
-    let endpoints = reachable.map(|(broker, endpoint)| NodeEndpoint {
-        node_id: broker.id.0,
-        host: endpoint.host.as_str().into(),
-        port: i32::from(endpoint.port),
-        rack: broker.rack.as_deref().map(Into::into),
-        ..NodeEndpoint::default()
-    });
-    endpoints.collect()
+fn entry_at(
+    response: &mut ProduceResponse,
+    place: BatchPlace,
+) -> Option<&mut PartitionProduceResponse> {
+    response.responses.get_mut(place.topic)?.partition_responses.get_mut(place.partition)
 }

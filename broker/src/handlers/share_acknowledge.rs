@@ -20,7 +20,8 @@ use ottla_share::sessions::{FINAL_EPOCH, Member};
 use ottla_share::state::PartitionId;
 
 use super::shared::context::Context;
-use super::shared::share_requests::{AcknowledgedBatches, LeaderHints};
+use super::shared::share_requests::{LeaderHints, acknowledged_batches};
+use super::shared::topics::node_endpoints;
 use crate::network::{Close, Reply};
 
 pub(crate) fn handle(context: Context, request: ShareAcknowledgeRequest) -> Result<Reply, Close> {
@@ -36,15 +37,7 @@ pub(crate) fn handle(context: Context, request: ShareAcknowledgeRequest) -> Resu
             });
         }
     };
-    let mut batches = AcknowledgedBatches::new();
-    for topic in &request.topics {
-        for partition in &topic.partitions {
-            let id = PartitionId { topic_id: topic.topic_id, partition: partition.partition_index };
-            let each = partition.acknowledgement_batches.iter();
-            let each = each.map(|it| (it.first_offset..=it.last_offset, &*it.acknowledge_types));
-            batches.entry(id).or_default().extend(each);
-        }
-    }
+    let batches = acknowledged_batches!(request);
     let acknowledged = context.acknowledge(&member, batches, request.is_renew_ack);
     if request.share_session_epoch == FINAL_EPOCH {
         context.parts.share.release(&member);
@@ -95,17 +88,10 @@ fn respond(
             }),
         }
     }
-    let endpoints = hints.endpoints(context).map(|(broker, endpoint)| NodeEndpoint {
-        node_id: broker.id.0,
-        host: endpoint.host.as_str().into(),
-        port: i32::from(endpoint.port),
-        rack: broker.rack.as_deref().map(Into::into),
-        ..NodeEndpoint::default()
-    });
     ShareAcknowledgeResponse {
         acquisition_lock_timeout_ms: context.lock_timeout_ms(member),
         responses,
-        node_endpoints: endpoints.collect(),
+        node_endpoints: node_endpoints!(NodeEndpoint, context, hints.leaders()),
         ..ShareAcknowledgeResponse::default()
     }
 }

@@ -33,7 +33,8 @@ use ottla_share::sessions::{FINAL_EPOCH, INITIAL_EPOCH, Member, SessionView};
 use ottla_share::state::PartitionId;
 
 use super::shared::context::Context;
-use super::shared::share_requests::{AcknowledgedBatches, LeaderHints};
+use super::shared::share_requests::{LeaderHints, acknowledged_batches};
+use super::shared::topics::node_endpoints;
 use crate::network::{Close, Reply};
 use acquisition::Acquisition;
 
@@ -54,15 +55,7 @@ impl Default for Outcome {
 
 pub(crate) fn handle(context: Context, request: ShareFetchRequest) -> Result<Reply, Close> {
     let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(WAIT_MAX);
-    let mut batches = AcknowledgedBatches::new();
-    for topic in &request.topics {
-        for partition in &topic.partitions {
-            let id = PartitionId { topic_id: topic.topic_id, partition: partition.partition_index };
-            let each = partition.acknowledgement_batches.iter();
-            let each = each.map(|it| (it.first_offset..=it.last_offset, &*it.acknowledge_types));
-            batches.entry(id).or_default().extend(each);
-        }
-    }
+    let mut batches = acknowledged_batches!(request);
     let named: Vec<PartitionId> = batches.keys().copied().collect();
     batches.retain(|_, batches| !batches.is_empty());
     let (member, session) = match use_session(&context, &request, &named, !batches.is_empty()) {
@@ -163,17 +156,10 @@ fn respond(
             }),
         }
     }
-    let endpoints = hints.endpoints(context).map(|(broker, endpoint)| NodeEndpoint {
-        node_id: broker.id.0,
-        host: endpoint.host.as_str().into(),
-        port: i32::from(endpoint.port),
-        rack: broker.rack.as_deref().map(Into::into),
-        ..NodeEndpoint::default()
-    });
     ShareFetchResponse {
         acquisition_lock_timeout_ms: context.lock_timeout_ms(member),
         responses,
-        node_endpoints: endpoints.collect(),
+        node_endpoints: node_endpoints!(NodeEndpoint, context, hints.leaders()),
         ..ShareFetchResponse::default()
     }
 }

@@ -74,9 +74,19 @@ pub struct AppendRefused {
     pub log_start_offset: i64,
 }
 
+impl From<ErrorCode> for AppendRefused {
+    fn from(code: ErrorCode) -> Self {
+        Self::new(code, -1)
+    }
+}
+
 impl AppendRefused {
     pub fn new(code: ErrorCode, log_start_offset: i64) -> Self {
         Self { code, message: None, record_errors: Vec::new(), log_start_offset }
+    }
+
+    pub(crate) fn because(code: ErrorCode, message: impl Into<String>) -> Self {
+        Self { message: Some(message.into()), ..code.into() }
     }
 
     pub(crate) fn from_storage(error: AppendError, log_start_offset: i64) -> Self {

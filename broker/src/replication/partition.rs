@@ -161,7 +161,11 @@ impl Partition {
             topic_czxid: AtomicI64::new(topic_czxid.0),
             log: ArcSwap::new(log),
             shared,
-            role: RwLock::new(Role::Follower { leader_epoch: -1, leader: None, intake: Intake::Own }),
+            role: RwLock::new(Role::Follower {
+                leader_epoch: -1,
+                leader: None,
+                intake: Intake::Own,
+            }),
             settings: ArcSwap::from_pointee(settings),
             waiters: Arc::default(),
             throttled: Default::default(),
@@ -359,13 +363,24 @@ impl Partition {
             high_watermark: self.log().high_watermark(),
         };
         let leadership = Box::new(Mutex::new(Leadership::begin(beginning, state)));
-        Ok(Role::Leader { since_epoch, leader_epoch: state.leader_epoch, broker_epoch, leadership, intake, copies })
+        Ok(Role::Leader {
+            since_epoch,
+            leader_epoch: state.leader_epoch,
+            broker_epoch,
+            leadership,
+            intake,
+            copies,
+        })
     }
 
     /// Takes the partition out of service and fails all waiting requests.
     pub(crate) fn retire(&self) {
         let mut role = self.role.write();
-        *role = Role::Follower { leader_epoch: role.leader_epoch(), leader: None, intake: role.intake() };
+        *role = Role::Follower {
+            leader_epoch: role.leader_epoch(),
+            leader: None,
+            intake: role.intake(),
+        };
         drop(role);
         self.waiters.fail(ErrorCode::NotLeaderOrFollower);
         self.tell_followers(FollowerUpdate::MoreToSend);

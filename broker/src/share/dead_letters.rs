@@ -23,7 +23,7 @@ use tracing::warn;
 use super::leader::{ShareLeader, Surroundings};
 use super::log_source::LogSource;
 use crate::controller::admin::TopicSpec;
-use crate::replication::partition::{ACKS_ALL, AppendRequest};
+use crate::replication::partition::{ACKS_ALL, AppendRequest, Route};
 
 /// The pauses between the attempts to write one batch, in seconds.
 const RETRY_DELAYS_S: [u64; 4] = [1, 3, 9, 27];
@@ -196,10 +196,11 @@ async fn produce(
     let broker: Option<BrokerId> = topic.partition(number).and_then(|partition| partition.leader);
     let broker = broker.ok_or(ErrorCode::LeaderNotAvailable)?;
     let peers = &surroundings.dead_letter_peers;
-    // Only a Produce request is forwarded to the source of a mirror.
-    let is_mirror = image.mirrors.topic(&topic.name).is_some_and(|it| !it.state.is_open());
-    if broker == peers.own_id() && !is_mirror {
-        let partition = surroundings.replicas.partition(&topic.name, number)?;
+    // All other routes are a Produce request's, which also waits for the promotion of a mirror.
+    if broker == peers.own_id()
+        && let partition = surroundings.replicas.partition(&topic.name, number)?
+        && partition.route(image, false) == Route::Append
+    {
         let request =
             AppendRequest { records, acks: ACKS_ALL, verification: Verification::NotNeeded };
         let appended = partition.append(request).map_err(|refused| refused.code)?;

@@ -1,7 +1,6 @@
 //! Serves a consumer's fetch: reads the partitions, waits until there is enough to return, and
 //! builds the response.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_common::types::{BrokerId, TopicId};
@@ -20,6 +19,7 @@ use tokio::time::Instant;
 use super::{Limits, positions, top_level_error};
 use crate::handlers::shared::authorization::{Operation, Resource};
 use crate::handlers::shared::context::{Answer, Context};
+use crate::handlers::shared::topics::node_endpoints;
 use crate::network::Close;
 use crate::replication::fetch_sessions::{FetchContext, PartitionNews, TopicKey, WantedPartition};
 use crate::replication::partition::{Partition, PartitionRead, ReadRefused, ReadRequest, Reader};
@@ -312,18 +312,8 @@ impl ConsumerFetch {
             return;
         }
         let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
-        let leaders = partitions.map(|data| data.current_leader.leader_id).filter(|id| *id >= 0);
-        let leaders: BTreeSet<i32> = leaders.collect();
-        let reachable =
-            leaders.into_iter().filter_map(|id| self.context.reachable_broker(BrokerId(id)));
-        let endpoints = reachable.map(|(broker, endpoint)| NodeEndpoint {
-            node_id: broker.id.0,
-            host: endpoint.host.as_str().into(),
-            port: i32::from(endpoint.port),
-            rack: broker.rack.as_deref().map(Into::into),
-            ..NodeEndpoint::default()
-        });
-        response.node_endpoints = endpoints.collect();
+        let leaders = partitions.map(|data| data.current_leader.leader_id);
+        response.node_endpoints = node_endpoints!(NodeEndpoint, self.context, leaders);
     }
 }
 

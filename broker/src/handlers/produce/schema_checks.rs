@@ -3,27 +3,23 @@
 //! Ids that this broker's view of the registry has are checked on the spot. Anything else moves the
 //! request to a blocking thread: checks that parse, and ids for which the view must catch up first.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_common::tasks;
 use ottla_metadata::config::schema_validation::{SchemaValidation, SubjectStrategy};
 use ottla_protocol::ErrorCode;
-use ottla_protocol::messages::produce::ProduceRequest;
 use ottla_protocol::record_batch::{BatchError, RecordBatch};
 use ottla_protocol::records::{HeadersView, RecordLimits};
-use ottla_protocol::wire::Records;
 use ottla_registry::Registry;
 use ottla_registry::validation::{ParsedSchemas, Subject, Validator};
 use ottla_schemas::{KEY_SCHEMA_HEADER, VALUE_SCHEMA_HEADER};
 use ottla_storage::error::RecordError;
 use tracing::warn;
 
-use super::{BatchPlace, TOPIC_IDS_FROM};
-use crate::handlers::shared::authorization::{Operation, Resource};
+use super::{Batch, BatchPlace};
 use crate::handlers::shared::context::Context;
-use crate::replication::partition::AppendRefused;
+use crate::replication::partition::{AppendRefused, Route};
 use crate::schemas::CATCH_UP_TIMEOUT;
 
 /// A batch is decompressed whole to be checked.
@@ -31,8 +27,6 @@ const DECOMPRESSED_SIZE_MAX: usize = 64 << 20;
 
 /// The records of a batch that a refusal names.
 const RECORD_ERRORS_MAX: usize = 100;
-
-pub(super) type Refusals = BTreeMap<BatchPlace, AppendRefused>;
 
 /// A batch for a topic with schema validation.
 pub(super) struct Unchecked {
@@ -49,35 +43,33 @@ struct Failure {
     is_unregistered: bool,
 }
 
-/// The batches of a request that need a check; usually none.
-pub(super) fn find(context: &Context, request: &ProduceRequest) -> Vec<Unchecked> {
-    let (image, mut found) = (&context.image, Vec::new());
-    if image.topic_configs.is_empty() {
+/// The batches that need a check which may wait; usually none.
+pub(super) fn pending(context: &Context, batches: &[Batch]) -> Vec<Unchecked> {
+    let configs = &context.image.topic_configs;
+    let mut found = Vec::new();
+    if configs.is_empty() {
         return found;
     }
-    for (topic_index, topic) in request.topic_data.iter().enumerate() {
-        let name = match context.version() >= TOPIC_IDS_FROM {
-            true => image.topic_names.get(&topic.topic_id).map_or("", |name| &**name),
-            false => topic.name.as_str(),
-        };
-        let Some((name, configs)) = image.topic_configs.get_key_value(name) else { continue };
-        let Some(rules) = SchemaValidation::of(&configs.value) else { continue };
-        // The request is refused later; it must not cost a check.
-        if !context.is_authorized_unaudited(Operation::Write, Resource::Topic(name)) {
+    for of_topic in batches.chunk_by(|left, right| left.place.topic == right.place.topic) {
+        let rules = of_topic.first().and_then(|batch| configs.get(&**batch.topic()));
+        let Some(rules) = rules.and_then(|configs| SchemaValidation::of(&configs.value)) else {
             continue;
-        }
-        for (partition, data) in topic.partition_data.iter().enumerate() {
-            if let Some(Records::Bytes(bytes)) = &data.records {
-                let place = BatchPlace { topic: topic_index, partition };
-                found.push(Unchecked { place, topic: name.clone(), rules, bytes: bytes.clone() });
-            }
-        }
+        };
+        found.extend(of_topic.iter().map(|Batch { place, partition, records, .. }| Unchecked {
+            place: *place,
+            topic: partition.topic_partition().topic.clone(),
+            rules,
+            bytes: records.clone(),
+        }));
+    }
+    if !found.is_empty() && pass_at_once(context, &found) {
+        found.clear();
     }
     found
 }
 
 /// Whether all batches pass by their ids alone.
-pub(super) fn pass_at_once(context: &Context, batches: &[Unchecked]) -> bool {
+fn pass_at_once(context: &Context, batches: &[Unchecked]) -> bool {
     let schemas = &context.parts.schemas;
     let Some(view) = schemas.views.latest() else { return false };
     if !view.is_recent() {
@@ -87,26 +79,32 @@ pub(super) fn pass_at_once(context: &Context, batches: &[Unchecked]) -> bool {
     batches.iter().all(|batch| !batch.needs_parsing() && passes(batch))
 }
 
-/// Checks batches, and returns those to refuse.
-pub(super) async fn check(context: &Context, batches: Vec<Unchecked>) -> Refusals {
-    let (parts, batches) = (&context.parts, Arc::new(batches));
+/// Checks the pending batches, and refuses those of `all` that fail.
+pub(super) async fn check(context: &Context, pending: Vec<Unchecked>, all: &mut [Batch]) {
+    if pending.is_empty() {
+        return;
+    }
+    let parts = &context.parts;
+    let batches = Arc::new(pending);
     let known = parts.schemas.views.latest().map(|view| view.registry.clone());
     let mut failures = check_off_thread(context, &batches, known.unwrap_or_default()).await;
     if failures.iter().flatten().any(|failure| failure.is_unregistered) {
         match parts.schemas.views.current(CATCH_UP_TIMEOUT).await {
             Ok(view) => failures = check_off_thread(context, &batches, view.registry.clone()).await,
             Err(error) => {
-                for failure in failures.iter_mut().flatten().filter(|it| it.is_unregistered) {
-                    // Every client retries after this error, and knows that nothing was written.
-                    failure.refused = AppendRefused {
-                        message: Some(format!("cannot validate schemas: {error}")),
-                        ..AppendRefused::new(ErrorCode::NotEnoughReplicas, -1)
-                    };
+                let text = format!("cannot validate schemas: {error}");
+                // Every client retries after this error, and knows that nothing was written.
+                let refused = AppendRefused::because(ErrorCode::NotEnoughReplicas, text);
+                for failure in failures.iter_mut().flatten() {
+                    if failure.is_unregistered {
+                        failure.refused = refused.clone();
+                    }
                 }
             }
         }
     }
-    let mut refusals = Refusals::new();
+    // Both lists are in the order of the request.
+    let mut all = all.iter_mut();
     for (batch, failure) in batches.iter().zip(failures) {
         let Some(Failure { refused, .. }) = failure else { continue };
         parts.metrics.failed_schema_validations.add(1);
@@ -119,11 +117,12 @@ pub(super) async fn check(context: &Context, batches: Vec<Unchecked>) -> Refusal
                 "records fail schema validation"
             );
         }
-        if !batch.rules.only_warns {
-            refusals.insert(batch.place, refused);
+        if !batch.rules.only_warns
+            && let Some(failed) = all.find(|other| other.place == batch.place)
+        {
+            failed.route = Route::Refuse(refused);
         }
     }
-    refusals
 }
 
 async fn check_off_thread(
@@ -136,7 +135,7 @@ async fn check_off_thread(
     let permit = schemas.checks.clone().acquire_owned().await;
     let checking = move || {
         let _permit = permit;
-        own.iter().map(|it| it.check(&registry, &schemas.parsed)).collect()
+        own.iter().map(|batch| batch.check(&registry, &schemas.parsed)).collect()
     };
     let checked = tasks::spawn_blocking(checking).await;
     checked
@@ -145,8 +144,7 @@ async fn check_off_thread(
 
 impl Failure {
     fn of(message: impl Into<String>) -> Self {
-        let refused = AppendRefused::new(ErrorCode::InvalidRecord, -1);
-        let refused = AppendRefused { message: Some(message.into()), ..refused };
+        let refused = AppendRefused::because(ErrorCode::InvalidRecord, message);
         Self { refused, is_unregistered: false }
     }
 }
@@ -154,7 +152,8 @@ impl Failure {
 impl Unchecked {
     fn needs_parsing(&self) -> bool {
         let sides = [self.rules.key, self.rules.value];
-        self.rules.checks_payloads || sides.iter().flatten().any(|it| *it != SubjectStrategy::Topic)
+        self.rules.checks_payloads
+            || sides.iter().flatten().any(|side| *side != SubjectStrategy::Topic)
     }
 
     fn check(&self, registry: &Registry, parsed: &ParsedSchemas) -> Option<Failure> {
@@ -201,14 +200,16 @@ impl Unchecked {
                 let (validator, data) = validator.as_mut().zip(data)?;
                 validator.check(last_header(record.headers, header), data).err()
             };
-            let of_key = check(&mut keys, KEY_SCHEMA_HEADER, record.key).map(|it| ("key", it));
-            let of_value =
-                || check(&mut values, VALUE_SCHEMA_HEADER, record.value).map(|it| ("value", it));
-            if let Some((side, misfit)) = of_key.or_else(of_value) {
-                is_unregistered |= misfit.is_unregistered;
+            let of_key =
+                check(&mut keys, KEY_SCHEMA_HEADER, record.key).map(|error| ("key", error));
+            let of_value = || {
+                check(&mut values, VALUE_SCHEMA_HEADER, record.value).map(|error| ("value", error))
+            };
+            if let Some((side, error)) = of_key.or_else(of_value) {
+                is_unregistered |= error.is_unregistered;
                 errors.push(RecordError {
                     batch_index,
-                    message: format!("{side}: {}", misfit.reason),
+                    message: format!("{side}: {}", error.reason),
                 });
                 if errors.len() == RECORD_ERRORS_MAX {
                     break;

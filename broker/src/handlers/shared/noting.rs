@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use ottla_common::acl::{Access, ResourceType};
+use ottla_common::types::TopicId;
 use ottla_diagnostics::flows::{Transfer, Visitor};
 use ottla_diagnostics::incidents::Incident;
 use ottla_diagnostics::report::IncidentKind;
-use ottla_metadata::image::{MetadataImage, TopicImage};
+use ottla_metadata::image::MetadataImage;
 use ottla_protocol::request::RequestHeader;
 use ottla_protocol::{ApiKey, ErrorCode};
 
@@ -54,8 +55,8 @@ impl Context {
         self.connection.visitor(self.header.client_id.as_deref())
     }
 
-    pub(crate) fn note_write(&self, topic: &TopicImage, partition: i32, offset: i64, bytes: u64) {
-        let key = ReplicaKey { topic_id: topic.id, partition };
+    pub(crate) fn note_write(&self, topic_id: TopicId, partition: i32, offset: i64, bytes: u64) {
+        let key = ReplicaKey { topic_id, partition };
         let transfer = Transfer { offset, bytes, is_read_committed: false };
         self.parts.metrics.history.note_write(key, self.visitor(), transfer);
     }

@@ -5,11 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use ottla_common::cluster_tree::Endpoint;
 use ottla_common::types::BrokerId;
 use ottla_metadata::config::broker::ShareDeliveryConfig;
 use ottla_metadata::features::SHARE_VERSION;
-use ottla_metadata::image::BrokerImage;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::wire::KafkaString;
 use ottla_share::partition::Acknowledgement;
@@ -28,6 +26,25 @@ const MEMBER_ID_LENGTH_MAX: usize = 36;
 /// The acknowledged batches of a request. A partition that is named twice has those of both.
 pub(crate) type AcknowledgedBatches<'a> =
     BTreeMap<PartitionId, Vec<(RangeInclusive<i64>, &'a [i8])>>;
+
+/// Collects a request's [`AcknowledgedBatches`]. A macro, since the two APIs have types of their
+/// own with the same fields.
+macro_rules! acknowledged_batches {
+    ($request:expr) => {{
+        let mut batches = $crate::handlers::shared::share_requests::AcknowledgedBatches::new();
+        for topic in &$request.topics {
+            for asked in &topic.partitions {
+                let id = PartitionId { topic_id: topic.topic_id, partition: asked.partition_index };
+                let ranges = asked.acknowledgement_batches.iter().map(|batch| {
+                    (batch.first_offset..=batch.last_offset, &*batch.acknowledge_types)
+                });
+                batches.entry(id).or_default().extend(ranges);
+            }
+        }
+        batches
+    }};
+}
+pub(crate) use acknowledged_batches;
 
 /// Acknowledgements that were applied or refused.
 pub(crate) struct Acknowledged(Vec<(PartitionId, Result<Option<PendingWrite>, Refusal>)>);
@@ -82,10 +99,10 @@ impl Context {
             return Err(denied(Resource::Topic(name)));
         }
         let partition = self.parts.replicas.partition(name, id.partition)?;
-        match partition.topic_id() == id.topic_id {
-            true => Ok(partition),
-            false => Err(ErrorCode::InconsistentTopicId.into()),
+        if partition.topic_id() != id.topic_id {
+            return Err(ErrorCode::InconsistentTopicId.into());
         }
+        Ok(partition)
     }
 
     /// Applies acknowledgements: for each partition all of them or none.
@@ -137,10 +154,7 @@ impl LeaderHints {
         Some(leader.map_or((-1, -1), |(broker, leader_epoch)| (broker.0, leader_epoch)))
     }
 
-    pub(crate) fn endpoints(
-        self,
-        context: &Context,
-    ) -> impl Iterator<Item = (&BrokerImage, &Endpoint)> {
-        self.0.into_iter().filter_map(|broker| context.reachable_broker(broker))
+    pub(crate) fn leaders(self) -> impl Iterator<Item = i32> {
+        self.0.into_iter().map(|broker| broker.0)
     }
 }

@@ -56,6 +56,26 @@ impl PartitionView {
     }
 }
 
+/// The endpoints of the leaders that a response names (KIP-951), each once. `$leaders` yields
+/// broker IDs, and -1 for none. A macro, since each API has its own `$endpoint` type.
+macro_rules! node_endpoints {
+    ($endpoint:ident, $context:expr, $leaders:expr) => {{
+        let mut ids = std::collections::BTreeSet::<i32>::new();
+        ids.extend($leaders.filter(|id| *id >= 0));
+        let ids = ids.into_iter().map(ottla_common::types::BrokerId);
+        let reachable = ids.filter_map(|id| $context.reachable_broker(id));
+        let endpoints = reachable.map(|(broker, endpoint)| $endpoint {
+            node_id: broker.id.0,
+            host: endpoint.host.as_str().into(),
+            port: i32::from(endpoint.port),
+            rack: broker.rack.as_deref().map(Into::into),
+            ..$endpoint::default()
+        });
+        endpoints.collect()
+    }};
+}
+pub(crate) use node_endpoints;
+
 pub(crate) fn numbers(brokers: &[BrokerId]) -> Vec<i32> {
     brokers.iter().map(|id| id.0).collect()
 }

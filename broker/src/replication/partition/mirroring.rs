@@ -248,7 +248,8 @@ impl Partition {
         let source_end_offset = self.mirroring.source_end_offset.load(Ordering::Relaxed);
         // The source may have led an epoch without a write, which would never be copied.
         let is_to_come = epoch > latest && self.log().log_end_offset() < source_end_offset;
-        let end = if is_to_come { Err(ErrorCode::OffsetNotAvailable) } else { Ok((epoch, i64::MAX)) };
+        let end =
+            if is_to_come { Err(ErrorCode::OffsetNotAvailable) } else { Ok((epoch, i64::MAX)) };
         (epoch >= latest).then_some(end)
     }
 }
