@@ -5,6 +5,7 @@
 
 pub mod acl;
 pub mod audit;
+pub mod backoff;
 pub mod clock;
 pub mod cluster_tree;
 pub mod config;
@@ -13,6 +14,7 @@ pub mod http;
 pub mod http_client;
 pub mod jaas;
 pub mod kafka_client;
+pub mod latencies;
 pub mod log_throttle;
 pub mod logging;
 pub mod mac;
@@ -26,6 +28,7 @@ pub mod principal;
 pub mod problems;
 pub mod process;
 pub mod protected_mode;
+pub mod quantities;
 pub mod scram;
 pub mod security_protocol;
 pub mod shutdown;

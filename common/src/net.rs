@@ -191,6 +191,12 @@ impl Listener {
     }
 }
 
+/// `host:port`, with an IPv6 address in brackets.
+pub fn host_port(host: &str, port: impl std::fmt::Display) -> String {
+    let needs_brackets = host.contains(':') && !host.starts_with('[');
+    if needs_brackets { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
+
 #[cfg(test)]
 mod tests {
     use tokio::io::AsyncReadExt;

@@ -266,7 +266,7 @@ test("users, ACLs and quotas", async () => {
   await runShown("--client-id-default");
   await fill({ value: "2000" });
   await page.push("Save");
-  await page.shows("2 kB/s");
+  await page.shows("2.0 kB/s");
   await page.follow("Edit");
   await page.getByLabel("Remove the quota").check();
   await page.push("Save");

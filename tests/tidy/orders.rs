@@ -6,6 +6,9 @@ pub(crate) type Order = &'static [(&'static str, &'static [&'static str])];
 
 const COMMON: Order = &[
     ("platform", &[]),
+    ("backoff", &[]),
+    ("quantities", &[]),
+    ("latencies", &[]),
     ("clock", &["platform"]),
     ("log_throttle", &[]),
     ("logging", &["text"]),
@@ -29,7 +32,7 @@ const COMMON: Order = &[
     ("audit", &["clock", "log_throttle", "text"]),
     ("config", &["text"]),
     ("jaas", &["config"]),
-    ("net", &["log_throttle"]),
+    ("net", &["backoff", "log_throttle"]),
     ("placement", &["types"]),
     ("protected_mode", &["log_throttle"]),
     ("tls", &["config", "log_throttle", "problems", "shutdown"]),

@@ -39,6 +39,7 @@ mod refusal;
 pub(crate) mod relations;
 pub mod schema_validation;
 pub mod topic;
+mod typed_values;
 
 pub use broker::{
     BrokerConfig, InitialCredential, InitialUser, MechanismKind, OauthConfig, SaslConfig,

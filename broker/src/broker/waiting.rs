@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use ottla_common::backoff::Backoff;
 use ottla_common::coordination::client::{Client, CoordinationClientError};
 use ottla_common::coordination::protocol::CoordinationError;
 use ottla_common::shutdown::Shutdown;
@@ -16,8 +17,8 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 /// When a waiting broker first logs the reason. The interval doubles from then on, up to the
 /// maximum.
-const SILENCE_MIN: Duration = Duration::from_secs(1);
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+const SILENCE_MIN_MS: u64 = 1000;
+const SILENCE_MAX_MS: u64 = 60_000;
 
 pub(crate) struct CoordinatorWait<'a> {
     pub client: &'a Client,
@@ -27,19 +28,19 @@ pub(crate) struct CoordinatorWait<'a> {
 /// The schedule of the warnings that a waiting broker logs.
 struct Reminders {
     next: Instant,
-    pause: Duration,
+    pauses: Backoff,
 }
 
 impl Reminders {
     fn new() -> Self {
-        Self { next: Instant::now() + SILENCE_MIN, pause: SILENCE_MIN * 2 }
+        let mut pauses = Backoff::new(SILENCE_MIN_MS, SILENCE_MAX_MS);
+        Self { next: Instant::now() + pauses.next_without_jitter(), pauses }
     }
 
     /// Completes when the next reminder is due.
     async fn due(&mut self) {
         tokio::time::sleep_until(self.next).await;
-        self.next = Instant::now() + self.pause;
-        self.pause = (self.pause * 2).min(SILENCE_MAX);
+        self.next = Instant::now() + self.pauses.next_without_jitter();
     }
 }
 

@@ -21,7 +21,7 @@ use ottla_protocol::messages::offset_commit::{OffsetCommitRequest, OffsetCommitR
 use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
 use super::shared::groups::{offset_results, reply_when};
-use super::shared::topics::readable_topic;
+use super::shared::topics::checked_offsets;
 use crate::network::{Close, Reply};
 
 /// The first version that identifies topics by ID.
@@ -62,24 +62,7 @@ fn check<'a>(
     context: &'a Context,
     request: &'a OffsetCommitRequest,
 ) -> Vec<Result<OffsetToCommit<'a>, ErrorCode>> {
-    let by_id = context.version() >= TOPIC_IDS_FROM;
-    let checked = request.topics.iter().flat_map(|topic| {
-        let found = readable_topic(context, by_id, &topic.name, topic.topic_id);
-        topic.partitions.iter().map(move |partition| {
-            let found = found?;
-            let number = partition.partition_index;
-            found.partition(number).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-            Ok(OffsetToCommit {
-                topic: &found.name,
-                topic_id: found.id,
-                partition: number,
-                offset: partition.committed_offset,
-                leader_epoch: partition.committed_leader_epoch,
-                metadata: partition.committed_metadata.as_deref().unwrap_or_default(),
-            })
-        })
-    });
-    checked.collect()
+    checked_offsets!(context, request, by_id: context.version() >= TOPIC_IDS_FROM)
 }
 
 /// Builds the response. `code` gets the index of a partition within the whole request.

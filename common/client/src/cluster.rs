@@ -5,7 +5,6 @@
 //! new metadata and exponential backoff, until `api_timeout_ms` has passed.
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
-mod backoff;
 mod coordinators;
 mod metadata;
 mod offsets;
@@ -29,10 +28,10 @@ use ottla_protocol::request::ApiRequest;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
-pub use backoff::Backoff;
 pub use coordinators::CoordinatorKind;
 pub use metadata::{BrokerNode, ClusterMetadata, PartitionMetadata, TopicMetadata};
 pub use offsets::{EARLIEST_TIMESTAMP, Isolation, LATEST_TIMESTAMP, ListedOffset, OffsetAnswer};
+pub use ottla_common::backoff::Backoff;
 use retries::Retries;
 use waits::{Waiting, Waits};
 

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::{InvalidValue, LogPosition, decode, encode, invalid_content};
+use crate::net::host_port;
 use crate::types::{BrokerId, TopicId, Uuid};
 
 /// The address of one of a broker's listeners.
@@ -136,11 +137,7 @@ impl BrokerRegistration {
 /// `LISTENER://host:port`, with an IPv6 address in brackets.
 fn endpoint_text(endpoint: &Endpoint) -> String {
     let Endpoint { listener, host, port, .. } = endpoint;
-    if host.contains(':') {
-        format!("{listener}://[{host}]:{port}")
-    } else {
-        format!("{listener}://{host}:{port}")
-    }
+    format!("{listener}://{}", host_port(host, port))
 }
 
 fn parse_endpoint(

@@ -7,6 +7,7 @@
 //!
 //! A port without an address listens on localhost only, where ZooKeeper listens on all addresses.
 
+use ottla_common::net::host_port;
 use ottla_common::text::read_text;
 
 use super::ServerLine;
@@ -46,8 +47,7 @@ impl Translation {
             if host.is_none() {
                 local.push(format!("{address} for clients on port {port}"));
             }
-            let host = bracketed(host.as_deref().unwrap_or("127.0.0.1"));
-            self.set(key, ours, format!("{host}:{port}"));
+            self.set(key, ours, host_port(host.as_deref().unwrap_or("127.0.0.1"), port));
         }
         // An empty address turns the plain port off.
         if plain == 0 {
@@ -133,13 +133,8 @@ impl Translation {
         if self.is_monitored() {
             let host = self.given.text("metricsProvider.httpHost", "127.0.0.1");
             let port = self.number("metricsProvider.httpPort", METRICS_PORT, 1..=65_535);
-            let address = format!("{}:{port}", bracketed(&host));
+            let address = host_port(&host, port);
             self.set("metricsProvider.httpPort", "http.listen", address);
         }
     }
-}
-
-/// Puts an IPv6 address into brackets, so that a port can follow.
-fn bracketed(host: &str) -> String {
-    if host.contains(':') && !host.starts_with('[') { format!("[{host}]") } else { host.to_owned() }
 }

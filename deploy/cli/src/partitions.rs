@@ -2,9 +2,10 @@
 
 use ottla_client::admin::Admin;
 use ottla_common::kafka_client::ClientError;
+use ottla_common::quantities::count_of;
 use ottla_common::types::TopicPartition;
 
-use crate::output::{count_of, misuse, printable};
+use crate::output::{misuse, printable};
 
 /// Says that `result` is incomplete, if some partitions could not be asked.
 pub(crate) fn warn_of_failures(result: &str, failures: &[(TopicPartition, ClientError)]) {

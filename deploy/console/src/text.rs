@@ -3,28 +3,23 @@
 use std::borrow::Cow;
 use std::fmt::Write as _;
 
+use ottla_common::quantities::duration_text;
+pub(crate) use ottla_common::quantities::{count_of, size_text as size};
 use ottla_common::text::printable;
 
-/// `1,234,567`.
 pub(crate) fn count(number: i64) -> String {
-    let digits = number.unsigned_abs().to_string();
-    let mut text = String::from(if number < 0 { "-" } else { "" });
-    for (index, digit) in digits.chars().enumerate() {
-        if index > 0 && (digits.len() - index).is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(digit);
-    }
-    text
+    ottla_common::quantities::count_text(number)
 }
 
-/// `1 topic`, `2,000 topics`.
-pub(crate) fn count_of(number: usize, noun: &str) -> String {
-    format!("{} {noun}{}", count(number as i64), if number == 1 { "" } else { "s" })
+/// Clamps negative values to 0.
+pub(crate) fn duration(ms: i64) -> String {
+    duration_text(ms.max(0).unsigned_abs())
 }
 
-/// At most three digits, with the first unit that makes them suffice.
-fn scaled(mut value: f64, units: &[&str]) -> String {
+/// `12.3k`: at most three digits.
+pub(crate) fn compact(value: f64) -> String {
+    let units = ["", "k", "M", "G", "T"];
+    let mut value = if value >= 10.0 { value.round() } else { value };
     let mut step = 0;
     while value >= 999.5 && step + 1 < units.len() {
         (value, step) = (value / 1000.0, step + 1);
@@ -33,33 +28,12 @@ fn scaled(mut value: f64, units: &[&str]) -> String {
     format!("{}{}", digits.strip_suffix(".0").unwrap_or(&digits), units[step])
 }
 
-/// `12.3k`.
-pub(crate) fn compact(value: f64) -> String {
-    scaled(if value >= 10.0 { value.round() } else { value }, &["", "k", "M", "G", "T"])
-}
-
-/// `1.5 MB`, in powers of 1000 like the command line.
-pub(crate) fn size(bytes: f64) -> String {
-    scaled(bytes.round(), &[" B", " kB", " MB", " GB", " TB", " PB"])
-}
-
 pub(crate) fn byte_rate(bytes: f64) -> String {
     size(bytes) + "/s"
 }
 
 pub(crate) fn rate(value: f64) -> String {
     compact(value) + "/s"
-}
-
-/// `3 min`, in the largest unit that fits.
-pub(crate) fn duration(ms: i64) -> String {
-    let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "min"), (1_000, "s")];
-    let Some((length, unit)) = units.into_iter().find(|(length, _)| ms >= *length) else {
-        return format!("{} ms", ms.max(0));
-    };
-    let value = ms as f64 / length as f64;
-    let digits = if value < 10.0 { format!("{value:.1}") } else { format!("{value:.0}") };
-    format!("{} {unit}", digits.strip_suffix(".0").unwrap_or(&digits))
 }
 
 /// `2026-01-31T12:00:00.000Z`; `None` beyond the year 9999.
@@ -174,7 +148,7 @@ mod tests {
         assert_eq!([999.0, 1_500_000.0].map(size), ["999 B", "1.5 MB"]);
         assert_eq!(
             [-5, 1_500, 90_000, 604_800_000].map(duration),
-            ["0 ms", "1.5 s", "1.5 min", "7 d"]
+            ["0 ms", "1.5 s", "90 s", "7 days"]
         );
         assert_eq!(utc(1).as_deref(), Some("1970-01-01T00:00:00.001Z"));
         assert_eq!(utc(i64::MAX), None);

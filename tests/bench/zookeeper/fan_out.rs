@@ -3,12 +3,12 @@
 use std::net::SocketAddr;
 
 use clap::Args;
+use ottla_common::latencies::Latencies;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::client::{Session, create, get, set};
-use super::histogram::Histogram;
 use super::{open_all, server_of};
 
 /// The load of `fan-out`.
@@ -39,7 +39,7 @@ pub(crate) async fn run(servers: &[SocketAddr], watching: Watching) -> anyhow::R
     let mut writer = Session::open(server_of(servers, 0)?).await?;
     writer.ask(&create(PATH.to_owned(), b"")).await?;
     let mut watchers = open_all(servers, watching.watchers).await?;
-    let mut last = Histogram::default();
+    let mut last = Latencies::default();
     for _ in 0..watching.rounds {
         let mut tasks = JoinSet::new();
         for session in watchers.drain(..) {
@@ -59,7 +59,7 @@ pub(crate) async fn run(servers: &[SocketAddr], watching: Watching) -> anyhow::R
             latest = latest.max(at);
             watchers.push(session);
         }
-        last.record(latest - began);
+        last.add(latest - began, 1);
     }
-    Ok(json!({ "p50_ms": last.per_mille_ms(500), "p99_ms": last.per_mille_ms(990) }))
+    Ok(json!({ "p50_ms": last.percentiles().p50_ms, "p99_ms": last.percentiles().p99_ms }))
 }

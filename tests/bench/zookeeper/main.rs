@@ -7,7 +7,6 @@ mod bulk;
 mod client;
 mod failover;
 mod fan_out;
-mod histogram;
 mod workload;
 
 use std::net::SocketAddr;

@@ -8,13 +8,13 @@ use std::time::Duration;
 use anyhow::Context;
 use clap::{Args, ValueEnum};
 use fastrand::Rng;
+use ottla_common::latencies::Latencies;
 use ottla_coordinator::frontends::zookeeper::messages::{Request, error_code};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 use super::client::{Session, create, get, set};
-use super::histogram::Histogram;
 use super::{open_all, reconnect};
 
 /// The number of nodes that are set and read.
@@ -63,7 +63,7 @@ pub(crate) struct Load {
 /// The results of a session.
 #[derive(Default)]
 struct Results {
-    took: Histogram,
+    took: Latencies,
     refused: u64,
     reconnects: u64,
 }
@@ -138,7 +138,7 @@ impl Worker {
         let now = Instant::now();
         if now >= self.period.from && now < self.period.to {
             self.results.refused += u64::from(refused);
-            self.results.took.record(now - began);
+            self.results.took.add(now - began, 1);
         }
         Ok(())
     }
@@ -220,13 +220,13 @@ pub(crate) async fn run(servers: &[SocketAddr], load: Load) -> anyhow::Result<Va
         all.reconnects += results.reconnects;
     }
     let Results { took, refused, reconnects } = all;
-    let total = f64::from(u32::try_from(took.total()).unwrap_or(u32::MAX));
+    let total = f64::from(u32::try_from(took.count()).unwrap_or(u32::MAX));
     Ok(json!({
         "ops_per_second": total / load.seconds,
-        "p50_ms": took.per_mille_ms(500),
-        "p99_ms": took.per_mille_ms(990),
-        "p999_ms": took.per_mille_ms(999),
-        "longest_ms": took.longest_ms(),
+        "p50_ms": took.percentiles().p50_ms,
+        "p99_ms": took.percentiles().p99_ms,
+        "p999_ms": took.percentiles().p999_ms,
+        "longest_ms": took.percentiles().max_ms,
         "refused": refused,
         "reconnects": reconnects,
     }))

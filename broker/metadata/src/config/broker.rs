@@ -11,6 +11,7 @@ use ottla_common::types::BrokerId;
 
 use super::keys::{self, Value};
 use super::listeners::{self, OwnListenerLimits};
+use super::typed_values::TypedValues;
 use super::{BrokerLayers, Overrides, relations};
 
 mod access;
@@ -425,6 +426,15 @@ struct Read<'a> {
     problems: RefCell<Vec<Problem>>,
 }
 
+impl TypedValues for Read<'_> {
+    fn value(&self, name: &str) -> Option<Value> {
+        let Some(key) = keys::broker_key(name) else {
+            unreachable!("{name} is not a broker config")
+        };
+        self.layers.value(key)
+    }
+}
+
 impl Read<'_> {
     /// Reads a part of the configs of a broker on which nothing is set.
     fn defaults<T>(part: impl FnOnce(&Read<'_>) -> T) -> T {
@@ -442,25 +452,6 @@ impl Read<'_> {
         })
     }
 
-    fn value(&self, name: &str) -> Option<Value> {
-        let Some(key) = keys::broker_key(name) else {
-            unreachable!("{name} is not a broker config")
-        };
-        self.layers.value(key)
-    }
-
-    fn i64(&self, name: &str) -> i64 {
-        match self.value(name) {
-            Some(Value::Integer(number)) => number,
-            other => unreachable!("{name} is {other:?}"),
-        }
-    }
-
-    fn i32(&self, name: &str) -> i32 {
-        let number = self.i64(name);
-        i32::try_from(number).unwrap_or(if number < 0 { i32::MIN } else { i32::MAX })
-    }
-
     /// Clamps negative values to 0.
     fn u64(&self, name: &str) -> u64 {
         u64::try_from(self.i64(name)).unwrap_or(0)
@@ -468,20 +459,6 @@ impl Read<'_> {
 
     fn u32(&self, name: &str) -> u32 {
         u32::try_from(self.u64(name)).unwrap_or(u32::MAX)
-    }
-
-    fn double(&self, name: &str) -> f64 {
-        match self.value(name) {
-            Some(Value::Double(value)) => value,
-            other => unreachable!("{name} is {other:?}"),
-        }
-    }
-
-    fn boolean(&self, name: &str) -> bool {
-        match self.value(name) {
-            Some(Value::Boolean(value)) => value,
-            other => unreachable!("{name} is {other:?}"),
-        }
     }
 
     fn text(&self, name: &str) -> String {

@@ -4,6 +4,7 @@ use ottla_protocol::compression::Compression;
 use ottla_protocol::record_batch::TimestampType;
 
 use super::keys::{self, Value};
+use super::typed_values::TypedValues;
 use super::{BrokerLayers, Overrides, topic_value};
 
 /// When a produce with `acks=all` is acknowledged (`acks.all.durability`). Kafka only has
@@ -96,42 +97,42 @@ impl TopicConfig {
         let cleanup = read.list("cleanup.policy");
         // As in Kafka, this key for tests overrides segment.bytes and has no minimum.
         let segment_bytes = match topic.contains_key("internal.segment.bytes") {
-            true => read.int("internal.segment.bytes"),
-            false => read.int("segment.bytes"),
+            true => read.i32("internal.segment.bytes"),
+            false => read.i32("segment.bytes"),
         };
         Self {
             cleanup_delete: cleanup.iter().any(|policy| policy == "delete"),
             cleanup_compact: cleanup.iter().any(|policy| policy == "compact"),
-            compression_gzip_level: read.int("compression.gzip.level"),
-            compression_zstd_level: read.int("compression.zstd.level"),
+            compression_gzip_level: read.i32("compression.gzip.level"),
+            compression_zstd_level: read.i32("compression.zstd.level"),
             compression_type: compression_type(&read.text("compression.type")),
-            delete_retention_ms: read.long("delete.retention.ms"),
+            delete_retention_ms: read.i64("delete.retention.ms"),
             errors_deadletterqueue_group_enable: read
                 .boolean("errors.deadletterqueue.group.enable"),
-            file_delete_delay_ms: read.long("file.delete.delay.ms"),
-            flush_messages: read.long("flush.messages"),
-            flush_ms: read.long("flush.ms"),
-            index_interval_bytes: read.int("index.interval.bytes"),
+            file_delete_delay_ms: read.i64("file.delete.delay.ms"),
+            flush_messages: read.i64("flush.messages"),
+            flush_ms: read.i64("flush.ms"),
+            index_interval_bytes: read.i32("index.interval.bytes"),
             key_index_enable: read.boolean("key.index.enable"),
-            max_compaction_lag_ms: read.long("max.compaction.lag.ms"),
-            max_decompressed_message_bytes: read.int("max.decompressed.message.bytes"),
-            max_message_bytes: read.int("max.message.bytes"),
-            message_timestamp_after_max_ms: read.long("message.timestamp.after.max.ms"),
-            message_timestamp_before_max_ms: read.long("message.timestamp.before.max.ms"),
+            max_compaction_lag_ms: read.i64("max.compaction.lag.ms"),
+            max_decompressed_message_bytes: read.i32("max.decompressed.message.bytes"),
+            max_message_bytes: read.i32("max.message.bytes"),
+            message_timestamp_after_max_ms: read.i64("message.timestamp.after.max.ms"),
+            message_timestamp_before_max_ms: read.i64("message.timestamp.before.max.ms"),
             message_timestamp_type: match read.text("message.timestamp.type").as_str() {
                 "LogAppendTime" => TimestampType::LogAppendTime,
                 _ => TimestampType::CreateTime,
             },
             min_cleanable_dirty_ratio: read.double("min.cleanable.dirty.ratio"),
-            min_compaction_lag_ms: read.long("min.compaction.lag.ms"),
-            min_insync_replicas: read.int("min.insync.replicas"),
+            min_compaction_lag_ms: read.i64("min.compaction.lag.ms"),
+            min_insync_replicas: read.i32("min.insync.replicas"),
             preallocate: read.boolean("preallocate"),
-            retention_bytes: read.long("retention.bytes"),
-            retention_ms: read.long("retention.ms"),
+            retention_bytes: read.i64("retention.bytes"),
+            retention_ms: read.i64("retention.ms"),
             segment_bytes,
-            segment_index_bytes: read.int("segment.index.bytes"),
-            segment_jitter_ms: read.long("segment.jitter.ms"),
-            segment_ms: read.long("segment.ms"),
+            segment_index_bytes: read.i32("segment.index.bytes"),
+            segment_jitter_ms: read.i64("segment.jitter.ms"),
+            segment_ms: read.i64("segment.ms"),
             unclean_leader_election_enable: read.boolean("unclean.leader.election.enable"),
             acks_all_durability: match read.text("acks.all.durability").as_str() {
                 "page-cache" => AcksAllDurability::PageCache,
@@ -160,44 +161,19 @@ fn compression_type(text: &str) -> CompressionType {
     }
 }
 
-/// Reads values by key. A wrong key or type is a bug in this file, which the test of the defaults
-/// would find, so the methods panic.
+/// The values of one topic, by key.
 struct Read<'a> {
     topic: &'a Overrides,
     layers: &'a BrokerLayers<'a>,
 }
 
-impl Read<'_> {
+impl TypedValues for Read<'_> {
     fn value(&self, name: &str) -> Option<Value> {
         topic_value(keys::topic_key(name)?, self.topic, self.layers)
     }
+}
 
-    fn long(&self, name: &str) -> i64 {
-        match self.value(name) {
-            Some(Value::Integer(number)) => number,
-            other => unreachable!("{name} is {other:?}"),
-        }
-    }
-
-    fn int(&self, name: &str) -> i32 {
-        let number = self.long(name);
-        i32::try_from(number).unwrap_or(if number < 0 { i32::MIN } else { i32::MAX })
-    }
-
-    fn double(&self, name: &str) -> f64 {
-        match self.value(name) {
-            Some(Value::Double(number)) => number,
-            other => unreachable!("{name} is {other:?}"),
-        }
-    }
-
-    fn boolean(&self, name: &str) -> bool {
-        match self.value(name) {
-            Some(Value::Boolean(value)) => value,
-            other => unreachable!("{name} is {other:?}"),
-        }
-    }
-
+impl Read<'_> {
     fn text(&self, name: &str) -> String {
         match self.value(name) {
             Some(Value::Text(text)) => text,

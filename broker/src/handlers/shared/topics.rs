@@ -113,6 +113,36 @@ impl<'a> AskedTopic<'a> {
     }
 }
 
+/// Checks the offsets of an OffsetCommit or TxnOffsetCommit request, whose generated types differ
+/// only in name. Gives each partition's offset or error, in the order of the request.
+macro_rules! checked_offsets {
+    ($context:expr, $request:expr, by_id: $by_id:expr) => {{
+        use ottla_protocol::ErrorCode::UnknownTopicOrPartition;
+        let checked = $request.topics.iter().flat_map(|topic| {
+            let found = $crate::handlers::shared::topics::readable_topic(
+                $context,
+                $by_id,
+                &topic.name,
+                topic.topic_id,
+            );
+            topic.partitions.iter().map(move |partition| {
+                let found = found?;
+                found.partition(partition.partition_index).ok_or(UnknownTopicOrPartition)?;
+                Ok(ottla_groups::shard::OffsetToCommit {
+                    topic: &found.name,
+                    topic_id: found.id,
+                    partition: partition.partition_index,
+                    offset: partition.committed_offset,
+                    leader_epoch: partition.committed_leader_epoch,
+                    metadata: partition.committed_metadata.as_deref().unwrap_or_default(),
+                })
+            })
+        });
+        checked.collect()
+    }};
+}
+pub(crate) use checked_offsets;
+
 /// Finds a topic whose offsets a client may commit.
 pub(crate) fn readable_topic<'a>(
     context: &'a Context,

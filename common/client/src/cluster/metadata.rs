@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_common::kafka_client::ClientError;
+use ottla_common::net::host_port;
 use ottla_common::types::{BrokerId, TopicId};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::metadata::MetadataResponse;
@@ -22,10 +23,7 @@ pub struct BrokerNode {
 impl BrokerNode {
     /// `host:port`, with an IPv6 address in brackets.
     pub fn address(&self) -> String {
-        if self.host.contains(':') {
-            return format!("[{}]:{}", self.host, self.port);
-        }
-        format!("{}:{}", self.host, self.port)
+        host_port(&self.host, self.port)
     }
 }
 

@@ -1,35 +1,14 @@
 //! Numbers, times and names as the answers write them.
 
+use ottla_common::quantities::size_text;
+pub(super) use ottla_common::quantities::{count_of as count, duration_text as duration};
 use ottla_diagnostics::report::ClientName;
 
 /// How many names a sentence lists.
 const NAMED_MAX: usize = 3;
 
-pub(super) fn duration(ms: u64) -> String {
-    match ms / 1000 {
-        0 => format!("{ms} ms"),
-        seconds @ ..120 => format!("{seconds} s"),
-        seconds @ ..7200 => format!("{} min", seconds / 60),
-        seconds @ ..172_800 => format!("{} h", seconds / 3600),
-        seconds => format!("{} days", seconds / 86_400),
-    }
-}
-
-/// `12,345 offsets`, `1 offset`.
-pub(super) fn count(number: impl TryInto<u64>, noun: &str) -> String {
-    counted(number.try_into().unwrap_or(0), noun)
-}
-
-fn counted(number: u64, noun: &str) -> String {
-    let mut text = number.to_string();
-    for place in (1..text.len()).rev().skip(2).step_by(3) {
-        text.insert(place, ',');
-    }
-    format!("{text} {noun}{}", if number == 1 { "" } else { "s" })
-}
-
 pub(super) fn times(number: u64) -> String {
-    if number == 1 { "once".to_owned() } else { counted(number, "time") }
+    if number == 1 { "once".to_owned() } else { count(number, "time") }
 }
 
 /// `once`, `5 times in 2 min`.
@@ -42,11 +21,7 @@ pub(super) fn rate(per_second: f64) -> String {
 }
 
 pub(super) fn size(bytes: u64) -> String {
-    let units = [("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10)];
-    match units.into_iter().find(|(_, shift)| bytes >> shift > 0) {
-        Some((unit, shift)) => format!("{:.1} {unit}", bytes as f64 / (1_u64 << shift) as f64),
-        None => counted(bytes, "byte"),
-    }
+    size_text(bytes as f64)
 }
 
 /// `a`, `a and b`, `a, b, c and 4 more`.
@@ -112,12 +87,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_and_lists_read_well() {
-        let counts = [1, 999, 1000, 123_456, 1_234_567].map(|number| count(number, "x"));
-        assert_eq!(counts, ["1 x", "999 xs", "1,000 xs", "123,456 xs", "1,234,567 xs"]);
+    fn lists_read_well() {
         assert_eq!(brokers(&[2, 1, 2]), "brokers 1 and 2");
         assert_eq!(brokers(&[1, 2, 3, 4, 5]), "brokers 1, 2, 3 and 2 more");
-        assert_eq!((duration(61_000), size(3 << 19)), ("61 s".into(), "1.5 MiB".into()));
     }
 
     #[test]

@@ -204,58 +204,14 @@ fn is_closed_pipe(error: &anyhow::Error) -> bool {
     })
 }
 
-/// A number of bytes: `1.5 GB` (powers of 1000).
-pub fn size_text(bytes: f64) -> String {
-    let mut value = bytes;
-    for unit in ["B", "kB", "MB", "GB", "TB"] {
-        if value < 1000.0 {
-            return if unit == "B" {
-                format!("{value:.0} B")
-            } else {
-                format!("{value:.1} {unit}")
-            };
-        }
-        value /= 1000.0;
-    }
-    format!("{value:.1} PB")
-}
-
 /// Broker IDs, separated by commas.
 pub fn id_list(brokers: &[BrokerId]) -> String {
     brokers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
 }
 
-/// A count with its noun: `1 record`, `2,000 records`.
-pub fn count_of(count: impl TryInto<u64>, noun: &str) -> String {
-    let count = count.try_into().unwrap_or(u64::MAX);
-    format!("{} {noun}{}", count_text(count), if count == 1 { "" } else { "s" })
-}
-
-/// A whole number: `1,234,567`.
-pub fn count_text(count: u64) -> String {
-    let digits = count.to_string();
-    let mut text = String::with_capacity(digits.len() + digits.len() / 3);
-    for (index, digit) in digits.chars().enumerate() {
-        if index > 0 && (digits.len() - index).is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(digit);
-    }
-    text
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn numbers_are_written_for_people() {
-        assert_eq!(size_text(999.0), "999 B");
-        assert_eq!(size_text(1_234_567.0), "1.2 MB");
-        assert_eq!(size_text(2e18), "2000.0 PB");
-        let counts = [0, 999, 1000, 1_234_567].map(count_text);
-        assert_eq!(counts, ["0", "999", "1,000", "1,234,567"]);
-    }
 
     #[test]
     fn a_refusal_within_an_operation_gets_its_advice() {

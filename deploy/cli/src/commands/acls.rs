@@ -8,11 +8,12 @@ use ottla_common::acl::{
     ResourcePattern,
 };
 use ottla_common::principal::Principal;
+use ottla_common::quantities::count_of;
 use ottla_operations::acls::matching;
 
 use crate::acl_flags::{OperationArguments, ResourceArguments, or_all};
 use crate::context::Context;
-use crate::output::{Output, confirm, count_of, misuse};
+use crate::output::{Output, confirm, misuse};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AclsCommand {

@@ -6,13 +6,14 @@ use anyhow::Context as _;
 use clap::Args;
 use ottla_client::admin::Admin;
 use ottla_common::kafka_client::ClientError;
+use ottla_common::quantities::count_of;
 use ottla_operations::OperationError;
 use ottla_protocol::ErrorCode::TopicAlreadyExists;
 use serde_json::json;
 
 use crate::context::Context;
 use crate::files;
-use crate::output::{Color, Output, count_of, misuse, paint, printable};
+use crate::output::{Color, Output, misuse, paint, printable};
 use crate::spec::changes::{Action, Change, Changes, Setting};
 use crate::spec::{Mistake, cluster, parse};
 

@@ -7,12 +7,13 @@ mod status;
 
 use clap::Subcommand;
 use ottla_client::admin::Admin;
+use ottla_common::quantities::size_text;
 use ottla_common::types::BrokerId;
 use ottla_protocol::messages::ApiKey;
 use serde_json::{Value, json};
 
 use crate::context::Context;
-use crate::output::{Output, size_text};
+use crate::output::Output;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {

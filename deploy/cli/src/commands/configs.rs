@@ -4,11 +4,12 @@ use clap::{Subcommand, ValueEnum};
 use ottla_client::admin::{
     ConfigChange, ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource,
 };
+use ottla_common::quantities::count_of;
 use ottla_operations::configs::{alter, describe, source_name};
 
 use crate::context::Context;
 use crate::key_values::config_pairs;
-use crate::output::{Output, count_of, misuse};
+use crate::output::{Output, misuse};
 
 /// The resources that have configs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -2,12 +2,13 @@
 
 use clap::{Args, Subcommand};
 use ottla_client::admin::{ClientQuotaEntity, ClientQuotas, QuotaPart};
+use ottla_common::quantities::count_of;
 use ottla_operations::quotas::{describe, values};
 
 use super::users::user_name;
 use crate::context::Context;
 use crate::key_values::config_pairs;
-use crate::output::{Output, count_of, misuse};
+use crate::output::{Output, misuse};
 
 const DEFAULT: &str = "<default>";
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use ottla_cli_records::flag_values::interval_ms;
 use ottla_cli_records::waiting::announced;
+use ottla_common::quantities::{count_text, size_text};
 use ottla_operations::lag::{self, GroupLag};
 use ottla_operations::rates::{Rate, Rates, TrafficReading};
 use ottla_operations::status::{Health, survey};
@@ -16,7 +17,7 @@ use serde_json::Value;
 
 use crate::context::Context;
 use crate::keyboard::until_quit;
-use crate::output::{Color, Output, count_text, paint, size_text};
+use crate::output::{Color, Output, paint};
 
 /// A person at a terminal does not wait for a whole interval.
 const FIRST_SCREEN_AFTER: Duration = Duration::from_millis(500);

@@ -11,11 +11,12 @@ use std::ffi::OsString;
 
 use clap::{Args, Subcommand};
 use ottla_client::admin::{Admin, NewTopic};
+use ottla_common::quantities::count_of;
 use ottla_protocol::error_code::ErrorCode;
 
 use crate::context::Context;
 use crate::key_values::config_pairs;
-use crate::output::{Output, count_of};
+use crate::output::Output;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TopicsCommand {

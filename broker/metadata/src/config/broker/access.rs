@@ -9,6 +9,7 @@ use ottla_common::config::Secret;
 use ottla_common::tls::Store;
 
 use super::{Problem, Read};
+use crate::config::typed_values::TypedValues as _;
 
 /// The keys that `CoordinatorLogin` reads, besides those with [`TLS_PREFIX`].
 const LOGIN_KEYS: [&str; 2] = ["coordinator.user", "coordinator.password"];

@@ -6,6 +6,7 @@ use ottla_common::acl::AclPolicy;
 use ottla_common::audit::AuditKind;
 
 use super::{Problem, Read};
+use crate::config::typed_values::TypedValues as _;
 
 /// Kafka's authorizers for KRaft and for ZooKeeper mode, and the latter's older name. They decide
 /// alike.

@@ -10,6 +10,7 @@ use ottla_common::config::{ConfigError, Settings};
 use super::{BrokerLayers, Problem, Read, keys, listeners};
 use crate::config::keys::{Effect, retired};
 use crate::config::relations::{Violation, violations};
+use crate::config::typed_values::TypedValues as _;
 
 /// Checks each key and value separately. Returns all errors.
 pub(super) fn check_settings(settings: &Settings) -> Vec<ConfigError> {

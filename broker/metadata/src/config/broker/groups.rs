@@ -4,6 +4,7 @@ use super::share::ShareGroupsConfig;
 use super::{Problem, Read};
 use crate::config::Overrides;
 use crate::config::keys::{self, Value};
+use crate::config::typed_values::TypedValues as _;
 use crate::limits::MEMBERS_PER_GROUP_MAX;
 
 /// Fields are named like their keys.

@@ -1,6 +1,7 @@
 //! Translates the keys of older Kafka versions to current ones, where the meaning is clear.
 
 use ottla_common::config::{Setting, Settings, Source};
+use ottla_common::net::host_port;
 
 use super::no_effect::{NoEffect, named};
 use crate::config::keys::retired::{self, Retired};
@@ -124,9 +125,7 @@ impl Translation<'_> {
             setting.map_or(default, |setting| &setting.value).to_owned()
         };
         let (host, port) = (text(host, "host.name", ""), text(port, "port", DEFAULT_PORT));
-        let host =
-            if host.contains(':') && !host.starts_with('[') { format!("[{host}]") } else { host };
-        let value = format!("PLAINTEXT://{host}:{port}");
+        let value = format!("PLAINTEXT://{}", host_port(&host, port));
         let names: Vec<String> = set.iter().map(|(name, old)| named(name, &old.place)).collect();
         self.taken.push(format!("{} as {key}={value}", names.join(" and ")));
         self.settings.set(key.to_owned(), value, source, place);

@@ -8,6 +8,7 @@ use ottla_common::topic_name::is_valid_name;
 use ottla_common::types::is_internal_name;
 
 use super::{Problem, Read};
+use crate::config::typed_values::TypedValues as _;
 
 const LISTEN: &str = "schema.registry.listen";
 const PROTOCOL: &str = "schema.registry.security.protocol";

@@ -10,6 +10,7 @@ use ottla_common::scram::{self, ScramCredential, ScramMechanism};
 
 use super::{BrokerLayers, Overrides, Problem, Read, keys};
 use crate::config::listeners::{ListenerKeys, protocol_of};
+use crate::config::typed_values::TypedValues as _;
 
 /// The keys that each SASL listener reads, with or without its prefix.
 pub(crate) const SASL_LISTENER_KEYS: [&str; 17] = [

@@ -4,6 +4,7 @@ use super::groups::{GroupOverrides, MembershipConfig};
 use super::{BrokerConfig, Read};
 use crate::config::Overrides;
 use crate::config::keys::OffsetReset;
+use crate::config::typed_values::TypedValues as _;
 use crate::image::MetadataImage;
 
 /// How the group coordinator treats share groups. Fields are named like their keys, without

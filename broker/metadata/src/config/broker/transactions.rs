@@ -1,6 +1,7 @@
 //! The configs of transactions and of the topic that stores them.
 
 use super::Read;
+use crate::config::typed_values::TypedValues as _;
 
 /// The configs of the transaction coordinator, and of leaders that verify transactions with it.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,7 +7,6 @@
 mod connect;
 mod consume;
 mod groups;
-mod histogram;
 mod latency;
 mod leader_connections;
 mod load;

@@ -6,6 +6,7 @@ use std::time::Instant;
 use clap::Args;
 use ottla_client::cluster::Isolation;
 use ottla_common::clock::wall_time_ms;
+use ottla_common::quantities::{count_of, count_text, size_text};
 use ottla_common::types::TopicPartition;
 use ottla_operations::search::{
     Cursor, Filter, Hit, Order, Progress, Search, SearchEvent, SearchOptions,
@@ -17,7 +18,7 @@ use serde_json::json;
 use super::consume::{Shown, Template, write_json};
 use super::decoding::Decoding;
 use crate::context::Context;
-use crate::output::{count_of, count_text, misuse, printable, refuse, size_text};
+use crate::output::{misuse, printable, refuse};
 use crate::registry::RegistryArguments;
 
 const FILTERS: &str = "\

@@ -5,9 +5,10 @@ use ottla_adopt::findings::Findings;
 use ottla_adopt::inspection::Summary;
 use ottla_adopt::state::Progress;
 use ottla_common::cluster_tree::AdoptionPhase;
+use ottla_common::quantities::{count_of, size_text};
 use serde::Serialize;
 
-use crate::output::{Output, count_of, printable, size_text};
+use crate::output::{Output, printable};
 
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Outcome {

@@ -8,6 +8,7 @@ use anyhow::{bail, ensure};
 use ottla_adopt::comparison::{AdoptedLog, ServedLog, adopted_logs};
 use ottla_client::cluster::Cluster;
 use ottla_common::coordination::client::Client;
+use ottla_common::quantities::count_of;
 use ottla_common::types::BrokerId;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::fetch::FetchRequest;
@@ -18,7 +19,6 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use crate::context::Context;
-use crate::output::count_of;
 
 /// Brokers that have just started need a moment for elections and high watermarks.
 const PATIENCE: Duration = Duration::from_secs(15);

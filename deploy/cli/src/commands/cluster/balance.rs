@@ -9,6 +9,7 @@ use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use ottla_client::admin::Admin;
 use ottla_client::units;
+use ottla_common::quantities::{count_of, size_text};
 use ottla_operations::balance::{Balance, BrokerShare, Share, Transfer, elect_preferred};
 use ottla_operations::reassignment::{self, PROGRESS_PAUSE, Plan, throttles};
 use serde_json::{Value, json};
@@ -16,7 +17,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
 
 use crate::context::Context;
-use crate::output::{Interrupted, Output, count_of, size_text};
+use crate::output::{Interrupted, Output};
 
 /// The time between two lines of progress, where no bar can be drawn.
 const LINE_PAUSE: Duration = Duration::from_secs(5);

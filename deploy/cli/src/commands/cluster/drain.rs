@@ -4,6 +4,7 @@ use anyhow::ensure;
 use ottla_cli_records::waiting::announced;
 use ottla_client::admin::Admin;
 use ottla_common::coordination::client::Client;
+use ottla_common::quantities::count_of;
 use ottla_common::types::BrokerId;
 use ottla_operations::drain;
 use ottla_operations::reassignment::PROGRESS_PAUSE;
@@ -11,7 +12,7 @@ use serde_json::json;
 
 use crate::commands::coordinator;
 use crate::context::Context;
-use crate::output::{Output, count_of};
+use crate::output::Output;
 
 /// Moves all replicas off a broker, and keeps new ones away.
 pub(crate) async fn drain(context: &Context, broker: BrokerId, waits: bool) -> anyhow::Result<()> {

@@ -6,13 +6,14 @@ use clap::Args;
 use ottla_cli_records::waiting::announced;
 use ottla_client::admin::Admin;
 use ottla_client::units;
+use ottla_common::quantities::count_of;
 use ottla_common::text::with_causes;
 use ottla_operations::health::{ANSWER_TIMEOUT, HealthProblem, HealthReport};
 use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::context::Context;
-use crate::output::{Color, Misuse, Output, client_error, count_of, paint, printable};
+use crate::output::{Color, Misuse, Output, client_error, paint, printable};
 
 /// How many problems are printed for people.
 const PRINTED_MAX: usize = 20;

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use ottla_client::admin::Admin;
+use ottla_common::quantities::size_text;
 use ottla_operations::status::{BrokerStatus, ClusterStatus};
 use serde_json::{Value, json};
 
-use crate::output::{Output, size_text};
+use crate::output::Output;
 
 /// How many under-replicated and offline partitions are named one by one.
 const NAMED_MAX: usize = 20;

@@ -11,6 +11,7 @@ use ottla_cli_records::flag_values::interval_ms;
 use ottla_common::coordination::protocol::admin::{
     AdminRequest, MemberInfo, MemberStatus, StateDigest,
 };
+use ottla_common::quantities::{count_text, size_text};
 use ottla_common::types::{MemberId, Zxid};
 use ottla_coordinator::config::members::MEMBER_IDS;
 use serde_json::Value;
@@ -18,7 +19,7 @@ use tokio::time::Instant;
 
 use super::ensemble_client::EnsembleClient;
 use crate::context::Context;
-use crate::output::{Output, count_text, size_text};
+use crate::output::Output;
 
 /// How many times `verify` looks for a zxid for which all answering members have a digest.
 const VERIFY_ROUNDS: usize = 10;

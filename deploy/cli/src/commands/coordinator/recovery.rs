@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::bail;
 use clap::Args;
 use ottla_common::clock::Clock;
+use ottla_common::quantities::size_text;
 use ottla_common::tasks;
 use ottla_common::types::MemberId;
 use ottla_coordinator::config::members::MEMBER_IDS;
@@ -14,7 +15,7 @@ use ottla_coordinator::consensus::raft::{Member, MemberRole, Membership};
 use super::backup_file::BackupFile;
 use super::ensemble::AuthArguments;
 use crate::context::Context;
-use crate::output::{confirm, misuse, size_text};
+use crate::output::{confirm, misuse};
 
 /// Flags of `ottla coordinator new-ensemble`.
 #[derive(Args, Debug)]

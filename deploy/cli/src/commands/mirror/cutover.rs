@@ -5,12 +5,13 @@ use ottla_cli_records::waiting::announced;
 use ottla_client::units::duration_ms;
 use ottla_common::mirror::requests::{MirrorRequest, PromoteLimits};
 use ottla_common::mirror::status::{MirrorPartitionStatus, OpenedTopic};
+use ottla_common::quantities::{count_of, duration_text};
 use ottla_operations::mirror::{NextStep, stop_sentences};
 use serde_json::{Value, json};
 
-use super::report::{advise, advise_to_watch, chosen, link, print_step, some_of, time_text};
+use super::report::{advise, advise_to_watch, chosen, link, print_step, some_of};
 use crate::context::Context;
-use crate::output::{Output, confirm, count_of, printable};
+use crate::output::{Output, confirm, printable};
 
 /// A source that has answered within this time is probably still running.
 const RECENT_MS: u64 = 5_000;
@@ -89,7 +90,7 @@ pub(super) async fn promote(context: &Context, arguments: PromoteArguments) -> a
             "Promoted {}: {}\nWrites were held for {}, and now stay in this cluster.",
             count_of(reply.opened.len(), "topic"),
             some_of(reply.opened.iter().map(|topic| &topic.name)),
-            time_text(reply.paused_ms)
+            duration_text(reply.paused_ms)
         ))?;
     }
     print_repairs(output, &reply.opened)?;
@@ -157,7 +158,7 @@ fn print_losses(output: Output, topics: &[OpenedTopic]) -> anyhow::Result<()> {
             format!("{}-{}", topic.name, it.partition).into(),
             known(it.leader.map(|_| it.end_offset.into())),
             known(it.source_end_offset.map(Value::from)),
-            known(it.source_age_ms.map(|ms| format!("{} ago", time_text(ms)).into())),
+            known(it.source_age_ms.map(|ms| format!("{} ago", duration_text(ms)).into())),
             known(it.lag().map(Value::from)),
         ]
     };
@@ -165,7 +166,7 @@ fn print_losses(output: Output, topics: &[OpenedTopic]) -> anyhow::Result<()> {
     let missing: u64 = all().filter_map(|(_, it)| it.lag()).sum();
     output.line(format_args!("\nKnown to be missing: {}.", count_of(missing, "offset")))?;
     if let Some(age_ms) = all().filter_map(|(_, it)| it.source_age_ms).max() {
-        let age = time_text(age_ms);
+        let age = duration_text(age_ms);
         output.line(format_args!(
             "Also missing: all that the source took since it was seen, up to {age} ago."
         ))?;

@@ -5,6 +5,7 @@ use ottla_cli_records::waiting::announced;
 use ottla_client::admin::Admin;
 use ottla_common::mirror::LinkSettings;
 use ottla_common::mirror::requests::{LinkChange, MirrorReply, MirrorRequest};
+use ottla_common::quantities::count_of;
 use ottla_operations::mirror::{NextStep, Progress};
 use serde_json::json;
 
@@ -12,7 +13,7 @@ use super::report::{advise_to_watch, link, print_step, some_of, warn_of_problems
 use super::settings::SettingArguments;
 use super::source::StoredSourceArguments;
 use crate::context::Context;
-use crate::output::{confirm, count_of, misuse};
+use crate::output::{confirm, misuse};
 
 /// Flags of `ottla mirror create`.
 #[derive(Args, Debug)]

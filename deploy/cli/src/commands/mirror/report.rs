@@ -79,12 +79,3 @@ pub(super) fn some_of<'a>(names: impl IntoIterator<Item = &'a String>) -> String
         more => format!("{shown} and {more} more"),
     }
 }
-
-pub(super) fn time_text(ms: u64) -> String {
-    match ms / 1000 {
-        0 => format!("{ms} ms"),
-        seconds @ ..120 => format!("{seconds} s"),
-        seconds @ ..7200 => format!("{} min", seconds / 60),
-        seconds => format!("{} h {} min", seconds / 3600, seconds % 3600 / 60),
-    }
-}

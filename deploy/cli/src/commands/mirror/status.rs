@@ -10,15 +10,16 @@ use ottla_client::admin::Admin;
 use ottla_client::units::duration_ms;
 use ottla_common::mirror::NameFilter;
 use ottla_common::mirror::status::{LinkStatus, MirrorTopicStatus};
+use ottla_common::quantities::{count_of, count_text, duration_text, size_text};
 use ottla_operations::mirror::{
     NextStep, Phase, Progress, next_step, problem_sentences, stop_sentences,
 };
 use serde_json::{Value, json};
 
-use super::report::{command_line, link, print_step, some_of, time_text};
+use super::report::{command_line, link, print_step, some_of};
 use crate::context::Context;
 use crate::keyboard::until_quit;
-use crate::output::{Color, Output, count_of, count_text, paint, printable, size_text};
+use crate::output::{Color, Output, paint, printable};
 
 const BAR_WIDTH: usize = 30;
 /// How many rows of each kind a screen of --watch has.
@@ -102,7 +103,7 @@ async fn wait(admin: &Admin, name: &str, timeout_ms: Option<u64>) -> anyhow::Res
             phase @ (Phase::Stopped | Phase::Paused) => {
                 anyhow::bail!("mirror {name} cannot catch up: it is {}", phase.word());
             }
-            phase => match expired_ms.map(time_text) {
+            phase => match expired_ms.map(duration_text) {
                 Some(time) => {
                     anyhow::bail!(
                         "mirror {name} has not caught up in {time}: it is {}",
@@ -183,12 +184,12 @@ fn print_head(output: Output, link: &LinkStatus) -> anyhow::Result<()> {
     let (name, source) = (paint(Color::Bold, &link.name), some_of(&settings.bootstrap));
     output.line(format_args!("Mirror {name} of {source}: {}", progress.phase.word()))?;
     let mut figures = vec![format!("lag {}", count_text(progress.lag)), rate(&progress)];
-    figures.extend(progress.time_left_ms.map(|ms| format!("{} left", time_text(ms.max(1000)))));
+    figures.extend(progress.time_left_ms.map(|ms| format!("{} left", duration_text(ms.max(1000)))));
     if progress.unknown_partitions > 0 {
         figures.push(format!("{} unknown", count_of(progress.unknown_partitions, "partition")));
     }
     if progress.phase == Phase::Unreachable {
-        figures.push(format!("no answer for {}", time_text(link.source_silence_ms)));
+        figures.push(format!("no answer for {}", duration_text(link.source_silence_ms)));
     }
     if progress.missing > 0 {
         let missing = count_of(progress.missing, "offset");
@@ -237,7 +238,7 @@ fn print_topics(output: Output, link: &LinkStatus, rows_max: usize) -> anyhow::R
             format!("{}%", progress.percent()).into(),
             topic.lag.into(),
             rate(progress).into(),
-            progress.time_left_ms.map(|ms| time_text(ms.max(1000))).into(),
+            progress.time_left_ms.map(|ms| duration_text(ms.max(1000))).into(),
         ]
     };
     let head = ["topic", "state", "partitions", "copied", "lag", "rate", "left"];
@@ -273,7 +274,7 @@ fn print_users(output: Output, link: &LinkStatus, rows_max: usize) -> anyhow::Re
             (id, true) => format!("ID {id}, transactional"),
             (id, false) => format!("ID {id}"),
         };
-        let last = format!("{} ago", time_text(it.idle_ms));
+        let last = format!("{} ago", duration_text(it.idle_ms));
         [producer.into(), topic.name.as_str().into(), it.records.into(), last.into()]
     });
     let head = ["producer at the source", "topic", "records", "last write"];
@@ -281,7 +282,7 @@ fn print_users(output: Output, link: &LinkStatus, rows_max: usize) -> anyhow::Re
     if link.groups.is_empty() {
         return Ok(());
     }
-    let age = link.offsets_age_ms.map(|ms| format!(", last {} ago", time_text(ms)));
+    let age = link.offsets_age_ms.map(|ms| format!(", last {} ago", duration_text(ms)));
     let groups = count_of(link.groups.len(), "group");
     output.line(format_args!("\nOffsets of {groups} are copied{}.", age.unwrap_or_default()))?;
     for (place, is_here) in [("at the source", false), ("here", true)] {

@@ -4,6 +4,7 @@ use anyhow::Context as _;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use ottla_cli_records::waiting::announced;
+use ottla_common::quantities::{count_of, count_text, size_text};
 use ottla_operations::mirror::NextStep;
 use ottla_operations::mirror::verify::{Tally, VerifiedPartition, Verifier};
 use serde_json::json;
@@ -11,7 +12,7 @@ use serde_json::json;
 use super::report::{advise, chosen, link, print_step, some_of};
 use super::source::SourceArguments;
 use crate::context::Context;
-use crate::output::{Color, Output, count_of, paint, printable, size_text};
+use crate::output::{Color, Output, paint, printable};
 
 /// Flags of `ottla mirror verify`.
 #[derive(Args, Debug)]
@@ -100,7 +101,7 @@ fn print(output: Output, results: &[VerifiedPartition], total: &Tally) -> anyhow
         count_of(total.equal_records, "record"),
         match total.equal_batches {
             1 => "1 batch".to_owned(),
-            count => format!("{} batches", crate::output::count_text(count)),
+            count => format!("{} batches", count_text(count)),
         },
         size_text(total.equal_bytes as f64)
     ))?;

@@ -6,11 +6,12 @@ use anyhow::{Context as _, bail};
 use clap::Args;
 use ottla_cli_records::properties::Properties;
 use ottla_cli_records::registry::named;
+use ottla_common::quantities::count_of;
 use ottla_operations::registry::RegistryClient;
 use ottla_operations::registry::import::ImportPlan;
 use serde_json::json;
 
-use crate::output::{Output, count_of, printable};
+use crate::output::{Output, printable};
 
 #[derive(Args, Debug)]
 pub(super) struct ImportArguments {

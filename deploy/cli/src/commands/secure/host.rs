@@ -1,5 +1,6 @@
 //! A server's name or IP address, as certificates, folders and addresses need it.
 
+use ottla_common::net::host_port;
 use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
@@ -38,7 +39,7 @@ impl Host {
 
     /// The address to which others connect.
     pub(crate) fn address(&self, port: u16) -> String {
-        if self.0.contains(':') { format!("[{self}]:{port}") } else { format!("{self}:{port}") }
+        host_port(&self.0, port)
     }
 
     /// The address to bind: all interfaces, since a name may belong to a load balancer or resolve

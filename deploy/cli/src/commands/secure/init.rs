@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
 use clap::Args;
+use ottla_common::quantities::count_of;
 use serde_json::json;
 
 use super::CommonFlags;
@@ -17,7 +18,7 @@ use super::host::Host;
 use super::separate::{Separated, separate, variable_path};
 use super::texts::{ADMIN, Addresses, ClusterSecrets, path_value, shell_word};
 use crate::files;
-use crate::output::{Output, count_of, misuse};
+use crate::output::{Output, misuse};
 
 const BROKER_FILE: &str = "broker.properties";
 const COORDINATOR_FILE: &str = "coordinator.properties";

@@ -4,11 +4,12 @@ use anyhow::ensure;
 use clap::{ArgGroup, Args};
 use ottla_cli_records::waiting::announced;
 use ottla_client::admin::{Admin, ConfigResource};
+use ottla_common::quantities::count_of;
 use ottla_operations::reassignment::{self, Counts, PROGRESS_PAUSE, Plan};
 use ottla_operations::topics::add_partitions;
 use ottla_operations::{configs, replication_factor};
 
-use crate::output::{Output, count_of};
+use crate::output::Output;
 
 /// Flags of `ottla topics alter`.
 #[derive(Args, Debug)]

@@ -6,13 +6,14 @@ use anyhow::Context as _;
 use clap::Args;
 use jiff::Timestamp;
 use ottla_client::admin::Admin;
+use ottla_common::quantities::{count_of, size_text};
 use ottla_common::trash_requests::{RestoreOptions, TopicInTrash};
 use ottla_common::types::TopicId;
 use ottla_protocol::error_code::ErrorCode;
 use serde_json::Value;
 
 use super::fail_if_any;
-use crate::output::{Output, confirm, count_of, size_text};
+use crate::output::{Output, confirm};
 
 /// Flags of `ottla topics delete`.
 #[derive(Args, Debug)]

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use ottla_client::admin::{Admin, ConfigResource, ConfigSource};
 use ottla_client::cluster::{EARLIEST_TIMESTAMP, Isolation, LATEST_TIMESTAMP};
+use ottla_common::quantities::size_text;
 use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_operations::lag::Offsets;
 use ottla_operations::topics::{Partition, Topic, describe, leader};
@@ -13,7 +14,7 @@ use ottla_operations::{configs, mirror, record_offsets};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::output::{Color, Output, paint, printable, size_text};
+use crate::output::{Color, Output, paint, printable};
 use crate::partitions::warn_of_failures;
 
 /// How long the leaders may take. The description matters most while one of them hangs.

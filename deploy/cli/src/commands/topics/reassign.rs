@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use clap::Args;
 use ottla_cli_records::waiting::announced;
 use ottla_client::admin::Admin;
+use ottla_common::quantities::count_of;
 use ottla_operations::balance::propose;
 use ottla_operations::reassignment::{
     Counts, PROGRESS_PAUSE, Plan, Progress, Replica, cancel, is_moving, log_dirs, present,
@@ -13,7 +14,7 @@ use ottla_operations::reassignment::{
 };
 
 use crate::files;
-use crate::output::{Output, count_of, id_list, misuse, printable};
+use crate::output::{Output, id_list, misuse, printable};
 
 /// Flags of `ottla topics reassign`.
 #[derive(Args, Debug)]

@@ -3,12 +3,13 @@
 use clap::Args;
 use ottla_cli_records::flag_values::time;
 use ottla_client::admin::Admin;
+use ottla_common::quantities::count_of;
 use ottla_operations::lag::Offsets;
 use ottla_operations::offset_reset::{Target, target_offsets};
 use serde_json::json;
 
 use super::fail_if_any;
-use crate::output::{Output, confirm, count_of, misuse};
+use crate::output::{Output, confirm, misuse};
 use crate::partitions::selected_partitions;
 
 /// Flags of `ottla topics trim`.

@@ -9,10 +9,11 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
 use ottla_client::admin::Admin;
+use ottla_common::quantities::count_of;
 use ottla_common::types::TopicPartition;
 
 use super::{age_ms, described};
-use crate::output::{Output, confirm, count_of, misuse};
+use crate::output::{Output, confirm, misuse};
 
 /// Flags of `ottla transactions abort`.
 #[derive(Args, Debug)]

@@ -8,14 +8,15 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail};
 use clap::Args;
 use ottla_common::kafka_client::{ClientOptions, Connection};
+use ottla_common::latencies::Latencies;
+use ottla_common::quantities::count_text;
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use super::histogram::Histogram;
 use super::leader_connections::{self, Budget};
 use super::{ExtentArguments, duration, positive};
 use crate::context::Context;
-use crate::output::{count_text, misuse};
+use crate::output::misuse;
 
 /// Without `--count` and `--duration`. A closed connection keeps its local port for a minute, and
 /// Linux has some 28,000 of them.
@@ -57,7 +58,7 @@ pub(crate) async fn run(context: &Context, arguments: &ConnectArguments) -> anyh
     for first in 0..concurrency {
         running.spawn(connect(Arc::clone(&addresses), first, options.clone(), Arc::clone(&budget)));
     }
-    let mut latency = Histogram::default();
+    let mut latency = Latencies::default();
     while let Some(ended) = running.join_next().await {
         latency.merge(&ended.context("a client ended")??);
     }
@@ -85,8 +86,8 @@ async fn connect(
     first: usize,
     options: ClientOptions,
     budget: Arc<Budget>,
-) -> anyhow::Result<Histogram> {
-    let mut latency = Histogram::default();
+) -> anyhow::Result<Latencies> {
+    let mut latency = Latencies::default();
     for address in addresses.iter().cycle().skip(first).take_while(|_| budget.take(1) == 1) {
         let began = Instant::now();
         let _connection = Connection::connect(address, &options).await?;

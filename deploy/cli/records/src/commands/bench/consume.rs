@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use ottla_client::cluster::{Cluster, TopicMetadata};
+use ottla_common::latencies::Latencies;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::fetch::request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::fetch::response::PartitionData;
@@ -19,7 +20,6 @@ use ottla_protocol::records::RecordLimits;
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use super::histogram::Histogram;
 use super::leader_connections::{self, Budget, LeaderConnection};
 use super::report::{Counters, ProgressDisplay, Summary};
 use super::{BenchConsumeArguments, positive};
@@ -71,7 +71,7 @@ pub(crate) async fn run(
     for reader in readers {
         running.spawn(reader.run(Arc::clone(&budget)));
     }
-    let (mut latency, mut elapsed) = (Histogram::default(), Duration::ZERO);
+    let (mut latency, mut elapsed) = (Latencies::default(), Duration::ZERO);
     while let Some(ended) = running.join_next().await {
         let reading = ended.context("a reader ended")??;
         latency.merge(&reading.latency);
@@ -133,14 +133,14 @@ struct Reader {
 
 /// What one reader has measured.
 struct Reading {
-    latency: Histogram,
+    latency: Latencies,
     /// Without a final wait for records that did not come.
     ended_at: Instant,
 }
 
 impl Reader {
     async fn run(mut self, budget: Arc<Budget>) -> anyhow::Result<Reading> {
-        let mut latency = Histogram::default();
+        let mut latency = Latencies::default();
         let mut last_record = Instant::now();
         while !budget.is_over() && !self.offsets.is_empty() {
             // --records waits beyond the high watermark, since the last records may not be

@@ -20,6 +20,8 @@ use ottla_client::cluster::Cluster;
 use ottla_client::membership::{GroupProtocol, Membership, MembershipOptions};
 use ottla_client::units::duration_ms;
 use ottla_common::kafka_client::{ClientOptions, Connection};
+use ottla_common::latencies::{Latencies, Percentiles};
+use ottla_common::quantities::count_text;
 use ottla_operations::topics;
 use serde::Serialize;
 use tokio::sync::watch;
@@ -27,10 +29,9 @@ use tokio::task::JoinSet;
 
 use self::member::{Counted, Intervals, Task};
 use self::tracker::GroupTracker;
-use super::histogram::{Histogram, Percentiles};
 use crate::context::Context;
 use crate::flag_values::seconds;
-use crate::output::{Output, count_text, misuse};
+use crate::output::{Output, misuse};
 
 /// The time allowed for a rebalance.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(180);
@@ -229,7 +230,7 @@ impl Bench {
         groups: &mut [Group],
         members: usize,
         partitions: i32,
-    ) -> anyhow::Result<Histogram> {
+    ) -> anyhow::Result<Latencies> {
         let places = groups.iter().enumerate().flat_map(|(group, found)| {
             let address = found.address.clone();
             (0..members).map(move |_| (group, address.clone()))
@@ -258,7 +259,7 @@ impl Bench {
                 self.add(group, connection);
             }
         }
-        let mut stable = Histogram::default();
+        let mut stable = Latencies::default();
         for group in groups.iter() {
             let settled = group.tracker.settled(SETTLE_TIMEOUT).await;
             let settled = settled.with_context(|| self.counted.describe())?;

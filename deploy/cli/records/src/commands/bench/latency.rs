@@ -9,6 +9,7 @@ use bytes::Bytes;
 use ottla_client::cluster::TopicMetadata;
 use ottla_common::clock;
 use ottla_common::kafka_client::Connection;
+use ottla_common::latencies::Latencies;
 use ottla_common::tasks;
 use ottla_operations::topics;
 use ottla_protocol::error_code::ErrorCode;
@@ -23,7 +24,6 @@ use serde_json::json;
 use tokio::sync::mpsc;
 
 use super::LatencyArguments;
-use super::histogram::Histogram;
 use super::report::{Counters, ProgressDisplay, Summary};
 use crate::context::Context;
 use crate::output::misuse;
@@ -74,7 +74,7 @@ pub(crate) async fn run(context: &Context, arguments: &LatencyArguments) -> anyh
     let (run, arguments) = (Arc::new(run), Arc::new(arguments.clone()));
     let progress = ProgressDisplay::start(Arc::clone(&run.counters), Some(records));
     let sending = tasks::spawn(send(Arc::clone(&run), Arc::clone(&arguments), producer, records));
-    let mut arrived = Histogram::default();
+    let mut arrived = Latencies::default();
     let mut last_arrival = Instant::now();
     let mut left = records;
     while left > 0 {
@@ -151,11 +151,11 @@ async fn send(
     arguments: Arc<LatencyArguments>,
     connection: Connection,
     records: u64,
-) -> anyhow::Result<Histogram> {
+) -> anyhow::Result<Latencies> {
     let (answers, mut waiting) = mpsc::channel(IN_FLIGHT_MAX);
     let topic = run.topic.name.clone();
     let acknowledged = tasks::spawn(async move {
-        let mut latency = Histogram::default();
+        let mut latency = Latencies::default();
         while let Some((pending, due)) = waiting.recv().await {
             let pending: ottla_common::kafka_client::Pending<ProduceRequest> = pending;
             let due: Instant = due;
@@ -215,7 +215,7 @@ async fn receive(
     connection: &Connection,
     run: &Run,
     offset: &mut i64,
-    latency: &mut Histogram,
+    latency: &mut Latencies,
 ) -> anyhow::Result<u64> {
     let response = connection.send(&fetch_request(run, *offset, 500)).await?;
     let now = run.started.elapsed();

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail};
 use ottla_client::cluster::{Cluster, TopicMetadata};
 use ottla_common::kafka_client::{ClientError, Pending};
+use ottla_common::latencies::Latencies;
 use ottla_operations::topics;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::init_producer_id::InitProducerIdRequest;
@@ -18,7 +19,6 @@ use ottla_protocol::wire::Records;
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use super::histogram::Histogram;
 use super::leader_connections::{self, Budget, LeaderConnection};
 use super::load::{Load, LoadOptions, ProducerIdentity};
 use super::report::{Counters, ProgressDisplay, Summary};
@@ -133,7 +133,7 @@ async fn send_all(
     senders: Vec<Sender>,
     extent: &ExtentArguments,
     counters: &Arc<Counters>,
-) -> anyhow::Result<(Duration, Histogram)> {
+) -> anyhow::Result<(Duration, Latencies)> {
     let progress = ProgressDisplay::start(Arc::clone(counters), extent.records);
     let budget = Budget::new(extent);
     let started = Instant::now();
@@ -141,7 +141,7 @@ async fn send_all(
     for sender in senders {
         running.spawn(sender.run(Arc::clone(&budget)));
     }
-    let mut latency = Histogram::default();
+    let mut latency = Latencies::default();
     while let Some(ended) = running.join_next().await {
         latency.merge(&ended.context("a sender ended")??);
     }
@@ -176,8 +176,8 @@ struct InFlight {
 }
 
 impl Sender {
-    async fn run(mut self, budget: Arc<Budget>) -> anyhow::Result<Histogram> {
-        let mut latency = Histogram::default();
+    async fn run(mut self, budget: Arc<Budget>) -> anyhow::Result<Latencies> {
+        let mut latency = Latencies::default();
         let mut waiting: VecDeque<InFlight> = VecDeque::with_capacity(self.in_flight_max);
         let mut next = self.next(Instant::now(), &budget);
         while next.is_some() || !waiting.is_empty() {
@@ -245,7 +245,7 @@ impl Sender {
         &self,
         response: &ProduceResponse,
         sent: &InFlight,
-        latency: &mut Histogram,
+        latency: &mut Latencies,
     ) -> anyhow::Result<()> {
         for partition in response.responses.iter().flat_map(|topic| &topic.partition_responses) {
             let error = ErrorCode::from_code(partition.error_code);

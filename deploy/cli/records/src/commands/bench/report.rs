@@ -5,13 +5,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
+use ottla_common::latencies::Percentiles;
+use ottla_common::quantities::{count_text, size_text};
 use ottla_common::tasks;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::histogram::Percentiles;
-use crate::output::{Output, count_text, size_text};
+use crate::output::Output;
 
 /// The progress of all connections.
 #[derive(Debug, Default)]

@@ -16,11 +16,11 @@ use ottla_client::cluster::Cluster;
 use ottla_client::producer::{Delivered, Delivery, Producer, ProducerOptions, ProducerRecord};
 use ottla_client::units::duration_ms;
 use ottla_common::kafka_client::ClientError;
+use ottla_common::latencies::Latencies;
 use ottla_operations::topics;
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use super::histogram::Histogram;
 use super::leader_connections::Budget;
 use super::report::{Counters, ProgressDisplay, Summary};
 use super::{BenchProduceArguments, SendArguments, positive};
@@ -191,9 +191,9 @@ fn random_text(send: &SendArguments) -> Arc<[u8]> {
 #[derive(Default)]
 struct Latencies {
     /// From the time at which a record was due until its acknowledgement.
-    acknowledged: Histogram,
+    acknowledged: Latencies,
     /// From the request to commit, when all records are acknowledged, until its answer.
-    committed: Histogram,
+    committed: Latencies,
 }
 
 impl Latencies {

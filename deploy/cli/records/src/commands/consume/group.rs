@@ -12,6 +12,7 @@ use ottla_client::cluster::Cluster;
 use ottla_client::consumer::Position;
 use ottla_client::membership::{GroupProtocol, HeartbeatResult, Membership, MembershipOptions};
 use ottla_common::kafka_client::{ClientError, ClientOptions, Connection};
+use ottla_common::quantities::count_of;
 use ottla_common::shutdown::signalled;
 use ottla_common::types::TopicPartition;
 use ottla_protocol::error_code::ErrorCode;
@@ -21,7 +22,7 @@ use tokio::time::Instant;
 use super::partitions::Partitions;
 use super::subscription::{self, Subscription};
 use super::{Finished, Reading, Shown, Start, print};
-use crate::output::{count_of, misuse, printable};
+use crate::output::{misuse, printable};
 use crate::waiting::{SILENCE_MAX, announce, announced};
 
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use ottla_client::producer::{Acks, Producer, ProducerOptions, TransactionError};
+use ottla_common::quantities::count_of;
 
-use crate::output::{count_of, misuse};
+use crate::output::misuse;
 
 /// The flags of `ottla produce` for transactions.
 #[derive(Args, Clone, Debug)]

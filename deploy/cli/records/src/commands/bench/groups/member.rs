@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use ottla_client::membership::{HeartbeatResult, Membership};
 use ottla_common::kafka_client::ClientError;
+use ottla_common::latencies::Latencies;
 use ottla_common::types::TopicPartition;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -14,7 +15,6 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::tracker::GroupTracker;
-use crate::commands::bench::histogram::Histogram;
 
 /// The time before a failed request is sent again.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -38,8 +38,8 @@ pub(crate) struct Counted {
 /// The latencies of requests.
 #[derive(Debug, Default)]
 pub(crate) struct Measured {
-    pub heartbeats: Histogram,
-    pub commits: Histogram,
+    pub heartbeats: Latencies,
+    pub commits: Latencies,
 }
 
 impl Counted {
@@ -69,7 +69,7 @@ impl Counted {
         *self.errors.lock().entry(name).or_default() += 1;
     }
 
-    fn took(&self, began: Instant, histogram: impl FnOnce(&mut Measured) -> &mut Histogram) {
+    fn took(&self, began: Instant, histogram: impl FnOnce(&mut Measured) -> &mut Latencies) {
         if let Some(measured) = &mut *self.measured.lock() {
             histogram(measured).add(began.elapsed(), 1);
         }

@@ -15,7 +15,7 @@ const DOUBLINGS: usize = 34;
 
 /// Times in microseconds.
 #[derive(Clone, Debug)]
-pub(crate) struct Histogram {
+pub struct Latencies {
     buckets: Vec<u64>,
     count: u64,
     sum_us: u64,
@@ -23,7 +23,7 @@ pub(crate) struct Histogram {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Deserialize, Serialize)]
-pub(crate) struct Percentiles {
+pub struct Percentiles {
     pub avg_ms: f64,
     pub p50_ms: f64,
     pub p95_ms: f64,
@@ -40,15 +40,15 @@ impl fmt::Display for Percentiles {
     }
 }
 
-impl Default for Histogram {
+impl Default for Latencies {
     fn default() -> Self {
         Self { buckets: vec![0; STEPS * (DOUBLINGS + 1)], count: 0, sum_us: 0, max_us: 0 }
     }
 }
 
-impl Histogram {
+impl Latencies {
     /// Adds `count` samples of the same latency.
-    pub(crate) fn add(&mut self, time: Duration, count: u64) {
+    pub fn add(&mut self, time: Duration, count: u64) {
         let time_us = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         let index = bucket_of(time_us).min(self.buckets.len() - 1);
         if let Some(bucket) = self.buckets.get_mut(index) {
@@ -59,11 +59,11 @@ impl Histogram {
         self.max_us = self.max_us.max(time_us);
     }
 
-    pub(crate) fn count(&self) -> u64 {
+    pub fn count(&self) -> u64 {
         self.count
     }
 
-    pub(crate) fn merge(&mut self, other: &Self) {
+    pub fn merge(&mut self, other: &Self) {
         for (mine, theirs) in self.buckets.iter_mut().zip(&other.buckets) {
             *mine += theirs;
         }
@@ -72,7 +72,7 @@ impl Histogram {
         self.max_us = self.max_us.max(other.max_us);
     }
 
-    pub(crate) fn percentiles(&self) -> Percentiles {
+    pub fn percentiles(&self) -> Percentiles {
         if self.count == 0 {
             return Percentiles::default();
         }
@@ -140,8 +140,8 @@ mod tests {
 
     #[test]
     fn percentiles_are_those_of_what_was_counted() {
-        let mut histogram = Histogram::default();
-        let mut other = Histogram::default();
+        let mut histogram = Latencies::default();
+        let mut other = Latencies::default();
         for ms in 1..=500 {
             histogram.add(Duration::from_millis(ms), 1);
             other.add(Duration::from_millis(ms + 500), 1);
@@ -154,6 +154,6 @@ mod tests {
             assert!((value - expected).abs() <= expected * 0.04, "{value} for {expected}");
         }
         assert_eq!(got.max_ms, 1000.0);
-        assert_eq!(Histogram::default().percentiles(), Percentiles::default());
+        assert_eq!(Latencies::default().percentiles(), Percentiles::default());
     }
 }

@@ -25,9 +25,14 @@ impl Backoff {
     /// Returns how long to wait before the next attempt, and doubles the pause after that. `random`
     /// is in 0..1 and determines the jitter.
     pub fn next(&mut self, random: f64) -> Duration {
+        self.next_without_jitter().mul_f64(1.0 - JITTER + 2.0 * JITTER * random.clamp(0.0, 1.0))
+    }
+
+    /// For callers that do not compete with others.
+    pub fn next_without_jitter(&mut self) -> Duration {
         let pause = self.next;
         self.next = (self.next * 2).min(self.max);
-        pause.mul_f64(1.0 - JITTER + 2.0 * JITTER * random.clamp(0.0, 1.0))
+        pause
     }
 
     /// Starts again with the initial pause. Call it after a success.
