@@ -27,7 +27,9 @@ copy_crate() {
 
 [ -d "$work/crate" ] || copy_crate || exit 1
 cd "$work/crate" || exit 1
-CARGO_TARGET_DIR=$work/target CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0 \
+# The crate always optimizes librdkafka, which takes most of this suite's time. The last -O counts.
+printf '#!/bin/sh\nexec cc "$@" -O0 -g0\n' >"$work/cc" && chmod +x "$work/cc"
+CC=$work/cc CARGO_TARGET_DIR=$work/target CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0 \
     nice cargo test --no-run --tests >"$work/build" 2>&1 || { tail -30 "$work/build"; exit 1; }
 
 use_broker "$binaries" --config num.partitions=3 --config node.id=0

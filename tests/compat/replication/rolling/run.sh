@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
 # Kafka's Java client, confluent-kafka and franz-go write and read during a rolling restart of three brokers and three
 # coordinators. No error may reach the application, and every acknowledged record must be read.
-# usage: run.sh FOLDER [COMMIT]
+# usage: run.sh FOLDER [COMMIT [features]]
 # FOLDER has `ottla`, `ottla-broker` and `ottla-coordinator`. With COMMIT, the cluster begins with the servers of that
-# commit, which are built once, and is upgraded, downgraded and upgraded again.
+# commit, which are built once, and is upgraded, downgraded and upgraded again. `features` runs features.py instead: an
+# upgrade with a mirror, a queue and the registry in use, and with the command lines of both versions.
 # Needs a JDK with mvn, python3 with venv, and Go. Downloads into $SUITES_DIR (default: target/suites).
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
@@ -20,16 +21,17 @@ if [ $# -gt 1 ]; then
     # An earlier broker may stop without resetting new connections, which franz-go does not retry by default (see
     # "Upgrade" in docs/operations.md).
     export RETRY_EOF=1
-    if [ ! -x "$earlier/ottla-broker" ] || [ ! -x "$earlier/ottla-coordinator" ]; then
+    if [ ! -x "$earlier/ottla-broker" ] || [ ! -x "$earlier/ottla-coordinator" ] || [ ! -x "$earlier/ottla" ]; then
         git -C "$here" cat-file -e "$2^{commit}" || { echo "skipped: this clone lacks the commit $2"; exit 77; }
         mkdir -p "$work/$2"
         git -C "$top" archive "$2" | tar -x -C "$work/$2"
         # At the lowest priority, so that suites that run meanwhile keep their timing.
         (cd "$work/$2" && CARGO_TARGET_DIR=target CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0 \
-            nice -n 19 cargo build --quiet --locked --package ottla-broker --package ottla-coordinator)
+            nice -n 19 cargo build --quiet --locked --package ottla --package ottla-broker --package ottla-coordinator)
     fi
 fi
 python=$top/tests/harness/python
+[ "${3:-}" != features ] || exec "$python" "$here/features.py" "$binaries" "$earlier"
 exec "$python" "$here/rolling.py" "$binaries" "$earlier" \
     "java=$kafka source $here/Client.java" \
     "librdkafka=$python $here/client.py" \
