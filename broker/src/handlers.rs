@@ -150,7 +150,7 @@ const PRODUCE: Api = Api {
 /// All APIs that are served, sorted by key.
 pub const APIS: &[Api] = &[
     PRODUCE,
-    api(ApiKey::Fetch, 4..=18, |c, b| staged(c, b, fetch::handle)),
+    api(ApiKey::Fetch, 4..=18, |c, b| staged_later(c, b, fetch::handle)),
     api(ApiKey::ListOffsets, 1..=11, |c, b| staged(c, b, list_offsets::handle)),
     api(ApiKey::Metadata, 0..=13, |c, b| staged_later(c, b, metadata::handle)),
     api(ApiKey::OffsetCommit, 2..=10, |c, b| staged(c, b, offset_commit::handle)),

@@ -185,7 +185,8 @@ impl Figures {
         let parts = &pages.parts;
         let metrics = &parts.metrics;
         let mut partitions = partitions(parts);
-        let mut lags = lags(parts);
+        // Counting may wait for the disk.
+        let mut lags = ottla_common::tasks::block_in_place(|| lags(parts));
         let left_out = partitions.len().saturating_sub(METRICS_PARTITION_SERIES_MAX)
             + lags.len().saturating_sub(METRICS_GROUP_SERIES_MAX);
         partitions.truncate(METRICS_PARTITION_SERIES_MAX);
@@ -286,7 +287,7 @@ fn gauges(pages: &BrokerPages) -> Vec<GaugeFigure> {
     let offline_dirs = dirs.iter().filter(|dir| dir.offline_reason().is_some()).count();
     let full_dirs = dirs.iter().filter(|dir| dir.space().is_short()).count();
     let is_controller = image.controller == Some(parts.broker_id);
-    let size: u64 = held.iter().map(|partition| partition.log().size_bytes()).sum();
+    let size: u64 = held.iter().map(|partition| partition.figures().size_bytes).sum();
     let registered = pages.broker_epoch.borrow().is_some();
     vec![
         (
@@ -345,7 +346,7 @@ fn partitions(parts: &Parts) -> Vec<PartitionFigures> {
                 let last_stable_offset = partition.last_stable_offset();
                 partition.high_watermark().saturating_sub(last_stable_offset)
             },
-            size_bytes: partition.log().size_bytes(),
+            size_bytes: partition.figures().size_bytes,
         })
         .collect();
     // Every scrape then omits the same partitions if there are too many.
@@ -364,13 +365,8 @@ fn lags(parts: &Parts) -> Vec<Lag> {
         for (group, partition, committed_offset) in committed.skip_commit() {
             let held = parts.replicas.partition(&partition.topic, partition.partition);
             let Ok(held) = held else { continue };
-            let lag = match lags.len() < METRICS_GROUP_SERIES_MAX {
-                true => {
-                    unread::unread_records(&held.log(), committed_offset, held.high_watermark())
-                }
-                // The series is left out.
-                false => 0,
-            };
+            let is_shown = lags.len() < METRICS_GROUP_SERIES_MAX;
+            let lag = if is_shown { unread::unread_records(&held, committed_offset) } else { 0 };
             lags.push(Lag { group, partition, committed_offset, lag });
         }
     }

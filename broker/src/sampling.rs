@@ -14,7 +14,7 @@ use tokio::time::MissedTickBehavior;
 
 use crate::history::{History, NotedChange, ReplicaKey, UncommittedTail, now_ms};
 use crate::metrics::Metrics;
-use crate::replication::partition::Partition;
+use crate::replication::partition::{LogFigures, Partition};
 use crate::replication::replica_manager::ReplicaManager;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
@@ -63,13 +63,13 @@ pub(crate) fn key_of(partition: &Partition) -> ReplicaKey {
 }
 
 pub(crate) fn sample(history: &History, partition: &Partition) {
-    let (log, is_leader) = (partition.log(), partition.is_leader());
-    let size = i64::try_from(log.size_bytes()).unwrap_or(i64::MAX);
+    let is_leader = partition.is_leader();
     let mut replica = history.replicas.entry(key_of(partition)).or_default();
     // Under the entry's lock, so that concurrent samples are in order.
-    let (offsets, now_ms) = (log.offsets(), now_ms());
+    let LogFigures { offsets, size_bytes, .. } = partition.figures();
+    let now_ms = now_ms();
     replica.high_watermarks.note(now_ms, offsets.high_watermark);
-    replica.sizes.note(now_ms, size);
+    replica.sizes.note(now_ms, i64::try_from(size_bytes).unwrap_or(i64::MAX));
     let newest = UncommittedTail { since_ms: now_ms, end_offset: offsets.end };
     let is_waiting = |tail: &UncommittedTail| {
         is_leader && offsets.high_watermark < tail.end_offset && tail.end_offset <= offsets.end

@@ -1,6 +1,7 @@
 //! The threads on which records are searched and keys are indexed. They are few and run at a low
 //! priority, so that a search takes only the processor time that producers and consumers leave.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,9 +9,9 @@ use std::time::Duration;
 use ottla_common::log_throttle::LogThrottle;
 use ottla_common::platform::platform;
 use ottla_common::shutdown::Shutdown;
+use ottla_common::types::TopicPartition;
 use ottla_metadata::limits::{CORES_PER_SEARCH, KEY_INDEX_INTERVAL, SEARCHES_MIN};
-use ottla_storage::log::Log;
-use ottla_storage::log::search::IndexShape;
+use ottla_storage::log::key_lookup::IndexShape;
 use ottla_storage::log_manager::LogManager;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, oneshot};
@@ -22,7 +23,7 @@ pub struct Searches {
     /// One for each running search. Those that wait get theirs in order.
     slots: Arc<Semaphore>,
     /// The logs in which a search has missed a key index, each once.
-    unindexed: Mutex<Vec<Arc<Log>>>,
+    unindexed: Mutex<BTreeSet<TopicPartition>>,
     has_unindexed: Notify,
 }
 
@@ -51,11 +52,8 @@ impl Searches {
         .await
     }
 
-    pub(crate) fn want_index(&self, log: Arc<Log>) {
-        let mut unindexed = self.unindexed.lock();
-        if !unindexed.iter().any(|known| Arc::ptr_eq(known, &log)) {
-            unindexed.push(log);
-        }
+    pub(crate) fn want_index(&self, partition: &TopicPartition) {
+        self.unindexed.lock().insert(partition.clone());
         self.has_unindexed.notify_one();
     }
 
@@ -66,9 +64,12 @@ impl Searches {
         let mut rounds = tokio::time::interval(KEY_INDEX_INTERVAL);
         rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
-            let mut due = tokio::select! {
+            let mut due: Vec<_> = tokio::select! {
                 () = shutdown.stopped() => return,
-                () = self.has_unindexed.notified() => std::mem::take(&mut *self.unindexed.lock()),
+                () = self.has_unindexed.notified() => {
+                    let names = std::mem::take(&mut *self.unindexed.lock());
+                    names.iter().filter_map(|name| logs.log(name)).collect()
+                }
                 _ = rounds.tick() => {
                     logs.logs().into_iter().filter(|log| log.config().key_index_enable).collect()
                 }

@@ -81,6 +81,12 @@ pub trait Platform {
         file.sync_data()
     }
 
+    /// Reads from the page cache only, and fails with `WouldBlock` rather than wait for the disk.
+    /// The fallback waits.
+    fn read_cached(&self, file: &File, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        file.read_at(buffer, position)
+    }
+
     /// Whether [`Platform::sync_volume`] promises as much for this folder as a sync of each file.
     fn can_sync_volume(&self, _folder: &Path) -> bool {
         false

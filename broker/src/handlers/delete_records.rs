@@ -146,6 +146,6 @@ fn check_topic(context: &Context, name: &str) -> Result<(), ErrorCode> {
 
 /// Whether the partition's records are never deleted by age or size.
 fn is_only_compacted(partition: &Partition) -> bool {
-    let config = partition.log().config();
+    let config = partition.log_config();
     config.cleanup_compact && !config.cleanup_delete
 }

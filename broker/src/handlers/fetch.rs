@@ -19,6 +19,7 @@
 //!   transactions among it.
 //! - Supports incremental sessions (KIP-227). Records are not copied: the response refers to the
 //!   log's files.
+//! - Records that are not in the page cache are loaded into it first, on another thread.
 //! - With a filter in a tagged field, it is a search ([`search`]).
 //!
 //! Version notes: 5 log start offset; 7 sessions; 9 leader epochs (KIP-320); 10 zstd; 11 rack and
@@ -35,6 +36,7 @@ mod search;
 
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use ottla_common::clock::monotonic_ms;
 use ottla_common::types::TopicId;
 use ottla_metadata::limits::PARKED_FETCH_PARTITIONS_MAX;
@@ -44,8 +46,10 @@ use ottla_protocol::messages::fetch::request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::fetch::response::{FetchableTopicResponse, PartitionData};
 use ottla_protocol::messages::fetch::{FetchRequest, FetchResponse};
 use ottla_protocol::wire::{KafkaString, Records};
+use ottla_search::fetch_fields::is_search;
 use tokio::time::Instant;
 
+use super::Served;
 use super::shared::context::{Answer, Context};
 use crate::network::{Close, Reply};
 use crate::replication::fetch_sessions::{SessionRequest, TopicKey, WantedPartition};
@@ -62,35 +66,39 @@ const TOP_LEVEL_ERROR_FROM: i16 = 7;
 /// time out after 30 seconds, and fetch again after an empty response.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
-pub(crate) fn handle(context: Context, request: FetchRequest) -> Result<Reply, Close> {
-    let answer = context.answer();
-    let follower = match follower::of(&context, &request) {
-        Ok(follower) => follower,
-        Err(error) => return refuse(&answer, &request, error),
-    };
+pub(crate) fn handle(context: Context, request: FetchRequest) -> Served {
     let limits = Limits::new(&context, &request);
-    if let Some(follower) = follower {
-        return follower::serve(context, request, follower, limits);
-    }
-    if ottla_search::fetch_fields::is_search(&request) {
-        return Ok(search::serve(context, request, limits));
-    }
+    Served::Now(match follower::of(&context, &request) {
+        Ok(Some(follower)) => {
+            // A follower's next fetch waits for this one's read, since they share the session.
+            let mut serving = Box::pin(follower::serve(context, request, follower, limits));
+            let Some(reply) = serving.as_mut().now_or_never() else { return Served::Later(serving) };
+            reply
+        }
+        Ok(None) if is_search(&request) => Ok(search::serve(context, request, limits)),
+        Ok(None) => serve_consumer(context, request, limits),
+        Err(error) => refuse(&context.answer(), &request, error),
+    })
+}
+
+fn serve_consumer(context: Context, request: FetchRequest, limits: Limits) -> Result<Reply, Close> {
     let rack = read::rack_of(&context, &request);
     let session_request = session_request(&context, request);
     let sessions = &context.parts.fetch_sessions;
     let new_session_id = fastrand::i32(1..=i32::MAX);
     let session = match sessions.begin(session_request, monotonic_ms(), new_session_id) {
         Ok(session) => session,
-        Err(error) => return top_level_error(&answer, error).map(Reply::Now),
+        Err(error) => return top_level_error(&context.answer(), error).map(Reply::Now),
     };
     let fetching = ConsumerFetch::new(context, session, limits, rack);
-    let read = fetching.read();
-    if limits.wait.is_zero() || read.is_enough(limits.min_bytes) || fetching.is_empty() {
+    let cached = fetching.read().now_or_never();
+    let is_cold = cached.is_none();
+    if let Some(read) = cached.filter(|read| fetching.is_enough(read)) {
         return fetching.respond(read).map(Reply::Now);
     }
     let deadline = Instant::now() + limits.wait;
     let is_small = fetching.len() <= PARKED_FETCH_PARTITIONS_MAX;
-    let waiting = Box::pin(fetching.respond_later(deadline));
+    let waiting = Box::pin(fetching.respond_later(is_cold, deadline));
     // `Parked` releases the memory reserved for the request. A large fetch keeps it reserved, since
     // its list of partitions takes about as much memory as the request did.
     Ok(if is_small { Reply::Parked(waiting) } else { Reply::Later(waiting) })

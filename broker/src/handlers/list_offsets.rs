@@ -18,6 +18,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ottla_common::tasks;
 use ottla_metadata::limits::TAIL_COMMIT_TIMEOUT;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::list_offsets::request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -30,7 +31,7 @@ use tokio::time::Instant;
 use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
 use crate::network::{Close, Reply};
-use crate::replication::outcome::{EARLIEST, EARLIEST_LOCAL};
+use crate::replication::outcome::{EARLIEST, EARLIEST_LOCAL, MAX_TIMESTAMP};
 use crate::replication::partition::{FoundOffset, Isolation, Partition};
 
 /// The special timestamps, each with the first version that supports it.
@@ -78,6 +79,15 @@ fn uncommitted(
 }
 
 fn list(context: &Context, request: &ListOffsetsRequest) -> ListOffsetsResponse {
+    let mut asked = request.topics.iter().flat_map(|topic| &topic.partitions);
+    if asked.any(|asked| matches!(asked.timestamp, 0.. | MAX_TIMESTAMP)) {
+        // These read old parts of the logs. Another thread serves this one's connections meanwhile.
+        return tasks::block_in_place(|| look_up(context, request));
+    }
+    look_up(context, request)
+}
+
+fn look_up(context: &Context, request: &ListOffsetsRequest) -> ListOffsetsResponse {
     let isolation = Isolation::from_wire(request.isolation_level);
     let duplicates = duplicates(&request.topics);
     let topics = request.topics.iter().map(|topic| ListOffsetsTopicResponse {
@@ -88,9 +98,10 @@ fn list(context: &Context, request: &ListOffsetsRequest) -> ListOffsetsResponse 
             .map(|asked| {
                 let is_duplicate =
                     duplicates.contains(&(topic.name.as_str(), asked.partition_index));
-                let found = match is_duplicate {
-                    true => Err(ErrorCode::InvalidRequest),
-                    false => find(context, &topic.name, asked, isolation),
+                let found = if is_duplicate {
+                    Err(ErrorCode::InvalidRequest)
+                } else {
+                    find(context, &topic.name, asked, isolation)
                 };
                 respond(asked.partition_index, found, context.version())
             })

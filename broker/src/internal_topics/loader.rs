@@ -4,21 +4,18 @@
 //! A shard holds the state machine of one partition of an internal topic while this broker leads
 //! the partition. `runtime` starts one for each new leadership.
 
-use std::io;
-
 use bytes::Bytes;
 use ottla_machine::{LogPosition, Producer, Record, StateMachine};
+use ottla_protocol::ErrorCode;
 use ottla_protocol::record_batch::{BatchError, RecordBatch, batches};
 use ottla_protocol::records::{EndTransactionMarker, RecordLimits};
-use ottla_storage::log::Log;
-use ottla_storage::log::reader::{LogReadError, LogReadRequest, read_region};
+
+use crate::replication::partition::{Partition, ReadRequest, Reader};
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LoadError {
-    #[error(transparent)]
-    Log(#[from] LogReadError),
     #[error("cannot read the log: {0}")]
-    Read(#[from] io::Error),
+    Read(ErrorCode),
     #[error("damaged batch at offset {offset}: {error}")]
     Batch { offset: i64, error: BatchError },
     /// The shard closed while it loaded.
@@ -40,35 +37,29 @@ pub(crate) struct Loaded {
 /// Records above the high watermark are replayed too: the shard's replies wait for their commit.
 pub(crate) fn load<M: StateMachine>(
     machine: &mut M,
-    log: &Log,
+    partition: &Partition,
     read_size: usize,
     is_wanted: impl Fn() -> bool,
 ) -> Result<Loaded, LoadError> {
-    let mut offset = log.log_start_offset();
-    let end_offset = log.log_end_offset();
+    let mut offset = partition.log_start_offset();
+    let end_offset = partition.log_end_offset();
     let mut records = 0;
     while offset < end_offset {
         if !is_wanted() {
             return Err(LoadError::Closed);
         }
-        let read = match log.read(LogReadRequest {
-            offset,
-            max_bytes: read_size,
-            min_one_batch: true,
-            upper_bound: end_offset,
-        }) {
+        let request = ReadRequest::new(Reader::Follower, offset, read_size);
+        let read = match partition.read_blocking(ReadRequest { end_offset, ..request }) {
+            Ok(read) if read.records.is_empty() => break,
             Ok(read) => read,
             // The cleaner or retention has deleted what was to be read next: skip it.
-            Err(LogReadError::OffsetOutOfRange { log_start_offset, .. })
-                if log_start_offset > offset =>
-            {
-                offset = log_start_offset;
+            Err(refused) if refused.log_start_offset > offset => {
+                offset = refused.log_start_offset;
                 continue;
             }
-            Err(error) => return Err(error.into()),
+            Err(refused) => return Err(LoadError::Read(refused.code)),
         };
-        let Some(region) = read.region else { break };
-        records += replay_all(machine, read_region(&region)?, offset)?;
+        records += replay_all(machine, read.bytes(), offset)?;
         offset = read.next_offset.max(offset + 1);
     }
     Ok(Loaded { records, end_offset })

@@ -105,18 +105,44 @@ impl AppendRefused {
 pub enum Reader {
     /// Reads up to the end that its isolation level allows.
     Consumer(Isolation),
-    /// Reads up to the log end.
+    /// Reads up to the log end, as followers and the loaders of internal topics do.
     Follower,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub struct ReadRequest {
     pub offset: i64,
+    /// The read ends with the batch that holds the offset before this one, or else the next batch.
+    pub end_offset: i64,
     /// The maximum size; only whole batches are returned.
     pub max_bytes: usize,
     /// Return the first batch even if it is larger than `max_bytes`.
     pub min_one_batch: bool,
     pub reader: Reader,
+    pub purpose: Purpose,
+}
+
+impl ReadRequest {
+    /// A read for the broker itself, of at least one batch.
+    pub(crate) const fn new(reader: Reader, offset: i64, max_bytes: usize) -> Self {
+        let purpose = Purpose::Records;
+        Self { offset, end_offset: i64::MAX, max_bytes, min_one_batch: true, reader, purpose }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum Purpose {
+    /// To answer a Fetch. The replica checks its role and epochs, and large reads stay in the file.
+    Fetch(Fetcher),
+    /// To look at the records. Any replica answers, so the caller checks the role that it needs.
+    Records,
+    /// The same, but returns only the headers of the first few batches, one after another.
+    Headers,
+}
+
+/// What the sender of a Fetch knows of the partition.
+#[derive(Clone, Copy, Debug)]
+pub struct Fetcher {
     /// Whether a follower may answer (KIP-392).
     pub follower_allowed: bool,
     /// The reader's leader epoch; -1 if unknown.
@@ -133,10 +159,19 @@ pub struct PartitionRead {
     /// The first offset that `read_committed` consumers cannot read.
     pub last_stable_offset: i64,
     pub log_start_offset: i64,
+    /// The offset after the records; the one that was asked for if there are none.
+    pub next_offset: i64,
     /// Producer ID and first offset of each aborted transaction; for `read_committed` only.
     pub aborted: Option<Vec<(i64, i64)>>,
     /// Set if the reader's log diverges from this one.
     pub diverging_epoch: Option<DivergingEpoch>,
+}
+
+impl PartitionRead {
+    /// The records of a read that is not for a Fetch.
+    pub(crate) fn bytes(&self) -> Bytes {
+        self.records.as_bytes().cloned().unwrap_or_default()
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -146,6 +181,12 @@ pub struct ReadRefused {
     pub high_watermark: i64,
     /// -1 if unknown.
     pub log_start_offset: i64,
+}
+
+impl From<ErrorCode> for ReadRefused {
+    fn from(code: ErrorCode) -> Self {
+        Self { code, high_watermark: -1, log_start_offset: -1 }
+    }
 }
 
 /// The result of ListOffsets.

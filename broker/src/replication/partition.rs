@@ -1,8 +1,9 @@
 //! One partition on this broker: its role, its log and its waiting clients. The submodules hold
 //! what it does as leader ([`leading`], [`leadership_status`]) and as follower ([`following`]), the
-//! reads ([`reading`]), transactions ([`transactions`]), DeleteRecords ([`deleting`]), the
-//! tombstones that other replicas need ([`compaction`]), moves between log directories
-//! ([`moving`]) and what differs in a copy of another cluster's partition ([`mirroring`]).
+//! reads ([`reader`], [`reading`]), where a produced batch goes ([`route`]), transactions
+//! ([`transactions`]), DeleteRecords ([`deleting`]), the tombstones that other replicas need
+//! ([`compaction`]), moves between log directories ([`moving`]) and what differs in a copy of
+//! another cluster's partition ([`mirroring`]).
 //!
 //! The log's own lock orders appends: when [`Partition::append`] returns, the records have their
 //! offsets. Appends, of leaders and followers alike, hold the role's lock for reading, so that a
@@ -17,6 +18,7 @@ mod leadership_status;
 pub(crate) mod leading;
 pub(crate) mod mirroring;
 mod moving;
+mod reader;
 mod reading;
 mod route;
 mod transactions;
@@ -29,7 +31,10 @@ use ottla_common::types::{BrokerId, TopicId, TopicPartition, Zxid};
 use ottla_metadata::image::PartitionImage;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_storage::error::StorageError;
-use ottla_storage::log::Log;
+use ottla_storage::dir::log_dirs::LogDir;
+use ottla_storage::log::{Log, ProducerFigures};
+use ottla_storage::log_config::LogConfig;
+use ottla_storage::offsets::LogOffsets;
 use ottla_storage::log_manager::LogManager;
 use parking_lot::{Mutex, RwLock};
 
@@ -39,7 +44,7 @@ use super::settings::{Durability, PartitionSettings};
 use super::waiting::Waiters;
 
 pub use super::outcome::{
-    AppendRefused, AppendRequest, Appended, FoundOffset, Isolation, PartitionRead, ReadRefused,
+    AppendRefused, AppendRequest, Appended, Fetcher, FoundOffset, Isolation, PartitionRead, Purpose, ReadRefused,
     ReadRequest, Reader, TransactionMarker,
 };
 pub use following::FollowError;
@@ -140,6 +145,14 @@ impl Default for Committed {
     }
 }
 
+/// What the rest of the broker may know of a replica's log.
+pub struct LogFigures {
+    pub offsets: LogOffsets,
+    pub size_bytes: u64,
+    pub latest_leader_epoch: Option<i32>,
+    pub dir: Arc<LogDir>,
+}
+
 pub struct PartitionParts {
     pub topic_partition: TopicPartition,
     pub topic_id: TopicId,
@@ -209,9 +222,29 @@ impl Partition {
         self.topic_czxid.store(czxid.0, Ordering::Relaxed);
     }
 
-    /// The current log. A move to another log directory replaces it.
-    pub fn log(&self) -> Arc<Log> {
+    /// The current log. A move to another log directory replaces it. Private to replication: all
+    /// others use [`Partition::read`] and [`Partition::figures`].
+    pub(super) fn log(&self) -> Arc<Log> {
         self.log.load_full()
+    }
+
+    pub fn figures(&self) -> LogFigures {
+        let log = self.log();
+        LogFigures {
+            offsets: log.offsets(),
+            size_bytes: log.size_bytes(),
+            latest_leader_epoch: log.latest_leader_epoch(),
+            dir: log.dir().clone(),
+        }
+    }
+
+    /// A transaction counts as late after `max_age_ms`.
+    pub(crate) fn producer_figures(&self, now_ms: i64, max_age_ms: i64) -> ProducerFigures {
+        self.log().producer_figures(now_ms, max_age_ms)
+    }
+
+    pub fn log_config(&self) -> Arc<LogConfig> {
+        self.log().config()
     }
 
     pub fn settings(&self) -> PartitionSettings {

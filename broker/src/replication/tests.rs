@@ -1,5 +1,6 @@
 //! Tests of partitions and the replica manager with real logs.
 
+mod cold_reads;
 mod retries;
 mod tombstones;
 

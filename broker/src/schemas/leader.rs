@@ -12,19 +12,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
-use ottla_common::tasks;
 use ottla_common::types::{BrokerId, TopicId, Uuid};
 use ottla_metadata::watcher::ImageHandle;
 use ottla_protocol::ApiRequest;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::describe_cluster::DescribeClusterRequest;
 use ottla_protocol::wire::UnknownTaggedField;
-use ottla_storage::log::reader::{LogReadRequest, read_region};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 use tracing::debug;
 
-use crate::replication::partition::{Partition, Verification};
+use crate::replication::partition::{Isolation, Partition, ReadRequest, Reader, Verification};
 use crate::replication::peer::PeerError;
 use crate::replication::replica_manager::ReplicaManager;
 use crate::transactions::peers::BrokerPeers;
@@ -156,23 +154,13 @@ impl Leader {
         // first call flushes what a client has written without waiting.
         let _ = partition.uncommitted_end();
         let _ = partition.committed(end_offset, epoch, Instant::now() + TAIL_TIMEOUT).await;
-        let (log, upper_bound) = (partition.log(), partition.high_watermark());
-        let offset = offset.max(log.log_start_offset());
-        let mut chunk = LogChunk { next_offset: offset, end_offset, batches: Bytes::new() };
-        if offset < upper_bound {
-            let reading = tasks::spawn_blocking(move || {
-                let (max_bytes, min_one_batch) = (READ_SIZE, true);
-                let read =
-                    log.read(LogReadRequest { offset, max_bytes, min_one_batch, upper_bound });
-                let read = read.ok()?;
-                Some(match read.region {
-                    Some(region) => (read.next_offset, read_region(&region).ok()?),
-                    None => (upper_bound, Bytes::new()),
-                })
-            });
-            let read = reading.await.ok().flatten();
-            (chunk.next_offset, chunk.batches) = read.ok_or(ErrorCode::KafkaStorageError)?;
-        }
+        let offset = offset.max(partition.log_start_offset());
+        let request = ReadRequest::new(Reader::Consumer(Isolation::ReadUncommitted), offset, READ_SIZE);
+        let read = partition.read(request).await.map_err(|_| ErrorCode::KafkaStorageError)?;
+        let batches = read.bytes();
+        // Compaction may have removed all committed records from the offset on.
+        let next_offset = if batches.is_empty() { offset.max(read.high_watermark) } else { read.next_offset };
+        let chunk = LogChunk { next_offset, end_offset, batches };
         if is_meant() { Ok(chunk) } else { Err(ErrorCode::NotLeaderOrFollower) }
     }
 

@@ -38,21 +38,21 @@ const ENABLE_KEY: &str = "errors.deadletterqueue.group.enable";
 
 enum Failure {
     /// Another attempt may succeed.
-    Passing(String),
+    Retriable(String),
     /// A config has to change first.
-    Lasting(String),
+    Permanent(String),
 }
 
 pub(super) async fn keep_writing(leader: &ShareLeader) -> Result<Infallible, Refusal> {
     loop {
-        let first = leader.update(|it, _| it.undeliverable().take(SPANS_PER_ROUND_MAX).collect());
+        let first = leader.update(|records, _| records.undeliverable().take(SPANS_PER_ROUND_MAX).collect());
         let records: Vec<Undeliverable> = first?.unwrap_or_default();
         if records.is_empty() {
             leader.has_dead_letters.notified().await;
             continue;
         }
         let finished = write(leader, &records).await;
-        leader.update(|records, _| finished.into_iter().for_each(|it| records.archive(it)))?;
+        leader.update(|records, _| finished.into_iter().for_each(|range| records.archive(range)))?;
         tokio::task::yield_now().await;
     }
 }
@@ -70,8 +70,8 @@ pub(super) fn end_warning(leader: &ShareLeader) {
 /// Writes letters for the first of the records. Returns the offsets that can be archived.
 async fn write(leader: &ShareLeader, records: &[Undeliverable]) -> Vec<RangeInclusive<i64>> {
     let Surroundings { problems, counters, image, .. } = &*leader.surroundings;
-    let all = || records.iter().map(|it| it.offsets.clone()).collect::<Vec<_>>();
-    let count = |all: &[RangeInclusive<i64>]| all.iter().map(|it| it.clone().count() as u64).sum();
+    let all = || records.iter().map(|span| span.offsets.clone()).collect::<Vec<_>>();
+    let count = |all: &[RangeInclusive<i64>]| all.iter().map(|range| range.clone().count() as u64).sum();
     let group = &leader.key.group_id;
     let mut delays = RETRY_DELAYS_S.into_iter();
     let (name, reason) = loop {
@@ -87,8 +87,8 @@ async fn write(leader: &ShareLeader, records: &[Undeliverable]) -> Vec<RangeIncl
                 counters.dead_letters.add(count(&written));
                 return written;
             }
-            (Err(Failure::Passing(_)), Some(delay_s)) => sleep(Duration::from_secs(delay_s)).await,
-            (Err(Failure::Passing(reason) | Failure::Lasting(reason)), _) => break (name, reason),
+            (Err(Failure::Retriable(_)), Some(delay_s)) => sleep(Duration::from_secs(delay_s)).await,
+            (Err(Failure::Retriable(reason) | Failure::Permanent(reason)), _) => break (name, reason),
         }
     };
     let sentence = format!(
@@ -112,20 +112,28 @@ async fn attempt(
     let (image, topic) = find_topic(surroundings, name).await?;
     let config = surroundings.dynamic.topic(&image, name);
     if !config.errors_deadletterqueue_group_enable {
-        return Err(Failure::Lasting(format!("the topic lacks {ENABLE_KEY}=true")));
+        return Err(Failure::Permanent(format!("the topic lacks {ENABLE_KEY}=true")));
     }
     let source = leader.partition.topic_partition();
-    let built = {
-        let log = LogSource(&leader.partition);
-        let origin = Origin {
-            group_id: &leader.key.group_id,
-            topic: &source.topic,
-            partition: source.partition,
-            log: copies_records.then_some::<&dyn RecordSource>(&log),
-            size_max: usize::try_from(config.max_message_bytes).unwrap_or(usize::MAX),
-            now_ms: wall_time_ms(),
+    let built = loop {
+        let (built, missed) = {
+            let log = LogSource::new(&leader.partition);
+            let origin = Origin {
+                group_id: &leader.key.group_id,
+                topic: &source.topic,
+                partition: source.partition,
+                log: copies_records.then_some::<&dyn RecordSource>(&log),
+                size_max: usize::try_from(config.max_message_bytes).unwrap_or(usize::MAX),
+                now_ms: wall_time_ms(),
+            };
+            (dead_letters::build(origin, records), log.missed.get())
         };
-        dead_letters::build(origin, records)
+        let Some(missed) = missed else { break built };
+        if let Err(refused) = leader.partition.read(missed).await
+            && refused.code != ErrorCode::OffsetOutOfRange
+        {
+            break Err(refused.code);
+        }
     };
     let DeadLetters { batch, offsets } =
         built.map_err(|code| Failure::new(code, format!("cannot copy the records: {code}")))?;
@@ -141,19 +149,19 @@ async fn find_topic(
 ) -> Result<(Arc<MetadataImage>, Arc<TopicImage>), Failure> {
     let mut image = surroundings.image.load();
     let effective = surroundings.dynamic.at(&image);
-    let (config, lasting) = (&effective.config.share, |text: String| Err(Failure::Lasting(text)));
+    let (config, permanent) = (&effective.config.share, |text: String| Err(Failure::Permanent(text)));
     let prefix = &config.dead_letter_topic_prefix;
     if name.starts_with("__") {
-        return lasting("the name must not begin with two underscores".to_owned());
+        return permanent("the name must not begin with two underscores".to_owned());
     }
     if !name.starts_with(prefix) {
-        return lasting(format!(
+        return permanent(format!(
             "the name lacks errors.deadletterqueue.topic.name.prefix {prefix:?}"
         ));
     }
     if image.topic(name).is_none() {
         if !config.dead_letter_auto_create {
-            return lasting(format!("the topic does not exist; create it with {ENABLE_KEY}=true"));
+            return permanent(format!("the topic does not exist; create it with {ENABLE_KEY}=true"));
         }
         let spec = TopicSpec {
             name: name.to_owned(),
@@ -164,7 +172,7 @@ async fn find_topic(
         };
         match surroundings.admin.create_topic(spec, false).await {
             Err(error) if error.code != ErrorCode::TopicAlreadyExists => {
-                return Err(Failure::Passing(format!("cannot create the topic: {error}")));
+                return Err(Failure::Retriable(format!("cannot create the topic: {error}")));
             }
             Ok(_) | Err(_) => image = surroundings.image.load(),
         }
@@ -175,7 +183,7 @@ async fn find_topic(
 
 impl Failure {
     fn new(code: ErrorCode, reason: String) -> Self {
-        if code.is_retriable() { Self::Passing(reason) } else { Self::Lasting(reason) }
+        if code.is_retriable() { Self::Retriable(reason) } else { Self::Permanent(reason) }
     }
 }
 
@@ -220,7 +228,7 @@ async fn produce(
     let (acks, timeout_ms, topic_data) = (ACKS_ALL, PRODUCE_TIMEOUT_MS.into(), vec![data]);
     let request = ProduceRequest { acks, timeout_ms, topic_data, ..ProduceRequest::default() };
     let response = peers.send(broker, &request).await;
-    let response = response.map_err(|error| Failure::Passing(error.to_string()))?;
+    let response = response.map_err(|error| Failure::Retriable(error.to_string()))?;
     let result = response.responses.first().and_then(|topic| topic.partition_responses.first());
     let result = result.ok_or(ErrorCode::UnknownServerError)?;
     match (ErrorCode::from_code(result.error_code), &result.error_message) {

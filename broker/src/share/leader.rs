@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use ottla_common::clock::{monotonic_ms, wall_time_ms};
 use ottla_common::problems::Problems;
+use ottla_common::tasks;
 use ottla_common::types::Zxid;
 use ottla_machine::Now;
 use ottla_metadata::config::broker::ShareDeliveryConfig;
@@ -18,7 +19,7 @@ use ottla_metadata::features::SHARE_VERSION;
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::watcher::ImageHandle;
 use ottla_protocol::ErrorCode;
-use ottla_share::partition::{Acknowledgement, Delivery, Demand, RecordSource, SharePartition};
+use ottla_share::partition::{Acknowledgement, Delivery, Demand, SharePartition};
 use ottla_share::refusal::Refusal;
 use ottla_share::state::{Progress, ShareKey};
 use parking_lot::Mutex;
@@ -27,9 +28,9 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
 
 use super::figures::{ShareCounters, ShareGauges};
-use super::log_source::LogSource;
+use super::log_source::{LogSource, reader};
 use crate::controller::admin::ClusterAdmin;
-use crate::replication::partition::{Isolation, Partition, Reader};
+use crate::replication::partition::Partition;
 use crate::replication::replica_manager::ReplicaManager;
 use crate::transactions::peers::BrokerPeers;
 
@@ -76,6 +77,8 @@ pub(crate) struct ShareLeader {
     pub(super) may_be_unused: AtomicBool,
     /// Makes the task check that the stored state is still the one that it has written.
     pub(super) may_be_reset: AtomicBool,
+    /// Whether a task is loading records that an acquisition has missed in the page cache.
+    is_reading: AtomicBool,
     /// By the monotonic clock.
     fetched_at_ms: AtomicU64,
 }
@@ -112,8 +115,8 @@ pub(crate) struct PendingWrite {
 impl PendingWrite {
     pub(crate) async fn wait(mut self) -> Result<(), Refusal> {
         let number = self.number;
-        let ended = self.durable.wait_for(|it| it.write >= number || it.closed.is_some());
-        match timeout_at(self.deadline, ended).await.map(|ended| ended.map(|it| *it)) {
+        let ended = self.durable.wait_for(|state| state.write >= number || state.closed.is_some());
+        match timeout_at(self.deadline, ended).await.map(|ended| ended.map(|state| *state)) {
             Ok(Ok(Durable { write, .. })) if write >= number => Ok(()),
             Ok(Ok(Durable { closed: Some(refusal), .. })) => Err(refusal),
             _ => Err(Refusal::new(
@@ -144,6 +147,7 @@ impl ShareLeader {
             look_again: Notify::new(),
             may_be_unused: AtomicBool::new(false),
             may_be_reset: AtomicBool::new(false),
+            is_reading: AtomicBool::new(false),
             fetched_at_ms: AtomicU64::new(monotonic_ms()),
         }
     }
@@ -174,12 +178,23 @@ impl ShareLeader {
         }
     }
 
-    /// Acquires records. There are none while the state is being loaded.
-    pub(crate) fn acquire(&self, demand: &Demand) -> Result<Delivery, Refusal> {
+    /// Acquires records. There are none while the state is being loaded, or the next records are
+    /// being read from the disk. A fetch is woken after that.
+    pub(crate) fn acquire(self: &Arc<Self>, demand: &Demand) -> Result<Delivery, Refusal> {
         self.check_leads()?;
-        let log = LogSource(&self.partition);
-        let acquired = self.update(|records, now| records.acquire(demand, &log, now))?;
-        Ok(acquired.transpose()?.unwrap_or_default())
+        let log = LogSource::new(&self.partition);
+        let acquired = self.update(|records, now| records.acquire(demand, &log, now))?.transpose();
+        let Some(missed) = log.missed.get() else { return Ok(acquired?.unwrap_or_default()) };
+        if !self.is_reading.swap(true, Ordering::AcqRel) {
+            let leader = Arc::clone(self);
+            tasks::spawn(async move {
+                // After an error the directory is offline, which the next acquisition reports.
+                let _ = leader.partition.read(missed).await;
+                leader.is_reading.store(false, Ordering::Release);
+                leader.wake_a_fetch();
+            });
+        }
+        Ok(acquired.ok().flatten().unwrap_or_default())
     }
 
     /// Returns the write to wait for, if there is one.
@@ -213,7 +228,7 @@ impl ShareLeader {
 
     /// The offset at which a fetch would begin, if it may find something.
     fn next_offset(&self, records: &SharePartition) -> Option<i64> {
-        let end_offset = LogSource(&self.partition).end_offset(records.config().is_read_committed);
+        let end_offset = self.partition.upper_bound(reader(records.config().is_read_committed));
         records.next_offset(end_offset, now())
     }
 
@@ -222,11 +237,8 @@ impl ShareLeader {
         match &*self.stage.lock() {
             Stage::Loading => 0,
             Stage::Active(active) => self.next_offset(&active.records).map_or(0, |offset| {
-                let isolation = match active.records.config().is_read_committed {
-                    true => Isolation::ReadCommitted,
-                    false => Isolation::ReadUncommitted,
-                };
-                self.partition.available_bytes(offset, Reader::Consumer(isolation))
+                let reader = reader(active.records.config().is_read_committed);
+                self.partition.available_bytes(offset, reader)
             }),
             Stage::Closed(_) => u64::MAX,
         }

@@ -6,6 +6,7 @@ pub(crate) mod disk_space;
 pub mod files;
 pub(crate) mod folder_names;
 pub(crate) mod open_files;
+pub mod page_cache;
 pub(crate) mod parallel;
 pub(crate) mod reserve;
 pub mod sync_times;

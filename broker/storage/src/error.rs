@@ -68,6 +68,11 @@ impl StorageError {
         matches!(self, Self::Io { source, .. } if is_shortage(source))
     }
 
+    /// Whether a read has missed the page cache, and was not allowed to wait for the disk.
+    pub fn would_block(&self) -> bool {
+        matches!(self, Self::Io { source, .. } if source.kind() == io::ErrorKind::WouldBlock)
+    }
+
     /// Whether the disk, or the user's quota on it, is full.
     pub fn is_disk_full(&self) -> bool {
         matches!(self, Self::Io { source, .. } if is_disk_full(source))

@@ -11,6 +11,10 @@ pub(crate) const IDLE_FILES_DIVISOR: usize = 4;
 pub(crate) const LOG_FILES_DIVISOR: usize = 2;
 const _: () = assert!(LOG_FILES_DIVISOR < IDLE_FILES_DIVISOR);
 
+/// Reads that wait for one log directory's disk at once, each on a thread. Enough to keep a disk
+/// busy; a stalled one leaves threads for the others.
+pub(crate) const DISK_READS_MAX: usize = 32;
+
 /// Replicas for which a log directory has been chosen before they exist here.
 pub(crate) const PREFERRED_DIRECTORIES_MAX: usize = 100_000;
 

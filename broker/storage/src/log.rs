@@ -25,10 +25,10 @@ pub(crate) mod flush_request;
 pub(crate) mod folder;
 pub(crate) mod inventory_entry;
 pub(crate) mod journal_guard;
+pub mod key_lookup;
 pub(crate) mod leader_epoch_cache;
 pub mod producers;
 pub mod reader;
-pub mod search;
 pub(crate) mod segments;
 pub(crate) mod sync;
 pub(crate) mod temporary_files;
@@ -42,6 +42,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use ottla_common::types::{TopicId, TopicPartition};
+use ottla_protocol::wire::FileRegion;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::error::{AppendError, StorageError};
@@ -50,6 +51,7 @@ use super::offsets::{LogOffsets, OffsetTracker};
 use super::segment::Segment;
 use crate::dir::log_dirs::LogDir;
 use crate::disk::files::Syncing;
+use crate::disk::page_cache;
 use crate::formats::checkpoints::OffsetRange;
 use crate::formats::leader_epochs::LeaderEpochs;
 use crate::segment::timestamps::{TimestampSearch, TimestampedOffset};
@@ -286,11 +288,25 @@ impl Log {
         let log_start_offset = self.check_readable(request.offset)?;
         let segments = self.segments.load();
         let read = self.read_from(&segments, log_start_offset, request)?;
-        let aborted = match read.region.is_some() {
-            true => reader::aborted_transactions(&segments, request.offset, read.next_offset),
-            false => Vec::new(),
-        };
+        let mut aborted = Vec::new();
+        if read.region.is_some() {
+            aborted = reader::aborted_transactions(&segments, request.offset, read.next_offset);
+        }
         Ok(CommittedRead { read, aborted })
+    }
+
+    /// Copies a region that [`Log::read`] has found, or a part of it.
+    pub fn copy_region(&self, region: &FileRegion) -> Result<Bytes, StorageError> {
+        reader::read_region(region).map_err(|error| self.read_failed(error))
+    }
+
+    /// Makes sure that a region is in the page cache, from which it can be sent without a wait.
+    pub fn cache_region(&self, region: &FileRegion) -> Result<(), StorageError> {
+        page_cache::load(region).map_err(|error| self.read_failed(error))
+    }
+
+    fn read_failed(&self, error: std::io::Error) -> StorageError {
+        self.folder.read_failed(StorageError::io("read", self.folder())(error))
     }
 
     /// Returns the log start offset.

@@ -13,6 +13,7 @@
 
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
+pub mod aborted;
 pub mod compression;
 pub mod crc32c;
 pub mod delivery_time;

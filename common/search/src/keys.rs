@@ -1,6 +1,8 @@
 //! Which keys `key:TEXT` finds, and the hashes by which the key index knows them. The hashes are
 //! stored on disk: a change needs a new version of the index.
 
+use std::ops::Range;
+
 use ottla_protocol::varint::put_varlong;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -65,6 +67,24 @@ fn from_hex(digits: &str) -> Option<Vec<u8>> {
     let (pairs, []) = digits.as_bytes().as_chunks::<2>() else { return None };
     let digit = |byte: u8| char::from(byte).to_digit(16);
     pairs.iter().map(|&[high, low]| u8::try_from(digit(high)? * 16 + digit(low)?).ok()).collect()
+}
+
+/// What a key index says about the offsets before `end_offset`.
+#[derive(Debug)]
+pub struct Candidates {
+    /// Where the keys may be, in order.
+    pub ranges: Vec<Range<i64>>,
+    pub end_offset: i64,
+    pub used_index: bool,
+    /// Whether the index lacks enough of the log to be worth building.
+    pub wants_index: bool,
+}
+
+impl Candidates {
+    pub fn all(offsets: Range<i64>) -> Self {
+        let end_offset = offsets.end;
+        Self { ranges: Vec::from([offsets]), end_offset, used_index: false, wants_index: false }
+    }
 }
 
 #[cfg(test)]

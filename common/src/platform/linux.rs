@@ -1,13 +1,13 @@
 //! Linux's own calls.
 
 use std::fs::{self, File};
-use std::io::{self, IoSlice};
+use std::io::{self, IoSlice, IoSliceMut};
 use std::os::fd::BorrowedFd;
 use std::path::Path;
 use std::time::Duration;
 
 use rustix::fs::{Advice, FallocateFlags, OFlags};
-use rustix::io::Errno;
+use rustix::io::{Errno, ReadWriteFlags, preadv2};
 use rustix::net::{SendAncillaryBuffer, SendFlags, sockopt};
 use rustix::time::{ClockId, clock_gettime};
 
@@ -53,6 +53,16 @@ impl Platform for Linux {
         match rustix::fs::fadvise(file, 0, None, Advice::DontNeed) {
             Err(Errno::INVAL | Errno::OPNOTSUPP | Errno::NOSYS) => Ok(()),
             result => Ok(result?),
+        }
+    }
+
+    fn read_cached(&self, file: &File, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        match preadv2(file, &mut [IoSliceMut::new(buffer)], position, ReadWriteFlags::NOWAIT) {
+            // Linux 5.9 and 5.10 may return 0 before the end of the file.
+            Ok(0) | Err(Errno::AGAIN) => Err(io::ErrorKind::WouldBlock.into()),
+            Ok(count) => Ok(count),
+            // Not all file systems know the flag. A real error comes again.
+            Err(_) => Ok(rustix::io::pread(file, buffer, position)?),
         }
     }
 

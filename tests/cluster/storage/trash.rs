@@ -195,8 +195,8 @@ async fn a_transaction_that_was_open_at_the_deletion_is_aborted() {
     delete(&admin).await;
     assert_eq!(restore(&admin, RestoreOptions::default()).await, Ok(vec![]));
     until_all_have(&brokers, 0, 13).await;
-    let aborted = brokers.broker(1).parts().replicas.partition(TOPIC, 0).unwrap().log();
-    assert!(aborted.folder().join("00000000000000000000.txnindex").exists());
+    let dir = brokers.broker(1).parts().replicas.partition(TOPIC, 0).unwrap().figures().dir;
+    assert!(dir.path().join(format!("{TOPIC}-0/00000000000000000000.txnindex")).exists());
     brokers.stop().await;
 }
 

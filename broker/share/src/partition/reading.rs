@@ -1,13 +1,13 @@
 //! How a share partition reads its log: in chunks of whole batches, each of which is read once for
 //! an acquisition, whether it is inspected, delivered or both.
 
-use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hasher};
 use std::ops::{Range, RangeInclusive};
 use std::rc::Rc;
 
 use bytes::Bytes;
 use ottla_protocol::ErrorCode;
+use ottla_protocol::aborted::AbortedFilter;
 use ottla_protocol::delivery_time;
 use ottla_protocol::record_batch::{BatchError, BatchHeader, RecordBatch};
 use ottla_protocol::records::{RecordLimits, RecordView};
@@ -38,7 +38,8 @@ pub trait RecordSource {
     fn end_offset(&self, is_read_committed: bool) -> i64;
 
     /// Reads from the batch that holds the first offset, or the next one. Returns that batch
-    /// whatever the limits are, and nothing if there is none.
+    /// whatever the limits are, and nothing if there is none. May fail rather than wait for a disk;
+    /// a later acquisition continues where this one has ended.
     fn read(&self, range: LogRange) -> Result<LogChunk, ErrorCode>;
 }
 
@@ -137,23 +138,17 @@ impl Findings {
 impl Chunk {
     /// `None` if the read has returned nothing.
     fn new(read: LogChunk, range: LogRange) -> Result<Option<Self>, BatchError> {
-        let LogChunk { bytes, mut aborted } = read;
-        aborted.sort_unstable_by_key(|(_, first_offset)| std::cmp::Reverse(*first_offset));
-        let (mut batches, mut aborting, mut next) = (Vec::new(), HashSet::new(), 0);
+        let LogChunk { bytes, aborted } = read;
+        let mut filter = AbortedFilter::new(aborted);
+        let mut batches = Vec::new();
+        let mut next = 0;
         while let Some(rest) = bytes.get(next..).filter(|rest| !rest.is_empty()) {
             let header = BatchHeader::parse(rest)?;
             if header.size_bytes() > rest.len() {
                 let (needed, available) = (header.size_bytes(), rest.len());
                 return Err(BatchError::Truncated { needed, available });
             }
-            while let Some((producer_id, _)) = aborted.pop_if(|it| it.1 <= header.last_offset()) {
-                aborting.insert(producer_id);
-            }
-            let is_aborted = header.is_transactional() && aborting.contains(&header.producer_id);
-            if is_aborted && header.is_control() {
-                aborting.remove(&header.producer_id);
-            }
-            let is_void = is_aborted || header.is_control() || header.records_count == 0;
+            let is_void = filter.hides(&header) || header.records_count == 0;
             let position = next..next + header.size_bytes();
             next = position.end;
             batches.push(ChunkBatch { header, position, is_void });
@@ -186,7 +181,7 @@ impl<'a> ChunkReader<'a> {
 
     /// The last chunk, if it covers the offset.
     pub(super) fn cached(&self, offset: i64, is_read_committed: bool) -> Option<Rc<Chunk>> {
-        let last = self.last.as_ref().filter(|it| it.is_read_committed == is_read_committed);
+        let last = self.last.as_ref().filter(|last| last.is_read_committed == is_read_committed);
         last.filter(|chunk| chunk.offsets.contains(&offset)).cloned()
     }
 

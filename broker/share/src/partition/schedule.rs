@@ -219,7 +219,15 @@ impl Schedule {
         };
         let delay_header = Some(&*rule.header);
         let lens = Lens { delay_header, times_from_ms: next.time_ms, wants_keys: false };
-        let Some(found) = reader.inspect(range, last_offset, lens)? else { return Ok(false) };
+        let found = match reader.inspect(range, last_offset, lens) {
+            Ok(Some(found)) => found,
+            Ok(None) => return Ok(false),
+            Err(error) => {
+                // The chunk may only be missing from the page cache: keep what was read so far.
+                self.reread = Some(reread);
+                return Err(error);
+            }
+        };
         for (offsets, finding) in found.list {
             let Finding::Records { delay: Some(delay), .. } = finding else { continue };
             let offset = *offsets.start();

@@ -32,7 +32,7 @@ use crate::replication::follower_session::{FollowerSession, Key, Listed, Positio
 use crate::replication::leadership::Ends;
 use crate::replication::leadership::succession::FETCH_WAIT_MAX_MS;
 use crate::replication::partition::leading::FollowerPosition;
-use crate::replication::partition::{Partition, ReadRefused, ReadRequest, Reader};
+use crate::replication::partition::{Fetcher, Partition, Purpose, ReadRequest, Reader};
 use crate::replication::throttle::Throttle;
 
 /// The longest that a follower's fetch waits.
@@ -65,7 +65,7 @@ pub(crate) fn of(context: &Context, request: &FetchRequest) -> Result<Option<Fol
     Ok(Some((broker_id, broker_epoch)))
 }
 
-pub(crate) fn serve(
+pub(crate) async fn serve(
     context: Context,
     request: FetchRequest,
     follower: Follower,
@@ -101,7 +101,7 @@ pub(crate) fn serve(
         size: 0,
         is_urgent: false,
     };
-    fetch.read();
+    fetch.read().await;
     // Without a session, the follower cannot send another request before this one is answered, for
     // example to report what it has flushed.
     let begins_session = request.session_epoch == INITIAL_EPOCH;
@@ -201,7 +201,7 @@ fn note(
     // Consumers of this follower may wait for records to be committed, while no produce
     // request has asked this leader for the necessary flush.
     if sends_to_followers(context)
-        && position.ends.flushed_offset > partition.log().offsets().flushed
+        && position.ends.flushed_offset > partition.figures().offsets.flushed
     {
         partition.flush_tail();
     }
@@ -236,13 +236,13 @@ impl Fetch {
 
     /// Reads the partitions that are due, as far as there is room. Throttled partitions stay due
     /// for the next fetch.
-    fn read(&mut self) {
+    async fn read(&mut self) {
         let mut throttled = Vec::new();
-        self.read_due(&mut throttled);
+        self.read_due(&mut throttled).await;
         throttled.into_iter().for_each(|key| self.session.put_back(key));
     }
 
-    fn read_due(&mut self, throttled: &mut Vec<Key>) {
+    async fn read_due(&mut self, throttled: &mut Vec<Key>) {
         while self.size < self.limits.max_bytes || self.size == 0 {
             let Some((key, position, partition)) = self.session.next_due() else { return };
             let is_throttled =
@@ -252,22 +252,22 @@ impl Fetch {
                 continue;
             }
             let left = self.limits.max_bytes.saturating_sub(self.size);
-            let read = partition
-                .map_err(|code| ReadRefused { code, high_watermark: -1, log_start_offset: -1 })
-                .and_then(|partition| {
-                    let partition_max = usize::try_from(position.max_bytes).unwrap_or(0);
-                    partition
-                        .read(ReadRequest {
-                            offset: position.fetch_offset,
-                            max_bytes: partition_max.min(left),
-                            min_one_batch: self.size == 0,
-                            reader: Reader::Follower,
-                            follower_allowed: false,
-                            current_leader_epoch: position.current_leader_epoch,
-                            last_fetched_epoch: position.last_fetched_epoch,
-                        })
-                        .map(|read| (read, partition))
-                });
+            let request = ReadRequest {
+                offset: position.fetch_offset,
+                end_offset: i64::MAX,
+                max_bytes: usize::try_from(position.max_bytes).unwrap_or(0).min(left),
+                min_one_batch: self.size == 0,
+                reader: Reader::Follower,
+                purpose: Purpose::Fetch(Fetcher {
+                    follower_allowed: false,
+                    current_leader_epoch: position.current_leader_epoch,
+                    last_fetched_epoch: position.last_fetched_epoch,
+                }),
+            };
+            let read = match partition {
+                Ok(partition) => partition.read(request).await.map(|read| (read, partition)),
+                Err(code) => Err(code.into()),
+            };
             let data = match read {
                 Ok((read, partition)) => {
                     let has_more = partition.log_end_offset() > position.fetch_offset;
@@ -308,7 +308,7 @@ impl Fetch {
             if self.session.is_overtaken(self.epoch) {
                 return self.respond();
             }
-            self.read();
+            self.read().await;
             if timed_out || self.is_enough() {
                 return self.respond();
             }

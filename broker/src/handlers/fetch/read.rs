@@ -22,7 +22,7 @@ use crate::handlers::shared::context::{Answer, Context};
 use crate::handlers::shared::topics::node_endpoints;
 use crate::network::Close;
 use crate::replication::fetch_sessions::{FetchContext, PartitionNews, TopicKey, WantedPartition};
-use crate::replication::partition::{Partition, PartitionRead, ReadRefused, ReadRequest, Reader};
+use crate::replication::partition::{Fetcher, Partition, PartitionRead, Purpose, ReadRefused, ReadRequest, Reader};
 use crate::replication::read_replica::preferred;
 use crate::replication::waiting::FetchWaiter;
 
@@ -54,13 +54,6 @@ pub(crate) fn sends_to_followers(context: &Context) -> bool {
     selector == Some(RACK_AWARE_SELECTOR)
 }
 
-/// Where the consumer should read a partition.
-enum ReadPlace {
-    Here(PartitionRead),
-    /// From another broker. The read has everything except the records.
-    At(BrokerId, PartitionRead),
-}
-
 /// The results of one read, one for each wanted partition.
 pub(crate) struct FetchRead {
     partitions: Vec<PartitionData>,
@@ -70,13 +63,6 @@ pub(crate) struct FetchRead {
     is_urgent: bool,
     /// The number of partitions that may have records later, unlike those that do not exist.
     readable: usize,
-}
-
-impl FetchRead {
-    /// Whether the response should be sent now.
-    pub(crate) fn is_enough(&self, min_bytes: u64) -> bool {
-        self.is_urgent || self.readable == 0 || self.size >= min_bytes
-    }
 }
 
 impl ConsumerFetch {
@@ -93,12 +79,14 @@ impl ConsumerFetch {
         self.session.wanted.len()
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.session.wanted.is_empty()
+    /// Whether the response should be sent now.
+    pub(crate) fn is_enough(&self, read: &FetchRead) -> bool {
+        let Limits { wait, min_bytes, .. } = self.limits;
+        wait.is_zero() || read.is_urgent || read.readable == 0 || read.size >= min_bytes
     }
 
-    /// Reads what is available now.
-    pub(crate) fn read(&self) -> FetchRead {
+    /// Reads what is available now. Waits only for the disk.
+    pub(crate) async fn read(&self) -> FetchRead {
         let mut read = FetchRead {
             partitions: Vec::with_capacity(self.session.wanted.len()),
             size: 0,
@@ -108,13 +96,8 @@ impl ConsumerFetch {
         let mut left = self.limits.max_bytes;
         for wanted in &self.session.wanted {
             let is_first = read.size == 0;
-            let mut data = match self.read_partition(wanted, left, is_first) {
-                Ok(ReadPlace::Here(found)) => success(found),
-                Ok(ReadPlace::At(broker, found)) => {
-                    PartitionData { preferred_read_replica: broker.0, ..success(found) }
-                }
-                Err(refused) => failure(&refused),
-            };
+            let found = self.read_partition(wanted, left, is_first).await;
+            let mut data = found.unwrap_or_else(|refused| failure(&refused));
             data.partition_index = wanted.key.1;
             let size = data.records.as_ref().map_or(0, Records::len);
             left = left.saturating_sub(size);
@@ -131,34 +114,31 @@ impl ConsumerFetch {
         read
     }
 
-    fn read_partition(
+    async fn read_partition(
         &self,
         wanted: &WantedPartition,
         left: usize,
         is_first: bool,
-    ) -> Result<ReadPlace, ReadRefused> {
-        let partition = self.find(wanted).map_err(|code| ReadRefused {
-            code,
-            high_watermark: -1,
-            log_start_offset: -1,
-        })?;
+    ) -> Result<PartitionData, ReadRefused> {
+        let partition = self.find(wanted)?;
+        let nearer = self.nearer(&partition, wanted);
         let partition_max = usize::try_from(wanted.max_bytes).unwrap_or(0);
         let request = ReadRequest {
             offset: wanted.fetch_offset,
-            max_bytes: partition_max.min(left),
-            min_one_batch: is_first,
+            end_offset: i64::MAX,
+            // A consumer that is sent elsewhere gets everything except records.
+            max_bytes: if nearer.is_some() { 0 } else { partition_max.min(left) },
+            min_one_batch: is_first && nearer.is_none(),
             reader: Reader::Consumer(self.limits.isolation),
-            follower_allowed: self.context.version() >= FOLLOWER_READS_FROM,
-            current_leader_epoch: wanted.current_leader_epoch,
-            last_fetched_epoch: wanted.last_fetched_epoch,
+            purpose: Purpose::Fetch(Fetcher {
+                follower_allowed: self.context.version() >= FOLLOWER_READS_FROM,
+                current_leader_epoch: wanted.current_leader_epoch,
+                last_fetched_epoch: wanted.last_fetched_epoch,
+            }),
         };
-        let read = partition.read(request)?;
-        match self.nearer(&partition, wanted) {
-            Some(broker) if read.diverging_epoch.is_none() => {
-                Ok(ReadPlace::At(broker, PartitionRead { records: Records::default(), ..read }))
-            }
-            _ => Ok(ReadPlace::Here(read)),
-        }
+        let read = partition.read(request).await?;
+        let nearer = nearer.filter(|_| read.diverging_epoch.is_none());
+        Ok(PartitionData { preferred_read_replica: nearer.map_or(-1, |id| id.0), ..success(read) })
     }
 
     /// The follower in the consumer's rack from which it should read instead, if any.
@@ -188,8 +168,18 @@ impl ConsumerFetch {
     }
 
     /// Waits until enough is available or the deadline has passed, and responds with what is
-    /// available then.
-    pub(crate) async fn respond_later(mut self, deadline: Instant) -> Result<EncodedFrame, Close> {
+    /// available then. `is_cold` says that the first read has missed the page cache.
+    pub(crate) async fn respond_later(
+        mut self,
+        is_cold: bool,
+        deadline: Instant,
+    ) -> Result<EncodedFrame, Close> {
+        if is_cold
+            && let read = self.read().await
+            && self.is_enough(&read)
+        {
+            return self.respond(read);
+        }
         // Registers with the partitions before checking them again, so that no append is missed.
         let mut waiter = FetchWaiter::new();
         let mut watched = Vec::with_capacity(self.session.wanted.len());
@@ -202,9 +192,9 @@ impl ConsumerFetch {
             while !self.is_worth_reading(&watched) && waiter.wait(deadline).await {}
             // Leaders may have changed meanwhile.
             self.context.image = self.context.parts.image.load();
-            let read = self.read();
+            let read = self.read().await;
             // The estimate can be too high by an index interval, so check what was actually read.
-            if read.is_enough(self.limits.min_bytes) || !waiter.wait(deadline).await {
+            if self.is_enough(&read) || !waiter.wait(deadline).await {
                 break read;
             }
         };

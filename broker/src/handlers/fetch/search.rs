@@ -8,6 +8,7 @@
 mod decoding;
 
 use std::cell::Cell;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -19,16 +20,16 @@ use ottla_protocol::messages::fetch::response::{FetchableTopicResponse, Partitio
 use ottla_protocol::messages::fetch::{FetchRequest, FetchResponse};
 use ottla_protocol::records::RecordView;
 use ottla_protocol::traffic::Traffic;
-use ottla_search::fetch_fields::{self, Decoding, Query, Searched};
+use ottla_search::fetch_fields::{self, Decoding, Query};
 use ottla_search::framing::Part;
-use ottla_storage::log::reader::LogReadError;
-use ottla_storage::log::search::{Decode, IndexShape, LogMatches, LogSearch};
+use ottla_search::keys::Candidates;
+use ottla_search::scan::{Batches, Decode, LogMatches, LogSearch, SearchedLog};
 
 use super::{Limits, TOPIC_IDS_FROM};
 use crate::handlers::shared::authorization::{Operation, Resource};
 use crate::handlers::shared::context::Context;
 use crate::network::{Close, Reply};
-use crate::replication::partition::{Isolation, Partition};
+use crate::replication::partition::{Isolation, Partition, ReadRequest, Reader};
 use decoding::TopicDecoder;
 
 pub(super) fn serve(context: Context, request: FetchRequest, limits: Limits) -> Reply {
@@ -147,7 +148,7 @@ impl FetchSearch<'_> {
         self.result_bytes_left = self.result_bytes_left.saturating_sub(found.records.len());
         let Context { parts, header, .. } = self.context;
         if found.wants_index {
-            parts.searches.want_index(partition.log());
+            parts.searches.want_index(partition.topic_partition());
         }
         if !found.records.is_empty() {
             let topic = &partition.topic_partition().topic;
@@ -175,10 +176,7 @@ impl FetchSearch<'_> {
         let scanned_bytes_max = self.scanned_bytes_max.saturating_sub(self.scanned_bytes);
         let is_spent = self.result_bytes_left == 0 || scanned_bytes_max == 0 || !(self.has_time)();
         if self.has_begun && is_spent {
-            let (next_offset, first_timestamp, last_timestamp) = (wanted.fetch_offset, -1, -1);
-            let searched =
-                Searched { next_offset, first_timestamp, last_timestamp, ..Searched::default() };
-            return Ok(LogMatches { searched, ..LogMatches::default() });
+            return Ok(LogMatches::none(wanted.fetch_offset));
         }
         let (topic, is_shared) =
             (&partition.topic_partition().topic, self.query.decoding == Decoding::Shared);
@@ -186,26 +184,30 @@ impl FetchSearch<'_> {
             TopicDecoder::new(&self.context.parts.schemas, topic, is_shared, self.lacks_schema);
         let decode = |part: Part, record: &RecordView<'_>| decoder.decode(part, record);
         let partition_max = usize::try_from(wanted.partition_max_bytes).unwrap_or(0);
-        let log = partition.log();
-        let found = log.search(&LogSearch {
+        let search = LogSearch {
             filter: &self.query.filter,
             decode: (self.query.decoding != Decoding::None).then_some::<Decode<'_>>(&decode),
             offsets: wanted.fetch_offset..end,
-            skips_aborted: self.isolation == Isolation::ReadCommitted,
+            partition: wanted.partition,
             result_bytes_max: partition_max.min(self.result_bytes_left),
             scanned_bytes_max,
             has_time: self.has_time,
-            shape: IndexShape::default(),
-        });
-        found.map_err(|error| match error {
-            LogReadError::OffsetOutOfRange { .. } => ErrorCode::OffsetOutOfRange,
-            LogReadError::Storage(error) => {
-                if !log.is_closed() {
-                    let partition = partition.topic_partition();
-                    tracing::warn!(%partition, %error, "cannot search the log");
-                }
-                ErrorCode::KafkaStorageError
-            }
-        })
+        };
+        search.run(&Consumed(partition, self.isolation))
+    }
+}
+
+/// A partition as a consumer with this isolation level sees it.
+struct Consumed<'a>(&'a Partition, Isolation);
+
+impl SearchedLog for Consumed<'_> {
+    fn read(&self, offset: i64, max_bytes: usize) -> Result<Batches, ErrorCode> {
+        let request = ReadRequest::new(Reader::Consumer(self.1), offset, max_bytes);
+        let read = self.0.read_blocking(request).map_err(|refused| refused.code)?;
+        Ok(Batches { bytes: read.bytes(), aborted: read.aborted.unwrap_or_default() })
+    }
+
+    fn look_up_keys(&self, hashes: &[u64], offsets: Range<i64>) -> Candidates {
+        self.0.look_up_keys(hashes, offsets)
     }
 }

@@ -220,9 +220,9 @@ impl Mirrors {
             let Some(producers) = abort_all(&led) else { continue };
             let progress = running.as_ref().map(|link| link.progress(&led.partition));
             let mut status = partition_status(&self.local, &led, progress.as_deref());
-            let (log, own_epoch) = (led.partition.log(), led.mirror.own_epoch.unwrap_or(0));
-            let (last_epoch, end_offset) = log.end_offset_for_leader_epoch(own_epoch - 1);
-            status.end_offset = if end_offset < 0 { log.log_end_offset() } else { end_offset };
+            let own_epoch = led.mirror.own_epoch.unwrap_or(0);
+            let (last_epoch, end_offset) = led.partition.end_of_epoch(own_epoch - 1);
+            status.end_offset = if end_offset < 0 { led.partition.log_end_offset() } else { end_offset };
             all.push((
                 led,
                 SealedPartition { topic, status, last_epoch, is_committed: false, producers },

@@ -1,19 +1,13 @@
-//! The read side of a partition: fetches of consumers and followers, offset lookups, and the
-//! notifications that wake waiting fetches.
+//! What readers need besides records ([`reader`](super::reader)): checks of the role, offset
+//! lookups, and the notifications that wake waiting fetches.
 
 use std::sync::{Arc, Weak};
 
 use ottla_common::types::BrokerId;
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::wire::{COPIED_SIZE_MAX, Records};
-use ottla_storage::error::StorageError;
-use ottla_storage::log::Log;
-use ottla_storage::log::reader::{LogRead, LogReadError, LogReadRequest, read_region};
+use ottla_storage::disk::page_cache::cached_only;
 
-use super::{
-    FoundOffset, Isolation, Partition, PartitionRead, ReadRefused, ReadRequest, Reader, Role,
-    check_epoch,
-};
+use super::{FoundOffset, Isolation, Partition, Reader, Role, check_epoch};
 use crate::replication::divergence::{DivergingEpoch, LogEnd, divergence, is_prefix};
 use crate::replication::follower_session::{FollowerSession, FollowerUpdate, Key};
 use crate::replication::leadership::succession::LeadershipStatus;
@@ -38,114 +32,12 @@ impl Partition {
     }
 
     /// The offset up to which the reader may read, exclusive.
-    fn upper_bound(&self, reader: Reader) -> i64 {
+    pub(crate) fn upper_bound(&self, reader: Reader) -> i64 {
         match reader {
             Reader::Consumer(Isolation::ReadUncommitted) => self.high_watermark(),
             Reader::Consumer(Isolation::ReadCommitted) => self.last_stable_offset(),
             Reader::Follower => self.log().log_end_offset(),
         }
-    }
-
-    pub fn read(&self, request: ReadRequest) -> Result<PartitionRead, ReadRefused> {
-        self.with_log(|log| self.read_from(log, request))
-    }
-
-    fn read_from(&self, log: &Log, request: ReadRequest) -> Result<PartitionRead, ReadRefused> {
-        let refused = |code| ReadRefused { code, high_watermark: -1, log_start_offset: -1 };
-        let epoch = request.current_leader_epoch;
-        let served = match request.reader {
-            Reader::Consumer(_) => self.check_serves(epoch, request.follower_allowed),
-            Reader::Follower => self.check_leads(epoch),
-        };
-        served.map_err(refused)?;
-        // Both are read once, so that the records end where the response says. In this order: the
-        // last stable offset must not be above the high watermark.
-        let last_stable_offset = log.last_stable_offset();
-        let high_watermark = self.high_watermark();
-        let upper_bound = match request.reader {
-            Reader::Consumer(Isolation::ReadUncommitted) => high_watermark,
-            Reader::Consumer(Isolation::ReadCommitted) => last_stable_offset,
-            Reader::Follower => log.log_end_offset(),
-        };
-        let mut read = PartitionRead {
-            high_watermark,
-            last_stable_offset,
-            log_start_offset: log.log_start_offset(),
-            ..PartitionRead::default()
-        };
-        let end = LogEnd { offset: request.offset, epoch: request.last_fetched_epoch };
-        if request.reader != Reader::Follower && self.is_ahead_of_copy(end) {
-            return Ok(read);
-        }
-        if let Some(diverging) = self.divergence(end) {
-            read.diverging_epoch = Some(diverging);
-            return Ok(read);
-        }
-        let wanted = LogReadRequest {
-            offset: request.offset,
-            max_bytes: request.max_bytes,
-            min_one_batch: request.min_one_batch,
-            upper_bound,
-        };
-        let found = match request.reader {
-            Reader::Consumer(Isolation::ReadCommitted) => log.read_committed(wanted).map(|found| {
-                let aborted = found.aborted.iter();
-                let pairs = aborted.map(|txn| (txn.producer_id, txn.first_offset));
-                read.aborted = Some(pairs.collect());
-                found.read
-            }),
-            Reader::Consumer(Isolation::ReadUncommitted) | Reader::Follower => log.read(wanted),
-        };
-        match found {
-            Ok(found) => self
-                .fill(&mut read, log, request.offset, found)
-                .map_err(|_| refused(ErrorCode::KafkaStorageError)),
-            Err(LogReadError::OffsetOutOfRange { log_start_offset, .. }) => Err(ReadRefused {
-                code: ErrorCode::OffsetOutOfRange,
-                high_watermark,
-                log_start_offset,
-            }),
-            // The reply has other records already. The client will ask for this partition again.
-            Err(LogReadError::Storage(error))
-                if error.is_too_many_open() && !request.min_one_batch =>
-            {
-                Ok(())
-            }
-            Err(LogReadError::Storage(error)) => {
-                if !log.is_closed() {
-                    let partition = &self.topic_partition;
-                    tracing::error!(%partition, %error, "cannot read the log");
-                }
-                Err(refused(ErrorCode::KafkaStorageError))
-            }
-        }?;
-        Ok(read)
-    }
-
-    /// Puts the records that were found into `read`.
-    fn fill(
-        &self,
-        read: &mut PartitionRead,
-        log: &Log,
-        offset: i64,
-        found: LogRead,
-    ) -> Result<(), StorageError> {
-        match found.region {
-            // Copying small regions is cheaper than sending from the file, and keeps few files open
-            // for a reply with many partitions.
-            Some(region) if region.length <= COPIED_SIZE_MAX => {
-                let bytes = read_region(&region).map_err(StorageError::io("read", log.folder()));
-                read.records = Records::Bytes(bytes.map_err(|error| log.failed(error))?);
-            }
-            Some(region) => read.records = Records::File(region),
-            // The reader is at the end of the committed records, but more have been appended: flush
-            // them, so that they can be committed.
-            None if offset < log.log_end_offset() => {
-                self.request_flush();
-            }
-            None => {}
-        }
-        Ok(())
     }
 
     /// The point from which the reader's log differs from this one, given the end of the reader's
@@ -167,7 +59,13 @@ impl Partition {
             return 0;
         }
         // The index cannot resolve small ranges, but there is something to read.
-        self.log().bytes_between(offset, upper_bound).max(1)
+        self.bytes_between(offset, upper_bound).max(1)
+    }
+
+    /// Estimates the bytes between two offsets. Does not wait for the disk: a segment whose index is
+    /// not in the page cache counts whole.
+    pub(crate) fn bytes_between(&self, offset: i64, end_offset: i64) -> u64 {
+        cached_only(|| self.log().bytes_between(offset, end_offset))
     }
 
     /// Wakes `waiter` when consumers can read more, until it is dropped.
@@ -193,9 +91,9 @@ impl Partition {
     }
 
     pub(crate) fn unwatch(&self, session: &Arc<FollowerSession>, key: Key) {
-        let is_it =
+        let is_same =
             |known: &Weak<FollowerSession>| std::ptr::eq(known.as_ptr(), Arc::as_ptr(session));
-        self.watching.lock().retain(|(known, at)| !(*at == key && is_it(known)));
+        self.watching.lock().retain(|(known, at)| !(*at == key && is_same(known)));
     }
 
     /// Marks this partition in the followers' fetch sessions. Only `MoreToSend` ends the wait of a
@@ -223,7 +121,7 @@ impl Partition {
     }
 
     /// Answers ListOffsets for one partition. `timestamp` is a time or one of the special values -1
-    /// to -6.
+    /// to -6. A time and -3 wait for the disk on the calling thread.
     pub(crate) fn list_offset(
         &self,
         timestamp: i64,
@@ -286,13 +184,17 @@ impl Partition {
         }
     }
 
-    /// The largest leader epoch that is not above `leader_epoch`, and its end offset; (-1, -1) for
-    /// an epoch after the latest one.
+    /// [`Partition::end_of_epoch`] for consumers, who may have read more at the source of a mirror.
     pub(crate) fn end_offset_for_leader_epoch(
         &self,
         leader_epoch: i32,
     ) -> Result<(i32, i64), ErrorCode> {
-        let open = self.open_epoch_of_copy(leader_epoch);
-        open.unwrap_or_else(|| Ok(self.log().end_offset_for_leader_epoch(leader_epoch)))
+        self.open_epoch_of_copy(leader_epoch).unwrap_or_else(|| Ok(self.end_of_epoch(leader_epoch)))
+    }
+
+    /// The log's largest leader epoch that is not above `leader_epoch`, and its end offset;
+    /// (-1, -1) for an epoch after the latest one.
+    pub(crate) fn end_of_epoch(&self, leader_epoch: i32) -> (i32, i64) {
+        self.log().end_offset_for_leader_epoch(leader_epoch)
     }
 }

@@ -135,15 +135,8 @@ mod tests {
     use crate::replication::tests::{followed, led_for_two};
     use ottla_metadata::image::PartitionImage;
 
-    const READ_COMMITTED: ReadRequest = ReadRequest {
-        offset: 0,
-        max_bytes: 10_000,
-        min_one_batch: true,
-        reader: Reader::Consumer(Isolation::ReadCommitted),
-        follower_allowed: false,
-        current_leader_epoch: -1,
-        last_fetched_epoch: -1,
-    };
+    const READ_COMMITTED: ReadRequest =
+        ReadRequest::new(Reader::Consumer(Isolation::ReadCommitted), 0, 10_000);
 
     /// The only replica leads.
     fn lead(partition: &Arc<Partition>, leader_epoch: i32) {
@@ -218,7 +211,7 @@ mod tests {
         };
         let answer = ask(&partition, &batch(0)).unwrap();
         committed(append(&partition, batch(0), Some(answer)).unwrap()).await;
-        let read = partition.read(READ_COMMITTED).unwrap();
+        let read = partition.read_blocking(READ_COMMITTED).unwrap();
         assert_eq!((read.high_watermark, read.last_stable_offset), (1, 0));
         assert_eq!(read.aborted, Some(Vec::new()));
 
@@ -235,7 +228,7 @@ mod tests {
         let refused = partition.append_marker(outdated, None).unwrap_err();
         assert_eq!(refused.code, ErrorCode::InvalidProducerEpoch);
         committed(partition.append_marker(abort, Some(3)).unwrap()).await;
-        let read = partition.read(READ_COMMITTED).unwrap();
+        let read = partition.read_blocking(READ_COMMITTED).unwrap();
         assert_eq!((read.high_watermark, read.last_stable_offset), (2, 2));
         assert_eq!(read.aborted, Some(vec![(7, 0)]));
 

@@ -10,6 +10,7 @@ use std::sync::{Arc, OnceLock};
 
 use ottla_common::platform::FileLock;
 use ottla_common::types::{TopicPartition, Uuid};
+use tokio::sync::Semaphore;
 use parking_lot::Mutex;
 use tracing::{error, warn};
 
@@ -57,6 +58,7 @@ pub struct LogDir {
     space: DiskSpace,
     reserve: Arc<SpaceReserve>,
     trash: Trash,
+    read_slots: Arc<Semaphore>,
 }
 
 impl LogDir {
@@ -89,6 +91,7 @@ impl LogDir {
             generation: Generation::read(file_system, path)?,
             inventory: Inventory::new(file_system.clone(), path),
             has_unclean: AtomicBool::new(false),
+            read_slots: Arc::new(Semaphore::new(crate::limits::DISK_READS_MAX)),
             was_clean: AtomicBool::new(false),
             lock: Mutex::new(Some(lock)),
             journal: Journal::new(file_system, path, volume.clone()),
@@ -97,6 +100,11 @@ impl LogDir {
             reserve,
             trash: Trash::open(file_system, path),
         })
+    }
+
+    /// A read that misses the page cache holds one of these while it waits for the disk.
+    pub fn read_slots(&self) -> Arc<Semaphore> {
+        self.read_slots.clone()
     }
 
     pub fn path(&self) -> &Path {

@@ -19,6 +19,7 @@ use rustix::io::Errno;
 
 use super::folder_names::parse_folder;
 use super::open_files::{OpenFiles, Slot};
+use super::page_cache;
 use super::sync_times::SyncTimes;
 use crate::error::is_too_many_open;
 
@@ -432,19 +433,7 @@ impl DataFile {
     /// Reads until `buffer` is full or the file ends. Returns the number of bytes.
     pub fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         self.file_system.before(FileOperation::Read, &self.path)?;
-        let file = self.handle()?;
-        let mut filled = 0;
-        while let Some(rest) = buffer.get_mut(filled..)
-            && !rest.is_empty()
-        {
-            match file.read_at(rest, position.saturating_add(filled as u64)) {
-                Ok(0) => break,
-                Ok(count) => filled += count,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(filled)
+        page_cache::read_at(&*self.handle()?, buffer, position)
     }
 
     /// Fills `buffer`, or fails.

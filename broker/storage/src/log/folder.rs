@@ -127,10 +127,10 @@ impl LogFolder {
 
     /// [`LogFolder::failed`] for reads, which may find that the files of a closed log are gone.
     pub(crate) fn read_failed(&self, error: StorageError) -> StorageError {
-        match self.is_closed() {
-            true => StorageError::Closed { path: self.path.clone() },
-            false => self.failed(error),
+        if self.is_closed() {
+            return StorageError::Closed { path: self.path.clone() };
         }
+        if error.would_block() { error } else { self.failed(error) }
     }
 
     pub(crate) fn journal_guard(&self) -> &JournalGuard {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use ottla_protocol::wire::FileRegion;
 
 use super::segments::segments_from;
+use crate::disk::page_cache;
 use crate::error::StorageError;
 use crate::segment::Segment;
 use crate::segment::aborted_index::AbortedEntry;
@@ -70,9 +71,10 @@ pub enum LogReadError {
 /// # Errors
 /// If the disk fails, or the log was truncated meanwhile.
 pub fn read_region(region: &FileRegion) -> std::io::Result<Bytes> {
-    use std::os::unix::fs::FileExt;
     let mut bytes = vec![0; region.length];
-    region.file.read_exact_at(&mut bytes, region.position)?;
+    if page_cache::read_at(&region.file, &mut bytes, region.position)? < region.length {
+        return Err(std::io::ErrorKind::UnexpectedEof.into());
+    }
     Ok(Bytes::from(bytes))
 }
 
@@ -134,20 +136,18 @@ pub(crate) fn bytes_between(segments: &[Arc<Segment>], offset: i64, upper_bound:
             break;
         }
         let state = segment.state().read();
-        let end = match state.end_offset <= upper_bound {
-            true => state.size,
-            false => {
-                let end = state.offset_index.lookup(upper_bound);
-                end.map_or(state.size, |entry| u64::from(entry.position))
-            }
+        let position_of = |offset| state.offset_index.lookup(offset).map(|at| at.position.into());
+        let end = if state.end_offset <= upper_bound {
+            state.size
+        } else {
+            position_of(upper_bound).unwrap_or(state.size)
         };
-        let start = match segment.base_offset() >= offset {
-            true => 0,
-            false if offset >= state.end_offset => state.size,
-            false => {
-                let start = state.offset_index.lookup(offset);
-                start.map_or(0, |entry| u64::from(entry.position))
-            }
+        let start = if offset <= segment.base_offset() {
+            0
+        } else if offset >= state.end_offset {
+            state.size
+        } else {
+            position_of(offset).unwrap_or(0)
         };
         bytes += end.saturating_sub(start);
     }

@@ -1,5 +1,5 @@
-//! Reads the batches of a segment with their records, in few large reads. Searches and the key
-//! index use it.
+//! Reads the batches of a segment with their records, in few large reads. The key index is built
+//! from them.
 
 use bytes::Bytes;
 use ottla_protocol::record_batch::{BATCH_HEADER_SIZE, BatchHeader, RecordBatch};

@@ -6,13 +6,32 @@ use std::ops::Range;
 
 use ottla_protocol::compression::Compression;
 use ottla_protocol::records::EndTransactionMarker;
+use ottla_protocol::ErrorCode;
+use ottla_search::keys::Candidates;
+use ottla_search::scan::{Batches, LogMatches, LogSearch, SearchedLog};
 use ottla_search::{Content, Filter};
 
 use super::compaction::{clean_at, compacted, end_transaction, producer, put, roll};
 use super::*;
-use crate::log::search::{IndexShape, LogMatches, LogSearch};
+use crate::log::key_lookup::IndexShape;
 
 const SHAPE: IndexShape = IndexShape { chunk_bytes: 150, group_chunks: 3 };
+
+impl SearchedLog for Log {
+    fn read(&self, offset: i64, max_bytes: usize) -> Result<Batches, ErrorCode> {
+        // Small reads, so that transactions reach across them.
+        let (max_bytes, upper_bound) = (max_bytes.min(300), self.log_end_offset());
+        let request = LogReadRequest { offset, max_bytes, min_one_batch: true, upper_bound };
+        let found = self.read_committed(request).unwrap();
+        let bytes = found.read.region.map(|region| read_region(&region).unwrap());
+        let aborted = found.aborted.iter().map(|txn| (txn.producer_id, txn.first_offset));
+        Ok(Batches { bytes: bytes.unwrap_or_default(), aborted: aborted.collect() })
+    }
+
+    fn look_up_keys(&self, hashes: &[u64], offsets: Range<i64>) -> Candidates {
+        self.look_up_keys(hashes, offsets, SHAPE)
+    }
+}
 
 fn parse(text: &str) -> Filter {
     Filter::parse(text, &mut |_| Ok(0)).unwrap()
@@ -23,17 +42,16 @@ fn search_of(filter: &Filter, offsets: Range<i64>) -> LogSearch<'_> {
         filter,
         decode: None,
         offsets,
-        skips_aborted: true,
+        partition: 0,
         result_bytes_max: usize::MAX,
         scanned_bytes_max: u64::MAX,
         has_time: &|| true,
-        shape: SHAPE,
     }
 }
 
 fn search_all(log: &Log, filter: &str) -> LogMatches {
     let offsets = log.log_start_offset()..log.log_end_offset();
-    log.search(&search_of(&parse(filter), offsets)).unwrap()
+    search_of(&parse(filter), offsets).run(log).unwrap()
 }
 
 /// The offsets and keys of the returned records.
@@ -83,7 +101,7 @@ fn check(log: &Log, random: &mut fastrand::Rng) -> bool {
         let scanned_bytes_max = random.u64(1..3000);
         while next < offsets.end {
             let search = LogSearch { scanned_bytes_max, ..search_of(&filter, next..offsets.end) };
-            let matches = log.search(&search).unwrap();
+            let matches = search.run(log).unwrap();
             let searched = next..matches.searched.next_offset;
             assert!(!searched.is_empty() && searched.end <= offsets.end);
             found.extend(returned(&matches).into_iter().filter(|it| searched.contains(&it.0)));
@@ -243,7 +261,7 @@ fn framed_values_are_decoded_or_left_to_the_client() {
     put(&log, BatchOptions::default(), &records);
     let filter = parse("value.n:2");
     let keys = |search: &LogSearch<'_>| {
-        let found = log.search(search).unwrap();
+        let found = search.run(&log).unwrap();
         let keys: Vec<_> = returned(&found).into_iter().map(|(_, key)| key).collect();
         (String::from_utf8(keys.concat()).unwrap(), found.searched.next_offset)
     };

@@ -1,12 +1,11 @@
 //! Fetched batches, without those that consumers must not see: control batches, and with
 //! `ReadCommitted` also batches of aborted transactions.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use ottla_common::types::TopicPartition;
+use ottla_protocol::aborted::AbortedFilter;
 use ottla_protocol::record_batch::{BatchError, RecordBatch, batches};
-use ottla_protocol::records::{EndTransactionMarker, Record, RecordLimits};
+use ottla_protocol::records::{Record, RecordLimits};
 
 /// Batches of one partition, in order.
 #[derive(Clone, Debug)]
@@ -66,7 +65,7 @@ pub fn visible(
     aborted: &[(i64, i64)],
     check_crcs: bool,
 ) -> Result<Visible, BatchError> {
-    let mut filter = AbortedFilter::new(aborted);
+    let mut filter = AbortedFilter::new(aborted.to_vec());
     let mut visible = Visible { batches: Vec::new(), next_offset: position };
     for batch in batches(records) {
         let batch = batch?;
@@ -74,63 +73,23 @@ pub fn visible(
             batch.validate()?;
         }
         // Before a batch is skipped: the filter has to see every marker.
-        let aborted = filter.is_aborted(&batch)?;
+        let is_hidden = filter.hides(&batch.header);
         // A response may begin with batches before the position, if they were appended together.
         if batch.header.last_offset() < position {
             continue;
         }
         visible.next_offset = batch.header.next_offset().max(visible.next_offset);
-        if !batch.header.is_control() && !aborted && batch.header.records_count > 0 {
+        if !is_hidden && batch.header.records_count > 0 {
             visible.batches.push(batch);
         }
     }
     Ok(visible)
 }
 
-/// Detects the batches of aborted transactions: those between the transaction's first offset, which
-/// the broker reports, and its marker.
-struct AbortedFilter {
-    /// First offset and producer id, in descending order of offsets.
-    upcoming: Vec<(i64, i64)>,
-    /// The producers whose aborted transaction has begun and whose marker has not come yet.
-    aborting: BTreeSet<i64>,
-}
-
-impl AbortedFilter {
-    fn new(aborted: &[(i64, i64)]) -> Self {
-        let mut upcoming: Vec<_> = aborted.iter().map(|&(id, first)| (first, id)).collect();
-        upcoming.sort_unstable_by(|a, b| b.cmp(a));
-        Self { upcoming, aborting: BTreeSet::new() }
-    }
-
-    fn is_aborted(&mut self, batch: &RecordBatch) -> Result<bool, BatchError> {
-        let header = &batch.header;
-        while let Some((_, id)) =
-            self.upcoming.pop_if(|(first_offset, _)| *first_offset <= header.last_offset())
-        {
-            self.aborting.insert(id);
-        }
-        if header.is_control() {
-            if self.aborting.contains(&header.producer_id) && is_abort_marker(batch)? {
-                self.aborting.remove(&header.producer_id);
-            }
-            return Ok(false);
-        }
-        Ok(header.is_transactional() && self.aborting.contains(&header.producer_id))
-    }
-}
-
-fn is_abort_marker(batch: &RecordBatch) -> Result<bool, BatchError> {
-    let record = batch.records(RecordLimits::default()).next().transpose()?;
-    let marker =
-        record.and_then(|record| EndTransactionMarker::parse(&record.key?, &record.value?));
-    Ok(marker.is_some_and(|marker| !marker.commit))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ottla_protocol::records::{BatchBuilder, BatchOptions};
+    use ottla_protocol::records::{BatchBuilder, BatchOptions, EndTransactionMarker};
 
     fn data(base_offset: i64, producer_id: i64, count: i64) -> Bytes {
         let transactional = producer_id >= 0;

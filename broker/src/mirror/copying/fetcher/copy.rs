@@ -136,8 +136,8 @@ impl PartitionCopy {
     }
 
     fn end(&self) -> LogEnd {
-        let log = self.assigned.partition.log();
-        LogEnd { offset: log.log_end_offset(), epoch: log.latest_leader_epoch().unwrap_or(-1) }
+        let log = self.assigned.partition.figures();
+        LogEnd { offset: log.offsets.end, epoch: log.latest_leader_epoch.unwrap_or(-1) }
     }
 
     /// The source's current epoch and the log's last one, if the source has to be asked about it.
@@ -165,8 +165,7 @@ impl PartitionCopy {
                 )),
             });
         }
-        let log = partition.log();
-        match rules::diverges_at(end, answer, |epoch| log.end_offset_for_leader_epoch(epoch)) {
+        match rules::diverges_at(end, answer, |epoch| partition.end_of_epoch(epoch)) {
             Some(offset) => Err(self.contradicted(end.offset, Cut::From(offset))),
             None => {
                 self.offset = Some(end.offset);
@@ -198,7 +197,7 @@ impl PartitionCopy {
         let Assigned { partition, source_epoch, source_id, .. } = &self.assigned;
         let offset = self.offset.filter(|_| self.retry_at.is_none_or(|at| at <= now))?;
         let is_far_ahead = self.has_appended
-            && partition.log().bytes_between(partition.high_watermark(), offset)
+            && partition.bytes_between(partition.high_watermark(), offset)
                 > MIRROR_UNCOMMITTED_SIZE_MAX;
         let position = FetchPosition { source_id: *source_id, source_epoch: *source_epoch, offset };
         (!is_far_ahead).then_some(position)

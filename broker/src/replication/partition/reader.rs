@@ -1,0 +1,186 @@
+//! The one way to read a partition's records: for Fetch, share groups, searches, lag, the schema
+//! registry and the loaders of internal topics.
+//!
+//! A read that waited for the disk on an async worker would hold up all connections of that worker.
+//! So [`Partition::read`] tries the page cache first, and only after a miss moves to a blocking
+//! thread. Callers that are on such a thread or hold a lock use one of its two halves.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ottla_common::tasks;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::record_batch::{BATCH_HEADER_SIZE, BatchHeader};
+use ottla_protocol::wire::{COPIED_SIZE_MAX, FileRegion, Records};
+use ottla_search::keys::Candidates;
+use ottla_storage::disk::page_cache::cached_only;
+use ottla_storage::error::StorageError;
+use ottla_storage::log::Log;
+use ottla_storage::log::key_lookup::IndexShape;
+use ottla_storage::log::reader::{LogReadError, LogReadRequest};
+
+use super::{Isolation, Partition, PartitionRead, Purpose, ReadRefused, ReadRequest, Reader};
+use crate::replication::divergence::LogEnd;
+
+/// The most that a read of [`Purpose::Headers`] returns. Each costs a system call.
+const HEADERS_MAX: usize = 8;
+
+impl Partition {
+    /// Ready at once if the page cache has the records. Otherwise the first poll starts nothing and
+    /// holds nothing, so a caller may poll once, and drop the future or put it aside.
+    pub async fn read(self: &Arc<Self>, request: ReadRequest) -> Result<PartitionRead, ReadRefused> {
+        if let Some(read) = self.read_cached(request)? {
+            return Ok(read);
+        }
+        tokio::task::yield_now().await;
+        let slots = self.log().dir().read_slots();
+        // The thread holds the slot, since it keeps waiting if the client disconnects.
+        let slot = slots.acquire_owned().await;
+        let partition = Arc::clone(self);
+        let reading = tasks::spawn_blocking(move || {
+            let _slot = slot;
+            partition.read_blocking(request)
+        });
+        reading.await.unwrap_or(Err(ErrorCode::KafkaStorageError.into()))
+    }
+
+    /// Returns `None` rather than wait for the disk.
+    pub(crate) fn read_cached(
+        &self,
+        request: ReadRequest,
+    ) -> Result<Option<PartitionRead>, ReadRefused> {
+        self.with_log(|log| cached_only(|| self.read_from(log, request)))
+    }
+
+    /// Waits for the disk on the calling thread.
+    pub(crate) fn read_blocking(&self, request: ReadRequest) -> Result<PartitionRead, ReadRefused> {
+        let read = self.with_log(|log| self.read_from(log, request))?;
+        read.ok_or(ErrorCode::KafkaStorageError.into())
+    }
+
+    /// Where the key index has these hashes. Waits for the disk on the calling thread.
+    pub(crate) fn look_up_keys(&self, hashes: &[u64], offsets: Range<i64>) -> Candidates {
+        self.log().look_up_keys(hashes, offsets, IndexShape::default())
+    }
+
+    /// `None` if the read has missed the page cache and must not wait.
+    fn read_from(
+        &self,
+        log: &Log,
+        request: ReadRequest,
+    ) -> Result<Option<PartitionRead>, ReadRefused> {
+        let ReadRequest { offset, reader, purpose, .. } = request;
+        if let Purpose::Fetch(fetcher) = purpose {
+            let epoch = fetcher.current_leader_epoch;
+            match reader {
+                Reader::Consumer(_) => self.check_serves(epoch, fetcher.follower_allowed)?,
+                Reader::Follower => self.check_leads(epoch)?,
+            }
+        }
+        // Both are read once, so that the records end where the response says. In this order: the
+        // last stable offset must not be above the high watermark.
+        let last_stable_offset = log.last_stable_offset();
+        let high_watermark = self.high_watermark();
+        let upper_bound = match reader {
+            Reader::Consumer(Isolation::ReadUncommitted) => high_watermark,
+            Reader::Consumer(Isolation::ReadCommitted) => last_stable_offset,
+            Reader::Follower => log.log_end_offset(),
+        };
+        let mut read = PartitionRead {
+            high_watermark,
+            last_stable_offset,
+            log_start_offset: log.log_start_offset(),
+            next_offset: offset,
+            ..PartitionRead::default()
+        };
+        if let Purpose::Fetch(fetcher) = purpose {
+            let end = LogEnd { offset, epoch: fetcher.last_fetched_epoch };
+            if reader != Reader::Follower && self.is_ahead_of_copy(end) {
+                return Ok(Some(read));
+            }
+            read.diverging_epoch = self.divergence(end);
+            if read.diverging_epoch.is_some() {
+                return Ok(Some(read));
+            }
+        }
+        match self.fill(&mut read, log, request, upper_bound) {
+            Ok(()) => Ok(Some(read)),
+            Err(LogReadError::OffsetOutOfRange { log_start_offset, .. }) => {
+                Err(ReadRefused { code: ErrorCode::OffsetOutOfRange, high_watermark, log_start_offset })
+            }
+            Err(LogReadError::Storage(error)) if error.would_block() => Ok(None),
+            // The reply has other records already. The client will ask for this partition again.
+            Err(LogReadError::Storage(error))
+                if error.is_too_many_open() && !request.min_one_batch =>
+            {
+                Ok(Some(read))
+            }
+            Err(LogReadError::Storage(error)) => {
+                if !log.is_closed() {
+                    let partition = &self.topic_partition;
+                    tracing::error!(%partition, %error, "cannot read the log");
+                }
+                Err(ErrorCode::KafkaStorageError.into())
+            }
+        }
+    }
+
+    /// Puts the records and their aborted transactions into `read`.
+    fn fill(
+        &self,
+        read: &mut PartitionRead,
+        log: &Log,
+        request: ReadRequest,
+        upper_bound: i64,
+    ) -> Result<(), LogReadError> {
+        let ReadRequest { offset, end_offset, max_bytes, min_one_batch, reader, purpose } = request;
+        let mut wanted = LogReadRequest { offset, max_bytes, min_one_batch, upper_bound };
+        if end_offset < upper_bound {
+            // Finds the last batch by the index, so that no more is copied than is needed.
+            let offset = offset.max(end_offset - 1);
+            let last = log.read(LogReadRequest { offset, max_bytes: 0, min_one_batch: true, upper_bound })?;
+            wanted.upper_bound = last.region.map_or(upper_bound, |_| last.next_offset);
+        }
+        let found = if reader == Reader::Consumer(Isolation::ReadCommitted) {
+            let found = log.read_committed(wanted)?;
+            let aborted = found.aborted.iter().map(|txn| (txn.producer_id, txn.first_offset));
+            read.aborted = Some(aborted.collect());
+            found.read
+        } else {
+            log.read(wanted)?
+        };
+        read.records = match (found.region, purpose) {
+            // Copying small regions is cheaper than sending from the file, and keeps few files open
+            // for a reply with many partitions.
+            (Some(region), Purpose::Fetch(_)) if region.length > COPIED_SIZE_MAX => {
+                log.cache_region(&region)?;
+                Records::File(region)
+            }
+            (Some(region), Purpose::Headers) => headers(log, region)?.into(),
+            (Some(region), _) => log.copy_region(&region)?.into(),
+            // The reader is at the end of the committed records, but more have been appended: flush
+            // them, so that they can be committed.
+            (None, Purpose::Fetch(_)) if offset < log.log_end_offset() => {
+                self.request_flush();
+                Records::default()
+            }
+            (None, _) => Records::default(),
+        };
+        read.next_offset = found.next_offset;
+        Ok(())
+    }
+}
+
+fn headers(log: &Log, region: FileRegion) -> Result<Bytes, StorageError> {
+    let end = region.position + region.length as u64;
+    let mut next = FileRegion { length: BATCH_HEADER_SIZE, ..region };
+    let mut headers = Vec::new();
+    while next.position < end && headers.len() < HEADERS_MAX * BATCH_HEADER_SIZE {
+        let bytes = log.copy_region(&next)?;
+        let Ok(header) = BatchHeader::parse(&bytes) else { break };
+        headers.extend_from_slice(&bytes);
+        next.position += header.size_bytes() as u64;
+    }
+    Ok(headers.into())
+}
