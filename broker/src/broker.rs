@@ -186,7 +186,7 @@ impl Broker {
 
         // Serve.
         let serving = shutdown.child();
-        let registry_url = registry.map(|registry| registry.serve(&parts, &serving));
+        let registry_url = registry.map(|port| port.serve(parts::for_registry(&parts), &serving));
         listeners::serve_all(listeners, limits, &config, &parts, &serving);
         info!(broker_id = %config.broker_id, ?addresses, registry_url, "broker started");
         let broker_id = config.broker_id;

@@ -334,7 +334,7 @@ where
         let response = handle(context, request).await;
         let image = parts.image.load();
         if image.zxid > before {
-            parts.peer_images.catch_up_with(&image).await;
+            parts.peers.catch_up_with(&image).await;
         }
         response
     })

@@ -1,12 +1,12 @@
 //! The Ottla broker: a Kafka-compatible message broker as a library. The `ottla` command line
 //! starts it through [`serve`].
 //!
-//! It builds on five crates in its folder: `ottla-storage`, `ottla-metadata`, `ottla-groups`,
-//! `ottla-share` and `ottla-registry`. A module uses only modules below it; `tests/tidy.rs` knows
-//! the order. From the bottom up: `error`, `history`, `metrics`, `network` (bytes and frames only),
-//! `security`, `quotas`, `replication`, `sampling`, `internal_topics`, `controller`, `groups`,
-//! `transactions`, `share`, `schemas`, `mirror`, `telemetry`, `handlers`, `monitoring`,
-//! `schemas_http`; then `broker`, which starts all parts, and `serve`, the server's command line.
+//! It builds on the crates in its folder, such as `ottla-storage`, `ottla-metadata` and
+//! `ottla-groups`. A module uses only modules below it; `tests/tidy.rs` knows the order. From the
+//! bottom up: `error`, `history`, `metrics`, `network` (bytes and frames only), `security`,
+//! `peers`, `quotas`, `replication`, `sampling`, `internal_topics`, `controller`, `groups`; side
+//! by side `transactions`, `share`, `schemas` and `mirror`; `telemetry`, `handlers`, `monitoring`;
+//! then `broker`, which starts all parts, and `serve`, the server's command line.
 
 pub mod broker;
 pub mod controller;
@@ -19,6 +19,7 @@ mod metrics;
 pub mod mirror;
 mod monitoring;
 mod network;
+mod peers;
 mod quotas;
 pub mod replication;
 mod sampling;

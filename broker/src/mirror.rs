@@ -34,8 +34,7 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::wire::KafkaString;
 use parking_lot::Mutex;
 
-use crate::replication::peer::Dialler;
-use crate::transactions::peers::BrokerPeers;
+use crate::peers::Peers;
 pub(crate) use control::peers::PeerRequest;
 pub(crate) use control::reports::LinkReport;
 use forwarding::Permits;
@@ -45,16 +44,16 @@ pub(crate) use link::Local;
 /// All links, as this broker runs them.
 pub struct Mirrors {
     local: Arc<Local>,
-    peers: Arc<BrokerPeers>,
+    peers: Peers,
     links: Mutex<BTreeMap<Arc<str>, Arc<Link>>>,
     permits: Arc<Permits>,
     background: Shutdown,
 }
 
 impl Mirrors {
-    pub(crate) fn start(local: Local, dialler: Dialler, background: &Shutdown) -> Arc<Self> {
+    pub(crate) fn start(local: Local, peers: Peers, background: &Shutdown) -> Arc<Self> {
         let mirrors = Arc::new(Self {
-            peers: BrokerPeers::new(dialler, local.image.clone()),
+            peers,
             local: Arc::new(local),
             links: Mutex::default(),
             permits: Arc::default(),

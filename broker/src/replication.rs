@@ -6,15 +6,14 @@
 //!   replicas are in sync; [`isr_changes`] writes ISR changes to the coordinator. A
 //!   [`follower_session`] holds the fetch state of one follower's connection.
 //! - Followers: a [`fetcher`] from the [`fetcher_pool`] replicates the partitions in its
-//!   [`assignments`] over a connection to a [`peer`]. [`fetch_fields`] are Ottla's additions to
+//!   [`assignments`] over a connection of its own. [`fetch_fields`] are Ottla's additions to
 //!   Kafka's Fetch. [`divergence`] finds the offset from which two logs differ.
 //! - Lost disks: [`resignation`] removes this broker from the ISRs of partitions whose records it
 //!   has lost, which it detects with the record of its [`directories`].
 //! - Wrong metadata: [`log_audit`] compares the logs with the tree, and `ownership` decides
 //!   whether a log may be given up.
 //! - Clients: [`waiting`] parks produces and fetches, [`fetch_sessions`] implements incremental
-//!   fetches, [`read_replica`] sends consumers to a follower in their rack, and [`peer_images`]
-//!   waits until all brokers know a change.
+//!   fetches, and [`read_replica`] sends consumers to a follower in their rack.
 //! - [`log_dir_moves`] moves replicas between log directories of this broker; [`throttle`] limits
 //!   the bandwidth of reassignments; [`housekeeping`] runs the periodic work on the logs.
 
@@ -36,8 +35,6 @@ pub(crate) mod log_dir_moves;
 pub(crate) mod outcome;
 mod ownership;
 pub mod partition;
-pub(crate) mod peer;
-pub(crate) mod peer_images;
 pub(crate) mod read_replica;
 pub(crate) mod replica_manager;
 pub mod resignation;

@@ -1,5 +1,5 @@
 //! The schema registry of a broker: a copy of the state in the topic `_schemas`, and the way to
-//! change it. `schemas_http` serves it, and Produce validates records with it.
+//! change it. [`http`] serves it, and Produce validates records with it.
 //!
 //! Unlike a shard of `internal_topics`, the state is needed on every broker, and clients may write
 //! to its log: a tool that copies it, or another registry. So each broker replays what the leader
@@ -42,9 +42,8 @@ use tracing::warn;
 use crate::controller::admin::ClusterAdmin;
 use crate::groups::Groups;
 use crate::internal_topics::batches;
-use crate::replication::peer_images::PeerImages;
+use crate::peers::{Peers, Purpose};
 use crate::replication::replica_manager::ReplicaManager;
-use crate::transactions::peers::BrokerPeers;
 use leader::{Leader, LogRequest, Origin};
 use view::{View, Views};
 
@@ -96,7 +95,7 @@ pub struct Schemas {
     image: ImageHandle,
     admin: Arc<ClusterAdmin>,
     groups: Groups,
-    peer_images: PeerImages,
+    catch_up: Peers,
     requests: Arc<Semaphore>,
     decisions: Semaphore,
     /// Held by the one request of this broker that is writing.
@@ -137,14 +136,14 @@ pub(crate) struct SchemasParts {
     pub replicas: Arc<ReplicaManager>,
     pub admin: Arc<ClusterAdmin>,
     pub groups: Groups,
-    pub peers: Arc<BrokerPeers>,
-    pub peer_images: PeerImages,
+    pub peers: Peers,
 }
 
 impl Schemas {
     pub(crate) fn new(parts: SchemasParts) -> Arc<Self> {
-        let SchemasParts { topic, image, replicas, admin, groups, peers, peer_images } = parts;
-        let leader = Arc::new(Leader::new(image.clone(), replicas, peers));
+        let SchemasParts { topic, image, replicas, admin, groups, peers } = parts;
+        let leader =
+            Arc::new(Leader::new(image.clone(), replicas, peers.for_purpose(Purpose::Schemas)));
         let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
         Arc::new(Self {
             views: Views::new(topic.clone(), image.clone(), leader.clone()),
@@ -158,7 +157,7 @@ impl Schemas {
             image,
             admin,
             groups,
-            peer_images,
+            catch_up: peers.for_purpose(Purpose::SchemasCatchUp),
             decisions: Semaphore::new(DECISIONS_MAX),
             writer: Mutex::default(),
             noted_ids: Mutex::default(),
@@ -299,7 +298,7 @@ impl Schemas {
         if !is_ours {
             self.admin.compact_schema_topic().await.map_err(store)?;
             // A broker that does not know the topic yet would take the registry for empty.
-            self.peer_images.catch_up_with(&self.image.load()).await;
+            self.catch_up.catch_up_with(&self.image.load()).await;
         }
         Ok(origin)
     }

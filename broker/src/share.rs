@@ -38,10 +38,9 @@ use parking_lot::Mutex;
 
 use crate::controller::admin::ClusterAdmin;
 use crate::network::ConnectionInfo;
+use crate::peers::{Peers, Purpose};
 use crate::replication::partition::Partition;
-use crate::replication::peer::Dialler;
 use crate::replication::replica_manager::ReplicaManager;
-use crate::transactions::peers::BrokerPeers;
 use figures::{ShareCounters, ShareGauges};
 use leader::{ShareLeader, Surroundings};
 use state_client::StateClient;
@@ -49,12 +48,12 @@ use state_client::StateClient;
 /// The listener of a connection, and its number there.
 pub(crate) type ConnectionKey = (Arc<str>, u64);
 
-pub(crate) struct SharesParts<'a> {
+pub(crate) struct SharesParts {
     pub dynamic: DynamicConfig,
     pub image: ImageHandle,
     pub replicas: Arc<ReplicaManager>,
     pub admin: Arc<ClusterAdmin>,
-    pub dialler: &'a Dialler,
+    pub peers: Peers,
     pub problems: Problems,
 }
 
@@ -75,14 +74,14 @@ struct Table {
 
 impl Shares {
     /// Starts the share coordinator of a broker.
-    pub(crate) fn start(parts: SharesParts<'_>, background: &Shutdown) -> Arc<Self> {
-        let SharesParts { dynamic, image, replicas, admin, dialler, problems } = parts;
+    pub(crate) fn start(parts: SharesParts, background: &Shutdown) -> Arc<Self> {
+        let SharesParts { dynamic, image, replicas, admin, peers, problems } = parts;
         let config = dynamic.started_with().share.clone();
-        let peers = |purpose| BrokerPeers::new(dialler.for_purpose(purpose), image.clone());
         let shards = coordinator::start(&config.coordinator, &image, &replicas, background);
-        let state = StateClient::new(shards, image.clone(), admin.clone(), peers("share-state"));
+        let state_peers = peers.for_purpose(Purpose::ShareState);
+        let state = StateClient::new(shards, image.clone(), admin.clone(), state_peers);
         let surroundings = Surroundings {
-            dead_letter_peers: peers("dead-letters"),
+            dead_letter_peers: peers.for_purpose(Purpose::DeadLetters),
             dynamic,
             image,
             replicas,

@@ -16,8 +16,7 @@
 //! - `shard`: the state machine of one partition. Finds the transaction of a request and carries
 //!   out its decision.
 //! - `transaction`, `state`: one transactional id, with the rules for each request.
-//! - `pending_markers`: what the marker sender still has to do; `marker_sender` does it, over the
-//!   connections of `peers`.
+//! - `pending_markers`: what the marker sender still has to do; `marker_sender` does it.
 //! - `verification`: how the leader of a partition asks whether a transaction is ongoing.
 //! - `requests`, `reads`: what goes into a shard, and what can be seen of it.
 //! - `records`: the formats in the log.
@@ -27,7 +26,6 @@
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
 pub(crate) mod marker_sender;
-pub(crate) mod peers;
 pub(crate) mod pending_markers;
 pub(crate) mod reads;
 pub(crate) mod records;

@@ -25,7 +25,7 @@ use crate::network::connection::ConnectionRules;
 use crate::network::listener::{Gate, ListenerConfig, serve};
 use crate::network::memory::MemoryBudget;
 use crate::network::transport::ListenerTls;
-use crate::replication::peer::Dialler;
+use crate::peers::Dialler;
 
 /// A listener whose socket is bound, but whose connections are not accepted until [`serve_all`].
 pub(crate) struct Bound {

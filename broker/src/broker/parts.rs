@@ -22,19 +22,18 @@ use crate::controller::repair::TreeRepair;
 use crate::error::Error;
 use crate::handlers::shared::context::{Parts, Services};
 use crate::mirror::{Local, Mirrors};
+use crate::peers::{Dialler, Peers, Purpose};
 use crate::quotas::Quotas;
 use crate::replication::fetcher::{FetchRules, Fetching};
 use crate::replication::fetcher_pool::FetcherPool;
 use crate::replication::log_dir_moves::RateSource;
-use crate::replication::peer::Dialler;
-use crate::replication::peer_images::PeerImages;
 use crate::replication::replica_manager::{ReplicaManager, ReplicaManagerParts};
 use crate::replication::throttle::Throttles;
+use crate::schemas::http::RegistryParts;
 use crate::schemas::{Schemas, SchemasParts};
 use crate::security::audit;
 use crate::share::{Shares, SharesParts};
 use crate::transactions::marker_sender::MarkerSender;
-use crate::transactions::peers::BrokerPeers;
 use crate::transactions::verification::Verifier;
 use crate::{groups, sampling, transactions};
 
@@ -66,8 +65,10 @@ pub(crate) async fn build(
     // Two pairs of publisher and reader; `Built::seen` explains the difference.
     let ((at_once, seen), (applied, image)) = (image_channel(), image_channel());
     let rate = |pick: fn(ThrottleRates) -> u64| rate_source(&dynamic, &image, pick);
-    let throttles = Throttles::new(rate(|it| it.leader_rate), rate(|it| it.follower_rate));
-    let fetching = fetching(config, &image, &dialler, lease.broker_epoch(), throttles.clone());
+    let throttles =
+        Throttles::new(rate(|rates| rates.leader_rate), rate(|rates| rates.follower_rate));
+    let peers = Peers::new(dialler, image.clone());
+    let fetching = fetching(config, &peers, lease.broker_epoch(), throttles.clone());
     let fetchers = usize::try_from(config.replication.num_replica_fetchers).unwrap_or(1);
     let of_topics = dynamic.clone();
     let replicas = ReplicaManager::new(ReplicaManagerParts {
@@ -77,7 +78,7 @@ pub(crate) async fn build(
         topic_config: Arc::new(move |image, topic| of_topics.topic(image, topic)),
         lease: Arc::new(move |broker_epoch| lease.is_valid(broker_epoch)),
         fetchers: Some(FetcherPool::new(fetching, fetchers, background.clone())),
-        move_rate: rate(|it| it.move_rate),
+        move_rate: rate(|rates| rates.move_rate),
         throttles,
     });
     let quotas = Arc::new(Quotas::new(&config.quotas));
@@ -103,15 +104,15 @@ pub(crate) async fn build(
     let groups = groups::start(&dynamic, image.clone(), replicas.clone(), background);
     let settings = &config.transactions;
     let transactions = transactions::start(settings, image.clone(), replicas.clone(), background);
-    let peers = |purpose| BrokerPeers::new(dialler.for_purpose(purpose), image.clone());
-    let verifier = Verifier::new(image.clone(), transactions.clone(), peers("verifier"), settings);
+    let verifying = peers.for_purpose(Purpose::Verifier);
+    let verifier = Verifier::new(image.clone(), transactions.clone(), verifying, settings);
     let admin = Arc::new(ClusterAdmin::new(client.clone(), image.clone(), dynamic.clone()));
     let share = SharesParts {
         dynamic: dynamic.clone(),
         image: image.clone(),
         replicas: replicas.clone(),
         admin: admin.clone(),
-        dialler: &dialler,
+        peers: peers.clone(),
         problems: problems.clone(),
     };
     let share = Shares::start(share, background);
@@ -121,8 +122,7 @@ pub(crate) async fn build(
         replicas: replicas.clone(),
         admin: admin.clone(),
         groups: groups.clone(),
-        peers: peers("schemas"),
-        peer_images: PeerImages::new(dialler.for_purpose("schemas")),
+        peers: peers.clone(),
     });
     let local = Local {
         broker_id: config.broker_id,
@@ -134,8 +134,7 @@ pub(crate) async fn build(
         groups: groups.clone(),
         has_authorizer: config.authorization.is_enabled,
     };
-    let mirrors = Mirrors::start(local, dialler.for_purpose("mirrors"), background);
-    let peers = peers("handlers");
+    let mirrors = Mirrors::start(local, peers.for_purpose(Purpose::Mirrors), background);
     let services = Services {
         admin,
         producer_ids: Arc::new(ProducerIds::new(client.clone(), config.broker_id, image.clone())),
@@ -145,7 +144,6 @@ pub(crate) async fn build(
         share,
         schemas,
         mirrors,
-        peer_images: PeerImages::new(dialler.for_purpose("admin")),
         audit: audit::start(config)?,
         quotas,
         problems,
@@ -155,14 +153,26 @@ pub(crate) async fn build(
     let parts = Arc::new(Parts::new(dynamic, image, replicas, services));
     let logs = parts.replicas.logs().clone();
     background.spawn(parts.searches.clone().index_keys(logs, background.clone()));
-    background.spawn(marker_sender(&parts, &dialler).run(background.clone()));
+    background.spawn(marker_sender(&parts).run(background.clone()));
     let (metrics, replicas) = (parts.metrics.clone(), parts.replicas.clone());
     background.spawn(sampling::run(metrics, replicas, parts.image.clone(), background.clone()));
     Ok(Built { parts, limits, seen })
 }
 
-fn marker_sender(parts: &Parts, dialler: &Dialler) -> MarkerSender {
-    let dialler = dialler.for_purpose("markers");
+pub(crate) fn for_registry(parts: &Parts) -> RegistryParts {
+    RegistryParts {
+        config: parts.config.clone(),
+        image: parts.image.clone(),
+        schemas: parts.schemas.clone(),
+        logins: parts.logins.clone(),
+        authorizer: parts.authorizer.clone(),
+        audit: parts.audit.clone(),
+        metrics: parts.metrics.clone(),
+        problems: parts.problems.clone(),
+    }
+}
+
+fn marker_sender(parts: &Parts) -> MarkerSender {
     MarkerSender {
         broker_id: parts.broker_id,
         image: parts.image.clone(),
@@ -170,21 +180,20 @@ fn marker_sender(parts: &Parts, dialler: &Dialler) -> MarkerSender {
         groups: parts.groups.clone(),
         replicas: parts.replicas.clone(),
         producer_ids: parts.producer_ids.clone(),
-        peers: BrokerPeers::new(dialler, parts.image.clone()),
+        peers: parts.peers.for_purpose(Purpose::Markers),
         metrics: parts.metrics.clone(),
     }
 }
 
 fn fetching(
     config: &BrokerConfig,
-    image: &ImageHandle,
-    dialler: &Dialler,
+    peers: &Peers,
     broker_epoch: watch::Receiver<Option<i64>>,
     throttles: Arc<Throttles>,
 ) -> Fetching {
     let rules = &config.replication;
     Fetching {
-        dialler: dialler.for_purpose("fetcher"),
+        peers: peers.for_purpose(Purpose::Fetcher),
         rules: FetchRules {
             min_bytes: rules.replica_fetch_min_bytes,
             partition_max_bytes: rules.replica_fetch_max_bytes,
@@ -192,7 +201,6 @@ fn fetching(
             wait_max_ms: rules.replica_fetch_wait_max_ms,
             backoff: Duration::from_millis(u64::from(rules.replica_fetch_backoff_ms)),
         },
-        image: image.clone(),
         throttles,
         broker_epoch,
     }

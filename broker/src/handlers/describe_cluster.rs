@@ -7,7 +7,7 @@
 //! - A client that may describe the cluster can ask for this broker's traffic (`traffic`).
 //! - Any client can ask for the part of this broker's history that it may see (`history`).
 //! - Operators manage mirrors, and brokers ask each other about them (`mirrors`).
-//! - Another broker can ask for a response that includes a certain change (`peer_images`).
+//! - Another broker can ask for a response that includes a certain change (`peers`).
 //! - Another broker can read and append to the schema registry's log (`schemas::leader`).
 //!
 //! Version notes: 1 endpoint type (KIP-919): brokers know only brokers; 2 fenced brokers: there are
@@ -30,7 +30,7 @@ use super::Served;
 use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
 use crate::mirror::PeerRequest;
-use crate::replication::peer_images;
+use crate::peers;
 use crate::schemas::leader::LogRequest;
 
 /// The endpoint types of KIP-919.
@@ -56,7 +56,7 @@ pub(crate) fn handle(context: Context, request: DescribeClusterRequest) -> Serve
             context.reply(DescribeClusterResponse { unknown_tagged_fields, ..Default::default() })
         }));
     }
-    let Some(zxid) = peer_images::zxid(&request).filter(|_| is_peer) else {
+    let Some(zxid) = peers::zxid(&request).filter(|_| is_peer) else {
         return Served::Now(context.reply(describe(&context, &request)));
     };
     Served::Later(Box::pin(async move {

@@ -17,7 +17,6 @@ use ottla_common::kafka_client::{ClientError, Connection, Pending};
 use ottla_common::shutdown::Shutdown;
 use ottla_common::tasks;
 use ottla_common::types::BrokerId;
-use ottla_metadata::watcher::ImageHandle;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::fetch::request::ReplicaState;
 use ottla_protocol::messages::fetch::response::PartitionData;
@@ -37,8 +36,8 @@ use super::follower_session::Key;
 use super::leadership::succession::Successor;
 use super::partition::following::Fetched;
 use super::partition::{FollowError, Partition};
-use super::peer::{Dialler, PeerError};
 use super::throttle::Throttles;
+use crate::peers::{PeerError, Peers};
 
 /// The pause before reconnecting to a leader.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
@@ -59,9 +58,8 @@ pub struct FetchRules {
 
 /// State shared by all fetchers of a broker.
 pub struct Fetching {
-    pub dialler: Dialler,
+    pub peers: Peers,
     pub rules: FetchRules,
-    pub image: ImageHandle,
     /// The bandwidth limits of reassignments.
     pub throttles: Arc<Throttles>,
     /// This broker's current broker epoch; `None` while it is not registered.
@@ -176,9 +174,7 @@ impl Fetcher {
         let registered = epochs.wait_for(Option::is_some).await;
         let broker_epoch = registered.ok().and_then(|epoch| *epoch);
         let broker_epoch = broker_epoch.ok_or(FetchError::BrokerEpoch)?;
-        let image = self.fetching.image.load();
-        let connection = self.fetching.dialler.connect(&image, self.leader).await?;
-        drop(image);
+        let connection = self.fetching.peers.connect(self.leader).await?;
         info!(leader = %self.leader, "following");
         self.assignments.lock().begin_session();
         let mut session = Session {
@@ -253,7 +249,7 @@ impl Fetcher {
         };
         let mut request = FetchRequest {
             replica_state: ReplicaState {
-                replica_id: self.fetching.dialler.broker_id.0,
+                replica_id: self.fetching.peers.own_id().0,
                 replica_epoch: session.broker_epoch,
                 ..ReplicaState::default()
             },

@@ -3,6 +3,7 @@
 
 mod access;
 mod login;
+mod parts;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -23,10 +24,10 @@ use ottla_registry::limits::BODY_BYTES_MAX;
 use tokio::net::TcpListener;
 
 use crate::error::Error;
-use crate::handlers::shared::context::Parts;
 use crate::schemas::RegistryRequest;
 use access::Authorized;
 use login::HttpLogins;
+pub(crate) use parts::RegistryParts;
 
 const CONTENT_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 
@@ -67,7 +68,8 @@ impl RegistryPort {
     }
 
     /// Serves until `serving` stops. Returns the URL at which this machine reaches the registry.
-    pub(crate) fn serve(self, parts: &Arc<Parts>, serving: &Shutdown) -> String {
+    pub(crate) fn serve(self, parts: RegistryParts, serving: &Shutdown) -> String {
+        let parts = Arc::new(parts);
         let Self { listener, address, tls, guard } = self;
         if let Some(acceptor) = &tls {
             parts.metrics.certificates.watch(REGISTRY, acceptor, &parts.problems, serving);
@@ -104,7 +106,7 @@ fn host_names(config: &BrokerConfig) -> Vec<String> {
 }
 
 struct RegistryApi {
-    parts: Arc<Parts>,
+    parts: Arc<RegistryParts>,
     logins: HttpLogins,
 }
 
@@ -120,10 +122,8 @@ impl Handler for RegistryApi {
     }
 
     fn refuse(&self, status: StatusCode, reason: &str) -> HttpResponse {
-        let advice = match status == StatusCode::FORBIDDEN && reason.contains("host names") {
-            true => ": add it to schema.registry.hosts",
-            false => "",
-        };
+        let is_unknown_host = status == StatusCode::FORBIDDEN && reason.contains("host names");
+        let advice = if is_unknown_host { ": add it to schema.registry.hosts" } else { "" };
         refusal(&ApiError::new(status.as_u16().into(), format!("{reason}{advice}")))
     }
 }

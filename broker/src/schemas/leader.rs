@@ -23,9 +23,8 @@ use tokio::time::{Instant, timeout};
 use tracing::debug;
 
 use crate::replication::partition::{Isolation, Partition, ReadRequest, Reader, Verification};
-use crate::replication::peer::PeerError;
+use crate::peers::{PeerError, Peers};
 use crate::replication::replica_manager::ReplicaManager;
-use crate::transactions::peers::BrokerPeers;
 
 const TAG: u32 = 10_081;
 
@@ -72,18 +71,14 @@ pub(crate) struct LogChunk {
 pub(crate) struct Leader {
     image: ImageHandle,
     replicas: Arc<ReplicaManager>,
-    peers: Arc<BrokerPeers>,
+    peers: Peers,
     /// Who has claimed the next append, and when. Held from the look at the log's end to the
     /// append.
     claim: Mutex<Option<(BrokerId, Instant)>>,
 }
 
 impl Leader {
-    pub(super) fn new(
-        image: ImageHandle,
-        replicas: Arc<ReplicaManager>,
-        peers: Arc<BrokerPeers>,
-    ) -> Self {
+    pub(super) fn new(image: ImageHandle, replicas: Arc<ReplicaManager>, peers: Peers) -> Self {
         Self { image, replicas, peers, claim: Mutex::new(None) }
     }
 

@@ -37,7 +37,7 @@ pub(super) async fn check(schemas: &Schemas, is_empty: bool) -> Result<(), Setba
         return Err(Setback::Passing(ApiError::new(50003, text)));
     }
     // A broker that has just become a group's coordinator must know that before it is asked.
-    schemas.peer_images.catch_up_with(&image).await;
+    schemas.catch_up.catch_up_with(&image).await;
     let own_id = schemas.leader.own_id();
     let led = (0..).zip(&offsets.partitions).filter(|(_, it)| it.leader == Some(own_id));
     let led: Vec<i32> = led.map(|(number, _)| number).collect();

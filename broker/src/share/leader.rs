@@ -31,8 +31,8 @@ use super::figures::{ShareCounters, ShareGauges};
 use super::log_source::{LogSource, reader};
 use crate::controller::admin::ClusterAdmin;
 use crate::replication::partition::Partition;
+use crate::peers::Peers;
 use crate::replication::replica_manager::ReplicaManager;
-use crate::transactions::peers::BrokerPeers;
 
 /// How long an acknowledgement waits for its write. Enough for the failover of a share coordinator,
 /// and less than the default request timeout of clients. The write is repeated after that too.
@@ -56,7 +56,7 @@ pub(super) struct Surroundings {
     pub image: ImageHandle,
     pub replicas: Arc<ReplicaManager>,
     pub admin: Arc<ClusterAdmin>,
-    pub dead_letter_peers: Arc<BrokerPeers>,
+    pub dead_letter_peers: Peers,
     pub problems: Problems,
     pub counters: ShareCounters,
 }

@@ -23,7 +23,7 @@ use super::coordinator::Shards;
 use crate::controller::admin::ClusterAdmin;
 use crate::controller::internal_topics::InternalTopic;
 use crate::internal_topics::{UncommittedReply, partition_for};
-use crate::transactions::peers::BrokerPeers;
+use crate::peers::Peers;
 
 /// No attempt begins later than this after the first.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(5);
@@ -42,7 +42,7 @@ pub(crate) struct StateClient {
     shards: Shards,
     image: ImageHandle,
     admin: Arc<ClusterAdmin>,
-    peers: Arc<BrokerPeers>,
+    peers: Peers,
     sequence: Arc<AtomicI64>,
 }
 
@@ -64,7 +64,7 @@ impl StateClient {
         shards: Shards,
         image: ImageHandle,
         admin: Arc<ClusterAdmin>,
-        peers: Arc<BrokerPeers>,
+        peers: Peers,
     ) -> Self {
         Self { shards, image, admin, peers, sequence: Arc::new(AtomicI64::new(1)) }
     }

@@ -33,12 +33,12 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::sleep;
 use tracing::{debug, error};
 
-use super::peers::BrokerPeers;
 use super::{MarkerWork, Transactions, WrittenMarkers};
 use crate::controller::producer_ids::ProducerIds;
 use crate::groups::Groups;
 use crate::internal_topics::{TRANSACTION_STATE, UncommittedReply};
 use crate::metrics::Metrics;
+use crate::peers::Peers;
 use crate::replication::replica_manager::ReplicaManager;
 use queues::{Delivery, MarkerQueues, QueueSizes};
 
@@ -57,8 +57,7 @@ pub(crate) struct MarkerSender {
     pub groups: Groups,
     pub replicas: Arc<ReplicaManager>,
     pub producer_ids: Arc<ProducerIds>,
-    /// Not shared with the verifier: see [`BrokerPeers`].
-    pub peers: Arc<BrokerPeers>,
+    pub peers: Peers,
     pub metrics: Arc<Metrics>,
 }
 

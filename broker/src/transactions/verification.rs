@@ -23,10 +23,10 @@ use ottla_protocol::messages::add_partitions_to_txn::{
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
-use super::peers::BrokerPeers;
 use super::{TransactionRefusal, TransactionalProducer, Transactions, partition_of};
 use crate::internal_topics::TRANSACTION_STATE;
 use crate::metrics::Counter;
+use crate::peers::Peers;
 
 /// How long a coordinator may take. Below the default timeout of clients, so that they get an
 /// answer and repeat the request themselves.
@@ -48,7 +48,7 @@ pub struct Verifier {
     /// The broker's current snapshot of the cluster metadata.
     image: ImageHandle,
     transactions: Transactions,
-    peers: Arc<BrokerPeers>,
+    peers: Peers,
     retries: Retries,
     /// The time that verifications take.
     pub took: Histogram,
@@ -90,7 +90,7 @@ impl Verifier {
     pub fn new(
         image: ImageHandle,
         transactions: Transactions,
-        peers: Arc<BrokerPeers>,
+        peers: Peers,
         config: &TransactionsConfig,
     ) -> Arc<Self> {
         let retries = Retries {

@@ -25,6 +25,7 @@ use crate::controller::admin::AdminError;
 use crate::controller::restoration::{Holdings, not_in_trash};
 use crate::handlers::shared::authorization::{Operation, Resource};
 use crate::handlers::shared::context::{Context, Parts};
+use crate::peers::PeerError;
 
 /// A broker that takes longer to list its trash counts as down.
 const PEER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -138,7 +139,7 @@ async fn holdings(
     let topics = ids.iter().filter_map(|id| image.trash.get(id));
     let mut brokers: BTreeSet<BrokerId> = topics.flat_map(|topic| topic.value.brokers()).collect();
     brokers.retain(|broker| image.brokers.contains_key(broker));
-    let answers = join_all(brokers.iter().map(|broker| ask(parts, image, *broker, ids, pin))).await;
+    let answers = join_all(brokers.iter().map(|broker| ask(parts, *broker, ids, pin))).await;
     let mut all: BTreeMap<TopicId, Holdings> = BTreeMap::new();
     for (broker, answer) in brokers.into_iter().zip(answers) {
         for (id, logs) in answer.unwrap_or_default() {
@@ -151,7 +152,6 @@ async fn holdings(
 /// `None` if the broker does not answer, or has no trash.
 async fn ask(
     parts: &Parts,
-    image: &MetadataImage,
     broker: BrokerId,
     ids: &[TopicId],
     pin: bool,
@@ -160,8 +160,9 @@ async fn ask(
         return Some(own_holdings(parts, ids.to_vec(), pin).await);
     }
     let request = TrashRequest::Holdings { ids: ids.to_vec(), pin }.wrap();
-    let sent = tokio::time::timeout(PEER_TIMEOUT, parts.peer_images.call(broker, image, &request));
-    let response = sent.await.ok()?;
+    // Not over the pool's connection, on which it would hold up every change of the metadata.
+    let call = async { Ok(parts.peers.connect(broker).await?.send(&request).await?) };
+    let response: Result<_, PeerError> = tokio::time::timeout(PEER_TIMEOUT, call).await.ok()?;
     let response = response.inspect_err(|error| debug!(%broker, %error, "cannot list its trash"));
     Some(TrashReply::of(&response.ok()?)?.holdings)
 }

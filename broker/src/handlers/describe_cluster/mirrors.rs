@@ -59,7 +59,7 @@ async fn serve(
         // A request that fails may have changed some topics.
         let error = result.as_ref().err().map(|error| error.message.clone());
         context.audit(operation, Resource::Cluster, || json!({"mirror": shown, "error": error}));
-        parts.peer_images.catch_up_with(&parts.image.load()).await;
+        parts.peers.catch_up_with(&parts.image.load()).await;
         result
     };
     mirrors.detached(change).await.unwrap_or_else(|| {

@@ -9,6 +9,7 @@ use ottla_protocol::messages::list_offsets::ListOffsetsRequest;
 use ottla_protocol::messages::list_offsets::request::{ListOffsetsPartition, ListOffsetsTopic};
 
 use crate::handlers::shared::context::Context;
+use crate::peers::Purpose;
 use crate::replication::outcome::LATEST;
 use crate::replication::partition::Isolation;
 
@@ -43,15 +44,16 @@ pub(super) async fn end_offsets(
             }
         }
     }
+    let peers = parts.peers.for_purpose(Purpose::Handlers);
     let mut asking = Vec::new();
     for (leader, request) in &requests {
-        asking.push(tokio::time::timeout(ANSWER_TIMEOUT, parts.peers.send(*leader, request)));
+        asking.push(tokio::time::timeout(ANSWER_TIMEOUT, peers.send(*leader, request)));
     }
     let responses = join_all(asking).await;
     for topic in responses.into_iter().flatten().flatten().flat_map(|response| response.topics) {
         let Some(id) = context.image.topic(&topic.name).map(|topic| topic.id) else { continue };
-        let found = topic.partitions.iter().filter(|it| it.error_code == 0 && it.offset >= 0);
-        ends.extend(found.map(|it| ((id, it.partition_index), it.offset)));
+        let found = topic.partitions.iter().filter(|end| end.error_code == 0 && end.offset >= 0);
+        ends.extend(found.map(|end| ((id, end.partition_index), end.offset)));
     }
     ends
 }

@@ -141,7 +141,7 @@ impl Context {
     /// broker.
     #[inline]
     fn authorizer(&self) -> Option<&Authorizer> {
-        self.parts.authorizer.as_ref().filter(|_| self.connection.peer_broker.get().is_none())
+        self.parts.authorizer.as_deref().filter(|_| self.connection.peer_broker.get().is_none())
     }
 
     fn requester(&self) -> Requester<'_> {

@@ -30,9 +30,9 @@ use crate::groups::Groups;
 use crate::metrics::Metrics;
 use crate::mirror::Mirrors;
 use crate::network::{Close, ConnectionInfo, Reply};
+use crate::peers::Peers;
 use crate::quotas::Quotas;
 use crate::replication::fetch_sessions::{FetchSessions, SessionLimits};
-use crate::replication::peer_images::PeerImages;
 use crate::replication::replica_manager::ReplicaManager;
 use crate::schemas::Schemas;
 use crate::search::Searches;
@@ -43,7 +43,6 @@ use crate::share::Shares;
 use crate::telemetry::ClientTelemetry;
 use crate::transactions::Transactions;
 use crate::transactions::marker_sender::LocalMarkers;
-use crate::transactions::peers::BrokerPeers;
 use crate::transactions::verification::Verifier;
 
 /// How long a reply waits for the creation of an internal topic.
@@ -71,20 +70,18 @@ pub struct Parts {
     pub share: Arc<Shares>,
     pub schemas: Arc<Schemas>,
     pub mirrors: Arc<Mirrors>,
-    pub logins: Logins,
-    /// Waits until the other brokers' images include a change.
-    pub peer_images: PeerImages,
+    pub logins: Arc<Logins>,
     pub metrics: Arc<Metrics>,
     /// What `/health` lists as warnings.
     pub problems: Problems,
     pub telemetry: ClientTelemetry,
     pub quotas: Arc<Quotas>,
     /// `None` if every client may do everything.
-    pub authorizer: Option<Authorizer>,
+    pub authorizer: Option<Arc<Authorizer>>,
     pub audit: Option<AuditLog>,
     pub(crate) streams_topics: StreamsTopics,
-    /// For handlers that have a question for another broker.
-    pub(crate) peers: Arc<BrokerPeers>,
+    /// For changes of the metadata. Other requests need a purpose of their own.
+    pub(crate) peers: Peers,
     background: Shutdown,
 }
 
@@ -99,10 +96,9 @@ pub struct Services {
     pub schemas: Arc<Schemas>,
     pub mirrors: Arc<Mirrors>,
     pub audit: Option<AuditLog>,
-    pub peer_images: PeerImages,
     pub quotas: Arc<Quotas>,
     pub problems: Problems,
-    pub peers: Arc<BrokerPeers>,
+    pub peers: Peers,
     pub background: Shutdown,
 }
 
@@ -139,14 +135,16 @@ impl Parts {
         let telemetry_size_max = config.network.telemetry_max_bytes;
         let telemetry_size_max = usize::try_from(telemetry_size_max).unwrap_or(usize::MAX);
         // The same in every image, also after the secret was replaced.
-        let salt_key = image.load().inter_broker_secret.as_ref().map(|it| it.salt_key().to_vec());
+        let salt_key =
+            image.load().inter_broker_secret.as_ref().map(|secret| secret.salt_key().to_vec());
         let authenticator = Authenticator::new(&config.sasl, salt_key.unwrap_or_default());
         let metrics = Arc::new(Metrics::default());
+        let logins = Logins::new(authenticator, config.broker_id, metrics.clone(), audit.clone());
         Self {
             broker_id: config.broker_id,
-            logins: Logins::new(authenticator, config.broker_id, metrics.clone(), audit.clone()),
+            logins: Arc::new(logins),
             quotas: services.quotas,
-            authorizer: Authorizer::new(&config.authorization),
+            authorizer: Authorizer::new(&config.authorization).map(Arc::new),
             audit,
             config,
             dynamic,
@@ -163,7 +161,6 @@ impl Parts {
             share: services.share,
             schemas: services.schemas,
             mirrors: services.mirrors,
-            peer_images: services.peer_images,
             metrics,
             problems: services.problems,
             telemetry: ClientTelemetry::new(Clock::system(), telemetry_size_max),

@@ -17,7 +17,7 @@ use ottla_registry::api::{Call, Caller, Decision, Right};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::handlers::shared::context::Parts;
+use super::parts::RegistryParts;
 use crate::schemas::{REQUEST_TIMEOUT, RegistryRequest};
 use crate::security::audit::AuditEvent;
 use crate::security::authorizer::Authorizer;
@@ -27,7 +27,7 @@ const REQUEST_NAME: &str = "SchemaRegistry";
 
 /// A request with its principal, and the ACLs at the time when it arrived.
 pub(super) struct Authorized {
-    parts: Arc<Parts>,
+    parts: Arc<RegistryParts>,
     image: Arc<MetadataImage>,
     principal: Principal,
     request: HttpRequest,
@@ -62,7 +62,11 @@ impl Asked {
 }
 
 impl Authorized {
-    pub(super) fn new(parts: Arc<Parts>, principal: Principal, request: HttpRequest) -> Self {
+    pub(super) fn new(
+        parts: Arc<RegistryParts>,
+        principal: Principal,
+        request: HttpRequest,
+    ) -> Self {
         let (image, deadline) = (parts.image.load(), Instant::now() + REQUEST_TIMEOUT);
         Self { parts, image, principal, request, deadline }
     }
@@ -99,7 +103,7 @@ impl Authorized {
     fn record(&self, kind: AuditKind, asked: &Asked, details: &dyn Fn() -> Value) {
         let Some(log) = &self.parts.audit else { return };
         log.record(kind, || AuditEvent {
-            broker: self.parts.broker_id.0,
+            broker: self.parts.config.broker_id.0,
             principal: self.principal.to_string(),
             host: self.request.peer.ip(),
             listener: REGISTRY,

@@ -17,7 +17,7 @@ use ottla_registry::ApiError;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use crate::handlers::shared::context::Parts;
+use super::parts::RegistryParts;
 use crate::network::ConnectionInfo;
 use crate::security::mechanism::LoginFailure;
 use crate::security::sessions::LoginAttempt;
@@ -48,7 +48,7 @@ impl HttpLogins {
 
     pub(super) async fn principal(
         &self,
-        parts: &Arc<Parts>,
+        parts: &Arc<RegistryParts>,
         request: &HttpRequest,
     ) -> Result<Principal, ApiError> {
         let secured_as = &parts.config.registry.secured_as;
@@ -77,7 +77,11 @@ impl HttpLogins {
         Err(unauthorized(&failure.told))
     }
 
-    fn without_sasl(&self, parts: &Parts, request: &HttpRequest) -> Result<Principal, ApiError> {
+    fn without_sasl(
+        &self,
+        parts: &RegistryParts,
+        request: &HttpRequest,
+    ) -> Result<Principal, ApiError> {
         if !request.is_admitted {
             self.guard.log_refusal(request.peer);
             let text = "The registry has no login, so it serves only its own machine. Set up \
@@ -96,7 +100,7 @@ impl HttpLogins {
 
     async fn verify(
         &self,
-        parts: &Arc<Parts>,
+        parts: &Arc<RegistryParts>,
         request: &HttpRequest,
         user: String,
         password: Secret,
@@ -129,6 +133,6 @@ impl HttpLogins {
     }
 }
 
-fn connection_of(parts: &Parts, request: &HttpRequest) -> ConnectionInfo {
+fn connection_of(parts: &RegistryParts, request: &HttpRequest) -> ConnectionInfo {
     ConnectionInfo::new(0, request.peer, REGISTRY.into(), parts.config.registry.protocol)
 }

@@ -32,7 +32,7 @@ pub enum PeerError {
 }
 
 /// Opens connections to other brokers.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct Dialler {
     pub broker_id: BrokerId,
     /// The name of the inter-broker listener.
@@ -41,23 +41,19 @@ pub struct Dialler {
 }
 
 impl Dialler {
-    /// A copy whose client ID tells other brokers what its connections are for.
-    pub(crate) fn for_purpose(&self, purpose: &str) -> Self {
-        let mut dialler = self.clone();
-        dialler.options.client_id = format!("broker-{}-{purpose}", self.broker_id);
-        dialler
-    }
-
     /// Connects to a broker and authenticates both sides.
-    pub async fn connect(
+    pub(super) async fn connect(
         &self,
         image: &MetadataImage,
         peer: BrokerId,
+        purpose: &str,
     ) -> Result<Connection, PeerError> {
         let registered = image.brokers.get(&peer);
         let endpoint = registered.and_then(|broker| broker.endpoint(&self.listener));
         let endpoint = endpoint.ok_or(PeerError::NotThere(peer))?;
-        let connection = Connection::connect(&address(endpoint), &self.options).await?;
+        let client_id = format!("broker-{}-{purpose}", self.broker_id);
+        let options = ClientOptions { client_id, ..self.options.clone() };
+        let connection = Connection::connect(&address(endpoint), &options).await?;
         self.prove(&connection, peer, Secret::of(image)?).await?;
         Ok(connection)
     }

@@ -9,22 +9,18 @@
 //! big-endian, the zxid that the broker's image must have reached before it answers. Brokers that
 //! do not know the field answer immediately.
 
-use std::collections::HashMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use ottla_common::kafka_client::Connection;
 use ottla_common::types::{BrokerId, Zxid};
 use ottla_metadata::image::MetadataImage;
-use ottla_protocol::ApiRequest;
 use ottla_protocol::messages::describe_cluster::DescribeClusterRequest;
 use ottla_protocol::wire::UnknownTaggedField;
-use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 use tracing::debug;
 
-use super::peer::{Dialler, PeerError};
+use super::{Peers, Slot};
 
 const ZXID_TAG: u32 = 10_003;
 
@@ -47,74 +43,29 @@ pub(crate) fn zxid(request: &DescribeClusterRequest) -> Option<Zxid> {
     field.data.as_ref().try_into().ok().map(|bytes| Zxid(i64::from_be_bytes(bytes)))
 }
 
-enum Peer {
-    Connected(Connection),
-    Silent { until: Instant },
-}
-
-pub struct PeerImages {
-    dialler: Dialler,
-    peers: Mutex<HashMap<BrokerId, Peer>>,
-}
-
-impl PeerImages {
-    pub fn new(dialler: Dialler) -> Self {
-        Self { dialler, peers: Mutex::default() }
-    }
-
+impl Peers {
     /// Waits until all other live brokers know what this image contains. Skips brokers that cannot
     /// be reached.
     pub(crate) async fn catch_up_with(&self, image: &MetadataImage) {
-        let peers = image.brokers.keys().filter(|peer| **peer != self.dialler.broker_id);
-        join_all(peers.map(|peer| self.wait_for(*peer, image))).await;
-    }
-
-    /// Sends a rare request to another broker, over a connection of its own.
-    pub async fn call<R: ApiRequest + Sync>(
-        &self,
-        peer: BrokerId,
-        image: &MetadataImage,
-        request: &R,
-    ) -> Result<R::Response, PeerError> {
-        Ok(self.dialler.connect(image, peer).await?.send(request).await?)
-    }
-
-    async fn wait_for(&self, peer: BrokerId, image: &MetadataImage) {
-        let connection = match self.peers.lock().get(&peer) {
-            Some(Peer::Silent { until }) if *until > Instant::now() => return,
-            Some(Peer::Connected(connection)) if !connection.is_closed() => {
-                Some(connection.clone())
-            }
-            _ => None,
-        };
-        match timeout(CATCH_UP_TIMEOUT, self.ask(peer, connection, image)).await {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => debug!(%peer, %error, "cannot ask for the broker's image"),
-            Err(_) => {
-                let until = Instant::now() + SILENT_PEER_PAUSE;
-                self.peers.lock().insert(peer, Peer::Silent { until });
-            }
-        }
-    }
-
-    async fn ask(
-        &self,
-        peer: BrokerId,
-        connection: Option<Connection>,
-        image: &MetadataImage,
-    ) -> Result<(), PeerError> {
         let mut request = DescribeClusterRequest::default();
         set_zxid(&mut request, image.zxid);
-        if let Some(connection) = connection
-            && connection.send(&request).await.is_ok()
-        {
-            return Ok(());
+        let others = image.brokers.keys().filter(|peer| **peer != self.own_id());
+        join_all(others.map(|peer| self.wait_for(*peer, &request))).await;
+    }
+
+    async fn wait_for(&self, peer: BrokerId, request: &DescribeClusterRequest) {
+        if self.with_slot(peer, |slot| slot.skipped_until > Some(Instant::now())) {
+            return;
         }
-        // The peer may have restarted, or have closed an idle connection.
-        let connection = self.dialler.connect(image, peer).await?;
-        connection.send(&request).await?;
-        self.peers.lock().insert(peer, Peer::Connected(connection));
-        Ok(())
+        match timeout(CATCH_UP_TIMEOUT, self.send(peer, request)).await {
+            Ok(Ok(_)) => {}
+            Ok(Err(error)) => debug!(%peer, %error, "cannot ask for the broker's image"),
+            Err(_) => {
+                // Also gives up the connection: later requests would queue behind this one.
+                let skipped_until = Some(Instant::now() + SILENT_PEER_PAUSE);
+                self.with_slot(peer, |slot| *slot = Slot { skipped_until, ..Slot::default() });
+            }
+        }
     }
 }
 
