@@ -17,8 +17,10 @@
 
 mod control;
 mod copying;
+mod error;
 mod following;
 pub(crate) mod forwarding;
+mod group_rounds;
 mod link;
 mod progress;
 pub mod rules;
@@ -39,11 +41,11 @@ pub(crate) use control::peers::PeerRequest;
 pub(crate) use control::reports::LinkReport;
 use forwarding::Permits;
 use link::Link;
-pub(crate) use link::Local;
+pub(crate) use link::LocalBroker;
 
 /// All links, as this broker runs them.
 pub struct Mirrors {
-    local: Arc<Local>,
+    local: Arc<LocalBroker>,
     peers: Peers,
     links: Mutex<BTreeMap<Arc<str>, Arc<Link>>>,
     permits: Arc<Permits>,
@@ -51,7 +53,7 @@ pub struct Mirrors {
 }
 
 impl Mirrors {
-    pub(crate) fn start(local: Local, peers: Peers, background: &Shutdown) -> Arc<Self> {
+    pub(crate) fn start(local: LocalBroker, peers: Peers, background: &Shutdown) -> Arc<Self> {
         let mirrors = Arc::new(Self {
             peers,
             local: Arc::new(local),
@@ -87,7 +89,7 @@ impl Mirrors {
         });
         for name in image.mirrors.links.keys() {
             links.entry(Arc::clone(name)).or_insert_with(|| {
-                let link = Link::new(name, &self.local, &self.background);
+                let link = Arc::new(Link::new(name, &self.local, &self.background));
                 link.spawn(copying::run(Arc::clone(&link)));
                 link.spawn(copying::watch_ends(Arc::clone(&link)));
                 link.spawn(following::offsets::run(Arc::clone(&link)));

@@ -21,8 +21,8 @@ use crate::controller::producer_ids::ProducerIds;
 use crate::controller::repair::TreeRepair;
 use crate::error::Error;
 use crate::handlers::shared::context::{Parts, Services};
-use crate::mirror::{Local, Mirrors};
 use crate::peers::{Dialler, Peers, Purpose};
+use crate::mirror::{LocalBroker, Mirrors};
 use crate::quotas::Quotas;
 use crate::replication::fetcher::{FetchRules, Fetching};
 use crate::replication::fetcher_pool::FetcherPool;
@@ -124,7 +124,7 @@ pub(crate) async fn build(
         groups: groups.clone(),
         peers: peers.clone(),
     });
-    let local = Local {
+    let local = LocalBroker {
         broker_id: config.broker_id,
         client: client.clone(),
         image: image.clone(),

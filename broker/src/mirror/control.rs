@@ -82,13 +82,14 @@ fn select(
     names: &[String],
     is_wanted: impl Fn(&MirroredTopic) -> bool,
 ) -> Result<Vec<Arc<str>>, AdminError> {
-    let is_foreign = |name: &&String| image.mirrors.topic(name).is_none_or(|it| it.link != link);
+    let is_foreign =
+        |name: &&String| image.mirrors.topic(name).is_none_or(|mirror| mirror.link != link);
     if let Some(name) = names.iter().find(is_foreign) {
         let text = format!("Topic {name:?} does not belong to mirror {link:?}.");
         return Err(AdminError::new(ErrorCode::UnknownTopicOrPartition, text));
     }
     let topics = image.mirrors.topics_of(link).filter(|(name, mirror)| {
-        is_wanted(mirror) && (names.is_empty() || names.iter().any(|it| **it == ***name))
+        is_wanted(mirror) && (names.is_empty() || names.iter().any(|named| **named == ***name))
     });
     Ok(topics.map(|(name, _)| Arc::clone(name)).collect())
 }

@@ -5,7 +5,6 @@
 mod batches;
 mod fetcher;
 mod findings;
-mod session;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,7 +14,7 @@ use std::time::Duration;
 use ottla_common::clock::{Clock, wall_time_ms};
 use ottla_common::cluster_tree::MirrorLink;
 use ottla_common::mirror::StopReason;
-use ottla_common::types::TopicPartition;
+use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_metadata::image::MetadataImage;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -40,7 +39,7 @@ const FETCHERS: usize = 2;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct FetcherKey {
     /// Of the source.
-    broker: i32,
+    broker: BrokerId,
     number: usize,
 }
 
@@ -103,7 +102,7 @@ impl Planner {
         let source = match link.source() {
             Ok(source) => source,
             Err(problem) => {
-                link.report("source", [problem]);
+                link.report("source", [problem.to_string()]);
                 self.fetchers.clear();
                 (self.polled_at, self.is_poll_wanted) = (Some(Instant::now()), false);
                 return;
@@ -115,16 +114,16 @@ impl Planner {
         findings::record(&link, found).await;
         let led = link.local.led(&link.local.image.load(), &link.name);
         let names: BTreeSet<Arc<str>> =
-            led.iter().map(|it| Arc::clone(&it.partition.topic_partition().topic)).collect();
+            led.iter().map(|led| Arc::clone(&led.partition.topic_partition().topic)).collect();
         let is_due = self.polled_at.is_none() || Instant::now() >= self.next_poll();
         if is_due || !names.is_subset(&self.polled) {
             if std::mem::take(&mut self.is_poll_wanted) {
-                source.ask_elsewhere();
+                source.cluster.ask_elsewhere();
             }
             let asked: Vec<Arc<str>> = names.iter().cloned().collect();
-            let polled = source.refresh(Some(&asked)).await;
+            let polled = source.refresh(&asked).await;
             (self.polled, self.polled_at) = (names, Some(Instant::now()));
-            link.report("source", polled.err());
+            link.report("source", polled.err().map(|error| error.to_string()));
             findings::record(&link, self.assign(&source)).await;
         }
     }
@@ -134,7 +133,7 @@ impl Planner {
         let link = Arc::clone(&self.link);
         let image = link.local.image.load();
         link.forget_others(&image);
-        let Some(value) = image.mirrors.link(&link.name).filter(|it| !it.is_paused) else {
+        let Some(value) = image.mirrors.link(&link.name).filter(|value| !value.is_paused) else {
             self.fetchers.clear();
             return Vec::new();
         };
@@ -149,9 +148,9 @@ impl Planner {
                     && !topic.replaces(mirror.source_topic_id)
             });
             let Some(topic) = at_source else { continue };
-            let Some(leader) = topic.leader(name.partition) else { continue };
+            let Ok(at_source) = topic.partition(name.partition) else { continue };
             let progress = link.progress(&partition);
-            let source_epoch = leader.epoch.max(progress.needed_epoch().unwrap_or(0));
+            let source_epoch = at_source.leader_epoch.max(progress.needed_epoch().unwrap_or(0));
             let mut find = |finding| {
                 found.push(Found {
                     name: name.clone(),
@@ -179,20 +178,19 @@ impl Planner {
                 find(Finding::Stop(StopReason::Outdated));
                 continue;
             }
-            if leader.broker < 0 || is_stopped {
-                continue;
-            }
+            let Some(broker) = at_source.leader.filter(|_| !is_stopped) else { continue };
+            // Stable, so that a partition keeps its fetcher and its place in the fetch session.
             let spread = usize::from(partition.topic_id().0[15]) + name.partition as usize;
             let copy = Assigned {
                 partition,
                 progress,
                 leader_epoch,
-                source_epoch: leader.epoch,
+                source_epoch: at_source.leader_epoch,
                 source_id: topic.id,
                 may_cut,
                 follows_start: !value.settings.is_standby,
             };
-            let key = FetcherKey { broker: leader.broker, number: spread % FETCHERS };
+            let key = FetcherKey { broker, number: spread % FETCHERS };
             assigned.entry(key).or_default().insert(name, copy);
         }
         self.fetchers.retain(|key, _| assigned.contains_key(key));
@@ -235,7 +233,8 @@ fn outdates(link: &Link, image: &MetadataImage, topic: &str, stall: Duration) ->
 fn share_of_throttle(image: &MetadataImage, name: &str, link: &MirrorLink) -> u64 {
     let Some(rate) = link.settings.throttle else { return u64::MAX };
     let copied = image.mirrors.topics_of(name).filter(|(_, mirror)| mirror.state.is_copying());
-    let partitions = copied.filter_map(|(name, _)| image.topic(name)).flat_map(|it| &it.partitions);
+    let partitions =
+        copied.filter_map(|(name, _)| image.topic(name)).flat_map(|topic| &topic.partitions);
     let leaders: BTreeSet<_> = partitions.filter_map(|partition| partition.leader).collect();
     (rate / leaders.len().max(1) as u64).max(1)
 }
@@ -254,7 +253,7 @@ pub(super) async fn watch_ends(link: Arc<Link>) {
                 && seen.is_none_or(|seen| seen.seen_at.elapsed() >= POLL_INTERVAL * 3 / 4)
         });
         let names: Vec<TopicPartition> =
-            idle.iter().map(|it| it.partition.topic_partition().clone()).collect();
+            idle.iter().map(|led| led.partition.topic_partition().clone()).collect();
         let ends = source.ends(&names).await;
         for Led { partition, .. } in idle {
             if let Some(end) = ends.get(partition.topic_partition()) {

@@ -28,16 +28,17 @@ const ANSWER_AGE_MAX: Duration = Duration::from_secs(30);
 
 /// Those of these topics that the link selects and its source has.
 pub(super) async fn wanted(link: &Link, names: &[KafkaString]) -> Vec<Arc<str>> {
-    let (Some(value), Ok(source)) = (link.value().filter(|it| !it.is_paused), link.source()) else {
+    let (Some(value), Ok(source)) = (link.value().filter(|value| !value.is_paused), link.source())
+    else {
         return Vec::new();
     };
     let [selection, _] = link.selections(&value);
     let mut names: Vec<Arc<str>> = names.iter().map(|name| name.as_str().into()).collect();
     names.retain(|name| selection.has(name));
     if !names.is_empty() {
-        let _ = timeout(QUESTION_TIMEOUT, source.refresh(Some(&names))).await;
+        let _ = timeout(QUESTION_TIMEOUT, source.refresh(&names)).await;
     }
-    let is_known = source.answered_at().is_some_and(|at| at.elapsed() < ANSWER_AGE_MAX);
+    let is_known = source.cluster.refreshed_at().is_some_and(|at| at.elapsed() < ANSWER_AGE_MAX);
     names.retain(|name| is_known && source.topic(name).is_some());
     names
 }
@@ -56,10 +57,10 @@ async fn poll(link: &Link, is_slow: bool) {
     }
     let value = link.value().filter(|value| is_controller && !value.is_paused);
     let (Some(value), Ok(source)) = (value, link.source()) else {
-        return ["topics", "configs", "access"].into_iter().for_each(|it| link.report(it, []));
+        return ["topics", "configs", "access"].into_iter().for_each(|duty| link.report(duty, []));
     };
     // The leaders' poll reports a source that does not answer.
-    let Ok(at_source) = source.refresh(None).await else { return };
+    let Ok(at_source) = source.refresh_all().await else { return };
     let mut problems = topics::follow(link, &value, &source, &at_source).await;
     if !value.settings.groups.include.is_empty()
         && let Err(error) = link.local.admin.ensure_internal_topic(InternalTopic::Offsets).await

@@ -10,9 +10,10 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ottla_client::cluster::by_topic;
 use ottla_common::kafka_client::{ClientError, Pending};
 use ottla_common::tasks;
-use ottla_common::types::{TopicId, TopicPartition};
+use ottla_common::types::{BrokerId, TopicId, TopicPartition};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::produce::request::{PartitionProduceData, TopicProduceData};
 use ottla_protocol::messages::produce::response::PartitionProduceResponse;
@@ -24,12 +25,8 @@ use tokio::sync::oneshot;
 
 use super::Mirrors;
 use super::link::Link;
-use super::source::offsets::by_topic;
-use super::source::{Lane, Source};
+use super::source::Source;
 use crate::replication::partition::{ACKS_ALL, Partition};
-
-/// Connections to each broker of the source. Kafka works on one request of a connection at a time.
-const LANES: u16 = 8;
 
 /// The last version of Produce that knows nothing of topic IDs and implicit transactions.
 const VERSION_MAX: i16 = 11;
@@ -105,27 +102,27 @@ impl Mirrors {
     ) -> Vec<Answers<K>> {
         let link = self.link(link);
         let source = link.as_ref().and_then(|link| link.source().ok());
-        let mut by_leader: BTreeMap<i32, Vec<(K, Batch)>> = BTreeMap::new();
+        let mut by_leader: BTreeMap<BrokerId, Vec<(K, Batch)>> = BTreeMap::new();
         if let Some(source) = &source {
-            let names =
-                batches.iter().map(|(_, it)| Arc::clone(&it.partition.topic_partition().topic));
-            let unknown: Vec<Arc<str>> =
-                names.filter(|name| source.topic(name).is_none()).collect();
+            let names = batches.iter().map(|(_, batch)| &batch.partition.topic_partition().topic);
+            let unknown: Vec<_> =
+                names.filter(|name| source.topic(name).is_none()).cloned().collect();
             if !unknown.is_empty() {
                 // Without metadata the batches fail below.
-                let _ = source.refresh(Some(&unknown)).await;
+                let _ = source.refresh(&unknown).await;
             }
         }
         for (key, batch) in batches {
             let leader = source.as_ref().and_then(|source| self.leader_of(source, &batch));
-            by_leader.entry(leader.unwrap_or(-1)).or_default().push((key, batch));
+            // No broker has this ID, so batches without a leader fail before they are sent.
+            by_leader.entry(leader.unwrap_or(BrokerId(-1))).or_default().push((key, batch));
         }
         let mut all = Vec::new();
         for (leader, batches) in by_leader {
             let (sender, receiver) = oneshot::channel();
             let keyed = batches.into_iter();
             let (asked, batches): (Vec<_>, Vec<_>) = keyed
-                .map(|(key, it)| ((key, it.partition.topic_partition().partition), it))
+                .map(|(key, batch)| ((key, batch.partition.topic_partition().partition), batch))
                 .unzip();
             all.push(Answers { asked, receiver });
             let (Some(link), Some(source)) = (link.clone(), &source) else { continue };
@@ -136,6 +133,7 @@ impl Mirrors {
                 let answers = match sent {
                     Ok(pending) => answers(&link, &batches, pending.await),
                     Err(error) => {
+                        // Producers retry after this code, and know that nothing was written.
                         link.leaders_changed.notify_one();
                         let text = format!("The mirror cannot reach its source: {error}");
                         vec![failure(ErrorCode::NotEnoughReplicas, &text); batches.len()]
@@ -148,22 +146,22 @@ impl Mirrors {
         all
     }
 
-    fn leader_of(&self, source: &Source, batch: &Batch) -> Option<i32> {
+    fn leader_of(&self, source: &Source, batch: &Batch) -> Option<BrokerId> {
         let TopicPartition { topic, partition } = batch.partition.topic_partition();
         let id = self.local.image.load().mirrors.topic(topic)?.source_topic_id;
         let found = source.topic(topic).filter(|found| !found.replaces(id))?;
-        Some(found.leader(*partition)?.broker)
+        found.partition(*partition).ok()?.leader
     }
 }
 
 async fn send(
     link: &Link,
     source: &Source,
-    leader: i32,
+    leader: BrokerId,
     lane: u16,
     batches: &[Batch],
 ) -> Result<Pending<ProduceRequest>, ClientError> {
-    let connection = source.to(leader, Lane::Forwarding(lane % LANES)).await?;
+    let connection = source.forwarding(lane).connection(leader).await?;
     let own = link.local.image.load().mirrors.producer_id_range;
     let topics = by_topic(batches.iter().map(|Batch { partition, records }| {
         if let Ok(header) = BatchHeader::parse(records) {
@@ -176,7 +174,7 @@ async fn send(
         };
         (partition.topic_partition(), data)
     }));
-    let topics = topics.into_iter().map(|(name, partition_data)| TopicProduceData {
+    let topics = topics.map(|(name, partition_data)| TopicProduceData {
         name: name.into(),
         partition_data,
         ..TopicProduceData::default()
@@ -198,9 +196,8 @@ fn answers(
 ) -> Vec<PartitionProduceResponse> {
     let mut found = HashMap::new();
     for topic in response.iter().flat_map(|response| &response.responses) {
-        found.extend(
-            topic.partition_responses.iter().map(|it| ((topic.name.as_str(), it.index), it)),
-        );
+        let answers = topic.partition_responses.iter();
+        found.extend(answers.map(|answer| ((topic.name.as_str(), answer.index), answer)));
     }
     let answer = |Batch { partition, records }: &Batch| {
         let name = partition.topic_partition();

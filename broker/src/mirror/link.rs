@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ottla_common::cluster_tree::{MirrorLink, MirroredTopic};
 use ottla_common::coordination::client::Client;
-use ottla_common::mirror::{NameFilter, SourceProperties};
+use ottla_common::mirror::NameFilter;
 use ottla_common::name_pattern;
 use ottla_common::shutdown::Shutdown;
 use ottla_common::tasks;
@@ -22,7 +22,8 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tracing::warn;
 
-use super::following::offsets::GroupRounds;
+use super::error::SourceError;
+use super::group_rounds::GroupRounds;
 use super::progress::Progress;
 use super::source::{Source, login};
 use crate::controller::admin::ClusterAdmin;
@@ -35,7 +36,7 @@ use crate::replication::replica_manager::ReplicaManager;
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The parts of this broker that mirroring uses.
-pub(crate) struct Local {
+pub(crate) struct LocalBroker {
     pub broker_id: BrokerId,
     pub client: Client,
     pub image: ImageHandle,
@@ -53,7 +54,7 @@ pub(super) struct Led {
     pub mirror: Arc<MirroredTopic>,
 }
 
-impl Local {
+impl LocalBroker {
     pub(super) fn is_controller(&self) -> bool {
         self.image.load().controller == Some(self.broker_id)
     }
@@ -106,9 +107,6 @@ impl Selection {
 /// The compiled patterns for topics and for groups, with the link that they were made from.
 type Selections = (Arc<MirrorLink>, [Arc<Selection>; 2]);
 
-/// What a [`Source`] was made from.
-type SourceKey = (Vec<String>, SourceProperties, String);
-
 #[derive(Default)]
 struct Duty {
     problems: Vec<String>,
@@ -117,7 +115,7 @@ struct Duty {
 
 pub(super) struct Link {
     pub name: Arc<str>,
-    pub local: Arc<Local>,
+    pub local: Arc<LocalBroker>,
     pub started_at: Instant,
     /// Asks for the source's metadata before the next poll is due.
     pub leaders_changed: Notify,
@@ -125,7 +123,8 @@ pub(super) struct Link {
     pub copied_bytes: Counter,
     pub copied_records: Counter,
     pub forwarded_records: Counter,
-    source: Mutex<Option<(SourceKey, Arc<Source>)>>,
+    /// With the link that it was made from.
+    source: Mutex<Option<(Arc<MirrorLink>, Arc<Source>)>>,
     selections: Mutex<Option<Selections>>,
     progress: Mutex<HashMap<(TopicId, i32), Arc<Progress>>>,
     duties: Mutex<BTreeMap<String, Duty>>,
@@ -134,8 +133,8 @@ pub(super) struct Link {
 }
 
 impl Link {
-    pub(super) fn new(name: &Arc<str>, local: &Arc<Local>, background: &Shutdown) -> Arc<Self> {
-        Arc::new(Self {
+    pub(super) fn new(name: &Arc<str>, local: &Arc<LocalBroker>, background: &Shutdown) -> Self {
+        Self {
             name: Arc::clone(name),
             local: Arc::clone(local),
             started_at: Instant::now(),
@@ -150,7 +149,7 @@ impl Link {
             duties: Mutex::default(),
             background: background.clone(),
             stopping: background.child(),
-        })
+        }
     }
 
     /// Runs a task until the link is deleted or the broker stops.
@@ -174,19 +173,20 @@ impl Link {
     }
 
     /// The client of the source, which is replaced when its address or login changes.
-    pub(super) fn source(&self) -> Result<Arc<Source>, String> {
-        let link = self.value().ok_or("the mirror was deleted")?;
+    pub(super) fn source(&self) -> Result<Arc<Source>, SourceError> {
+        let link = self.value().ok_or(SourceError::LinkDeleted)?;
         let (settings, id) = (&link.settings, &link.source_cluster_id);
         let mut kept = self.source.lock();
-        if let Some(((bootstrap, properties, known_id), source)) = &*kept
-            && (bootstrap, properties, known_id) == (&settings.bootstrap, &settings.properties, id)
+        if let Some((known, source)) = &*kept
+            && known.settings.bootstrap == settings.bootstrap
+            && known.settings.properties == settings.properties
+            && known.source_cluster_id == *id
         {
             return Ok(Arc::clone(source));
         }
         let options = tasks::block_in_place(|| login::options(&self.name, &settings.properties))?;
         let source = Arc::new(Source::new(settings.bootstrap.clone(), options, Some(id.clone())));
-        let key = (settings.bootstrap.clone(), settings.properties.clone(), id.clone());
-        *kept = Some((key, Arc::clone(&source)));
+        *kept = Some((link, Arc::clone(&source)));
         Ok(source)
     }
 
@@ -221,6 +221,7 @@ impl Link {
     /// Replaces what a duty has reported before.
     pub(super) fn report(&self, duty: &str, problems: impl IntoIterator<Item = String>) {
         let problems = problems.into_iter().take(MIRROR_PROBLEMS_MAX);
+        // They quote names and messages of the source, and end up on an operator's terminal.
         let problems: Vec<String> = problems.map(|text| printable(&text).into_owned()).collect();
         let mut duties = self.duties.lock();
         if problems.is_empty() && !duties.contains_key(duty) {

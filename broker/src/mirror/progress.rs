@@ -98,7 +98,7 @@ impl Progress {
         since.0.elapsed()
     }
 
-    pub(super) fn doubt(&self) {
+    pub(super) fn forget_agreement(&self) {
         self.0.lock().agreed_in = None;
     }
 
@@ -156,7 +156,8 @@ impl Progress {
         seen.direct.retain(|_, (_, at_ms)| now_ms - *at_ms < PRODUCER_MEMORY_MS);
         let idle = |at_ms: i64| u64::try_from(now_ms - at_ms).unwrap_or(0);
         let all = seen.direct.values();
-        all.map(|(it, at_ms)| DirectProducer { idle_ms: idle(*at_ms), ..it.clone() }).collect()
+        all.map(|(known, at_ms)| DirectProducer { idle_ms: idle(*at_ms), ..known.clone() })
+            .collect()
     }
 }
 
@@ -237,9 +238,7 @@ mod tests {
         let moved = batch(ProducerIdRange::numbered(1).first, 5);
         progress.copied(&[ancient, batch(-1, 5), moved, batch(7, 5), batch(7, 6)], own);
         let direct = progress.direct_producers();
-        assert_eq!(
-            direct.iter().map(|it| (it.producer_id, it.records)).collect::<Vec<_>>(),
-            [(7, 4)]
-        );
+        let counts = direct.iter().map(|producer| (producer.producer_id, producer.records));
+        assert_eq!(Vec::from_iter(counts), [(7, 4)]);
     }
 }

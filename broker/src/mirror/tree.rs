@@ -10,7 +10,7 @@ use ottla_metadata::image::{MetadataImage, TopicImage};
 use ottla_protocol::ErrorCode;
 use tokio::time::{Instant, timeout};
 
-use super::link::Local;
+use super::link::LocalBroker;
 use super::rules;
 use crate::controller::admin::{AdminError, create_node};
 use crate::controller::configs::is_lost_race;
@@ -42,7 +42,8 @@ impl TopicEdit<'_> {
     pub(super) fn raise(&mut self, number: i32, leader_epoch: i32, cuts: bool) {
         let Some(partition) = self.topic.partition(number) else { return };
         let leader = partition.leader.and_then(|id| self.image.brokers.get(&id));
-        let is_settled = leader.is_some_and(|it| it.broker_epoch <= partition.state_mzxid.0);
+        let is_settled =
+            leader.is_some_and(|broker| broker.broker_epoch <= partition.state_mzxid.0);
         let state = rules::raised_state(partition, leader_epoch, is_settled, cuts);
         self.ops.extend(broker_epoch_check(self.image, state.leader));
         self.ops.push(state_op(self.topic, number, &state));
@@ -79,7 +80,7 @@ impl TopicEdit<'_> {
     }
 }
 
-impl Local {
+impl LocalBroker {
     /// Applies `edit` to those of the topics that exist, and waits until the image shows the
     /// result. After an error, some topics may have been changed.
     pub(super) async fn edit_topics(

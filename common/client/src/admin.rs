@@ -3,10 +3,11 @@
 //!
 //! Unless stated otherwise, methods fail if no broker responds or if the cluster refuses the whole
 //! request.
-#![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
 mod acls;
 mod configs;
+mod group_coordinator;
+mod group_description;
 mod groups;
 mod mirrors;
 mod partitions;
@@ -20,8 +21,10 @@ mod transactions;
 mod trash;
 mod users;
 
+use std::sync::Arc;
+
 use ottla_common::kafka_client::ClientError;
-use ottla_common::types::BrokerId;
+use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
 use ottla_protocol::messages::unregister_broker::UnregisterBrokerRequest;
@@ -32,11 +35,14 @@ use crate::cluster::Cluster;
 pub use configs::{
     ConfigChange, ConfigEntry, ConfigOperation, ConfigResource, ConfigResourceType, ConfigSource,
 };
-pub use groups::{CommittedOffset, GroupDescription, GroupMember, ListedGroup};
+pub use group_coordinator::{
+    CommittedOffset, GroupCoordinator, GroupSummary, ListedGroup, ShareOffset,
+};
+pub use group_description::{
+    GroupDescription, GroupMember, MemberTasks, StreamsMember, Subtopology, TaskIds, Topology,
+};
 pub use quotas::{ClientQuotaEntity, ClientQuotas, QuotaMatch, QuotaPart};
 pub use replicas::{ElectionType, OngoingReassignment};
-pub use share_groups::ShareOffset;
-pub use streams_groups::{MemberTasks, StreamsMember, Subtopology, TaskIds, Topology};
 pub use tokens::{DelegationToken, NewToken};
 pub use topics::{CreatedTopic, NewPartitions, NewTopic};
 pub use transactions::{
@@ -106,4 +112,16 @@ impl Admin {
 fn check(subject: &str, code: i16, message: Option<&KafkaString>) -> Result<(), ClientError> {
     let message = message.map(|message| message.as_str());
     ClientError::check(|| subject.to_owned(), ErrorCode::from_code(code), message)
+}
+
+/// The error for an item that a response should have contained.
+fn missing(subject: &str) -> ClientError {
+    let message = Some("missing in the broker's response".to_owned());
+    ClientError::Refused { subject: subject.into(), code: ErrorCode::UnknownServerError, message }
+}
+
+/// The partitions of one topic of a response, which share its name.
+fn partitions_of(topic: &str, numbers: &[i32]) -> Vec<TopicPartition> {
+    let name: Arc<str> = topic.into();
+    numbers.iter().map(|number| TopicPartition::new(Arc::clone(&name), *number)).collect()
 }

@@ -3,11 +3,11 @@
 //!
 //! After a transient error (an unreachable broker, a leader that moved) a request is retried with
 //! new metadata and exponential backoff, until `api_timeout_ms` has passed.
-#![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
 mod coordinators;
 mod metadata;
 mod offsets;
+mod pinned;
 mod retries;
 mod waits;
 
@@ -20,7 +20,7 @@ use arc_swap::ArcSwap;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use ottla_common::kafka_client::{ClientError, ClientOptions, Connection};
-use ottla_common::types::BrokerId;
+use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::metadata::request::MetadataRequestTopic;
 use ottla_protocol::messages::metadata::{MetadataRequest, MetadataResponse};
@@ -30,7 +30,11 @@ use tokio::time::timeout;
 
 pub use coordinators::CoordinatorKind;
 pub use metadata::{BrokerNode, ClusterMetadata, PartitionMetadata, TopicMetadata};
-pub use offsets::{EARLIEST_TIMESTAMP, Isolation, LATEST_TIMESTAMP, ListedOffset, OffsetAnswer};
+pub use offsets::{
+    EARLIEST_TIMESTAMP, EpochQuery, Isolation, LATEST_TIMESTAMP, ListedOffset, OffsetAnswer,
+    OffsetQuery, ends_of_epochs, list_offsets_at,
+};
+use pinned::Pinned;
 pub use ottla_common::backoff::Backoff;
 use retries::Retries;
 use waits::{Waiting, Waits};
@@ -45,7 +49,7 @@ pub struct ClusterOptions {
     pub retry_backoff_ms: u64,
     /// The longest pause, in milliseconds.
     pub retry_backoff_max_ms: u64,
-    /// The timeout of an operation with all its retries, in milliseconds.
+    /// The timeout of an operation with all its retries, in milliseconds. 0 allows no retry.
     pub api_timeout_ms: u64,
     /// Whether a metadata request may create the topic, if the brokers have auto-creation enabled.
     pub allow_auto_topic_creation: bool,
@@ -67,14 +71,18 @@ impl Default for ClusterOptions {
 #[derive(Clone)]
 pub struct Cluster {
     inner: Arc<Inner>,
+    /// The connections of this lane, by address.
+    slots: Arc<Mutex<HashMap<String, Arc<Slot>>>>,
 }
+
+/// Locked while it connects, so that callers share the result.
+type Slot = tokio::sync::Mutex<Option<Connection>>;
 
 struct Inner {
     bootstrap: Vec<String>,
     options: ClusterOptions,
     metadata: ArcSwap<ClusterMetadata>,
-    /// One connection per broker. A slot is locked while it connects, so callers share the result.
-    slots: Mutex<HashMap<BrokerId, Arc<tokio::sync::Mutex<Option<Connection>>>>>,
+    pinned: Option<Pinned>,
     /// Serializes metadata requests, so that concurrent updates of `metadata` do not overwrite each
     /// other. Each caller still sends its own request.
     refreshing: tokio::sync::Mutex<()>,
@@ -94,17 +102,28 @@ impl Cluster {
         bootstrap: &[impl AsRef<str>],
         options: ClusterOptions,
     ) -> Result<Self, ClientError> {
+        let bootstrap = bootstrap.iter().map(|address| address.as_ref().to_owned()).collect();
+        let cluster = Self::new(bootstrap, options, None);
+        cluster.refresh(&[]).await?;
+        Ok(cluster)
+    }
+
+    fn new(bootstrap: Vec<String>, options: ClusterOptions, pinned: Option<Pinned>) -> Self {
         let inner = Inner {
-            bootstrap: bootstrap.iter().map(|address| address.as_ref().to_owned()).collect(),
+            bootstrap,
             options,
             metadata: ArcSwap::default(),
-            slots: Mutex::default(),
+            pinned,
             refreshing: tokio::sync::Mutex::default(),
             waits: Waits::default(),
         };
-        let cluster = Self { inner: Arc::new(inner) };
-        cluster.refresh(&[]).await?;
-        Ok(cluster)
+        Self { inner: Arc::new(inner), slots: Arc::default() }
+    }
+
+    /// A client with the same metadata and connections of its own. A broker answers the requests of
+    /// a connection in order, so slow requests need another lane than urgent ones.
+    pub fn new_lane(&self) -> Self {
+        Self { inner: Arc::clone(&self.inner), slots: Arc::default() }
     }
 
     pub fn options(&self) -> &ClusterOptions {
@@ -168,6 +187,11 @@ impl Cluster {
             allow_auto_topic_creation: self.inner.options.allow_auto_topic_creation,
             ..MetadataRequest::default()
         };
+        if let Some(pinned) = &self.inner.pinned {
+            let connection = connection.await?;
+            let response = connection.send(&request).await?;
+            return pinned.merge(&self.inner.metadata, connection.address(), &response, all_topics);
+        }
         let _one_at_a_time = self.inner.refreshing.lock().await;
         let _waiting = self.waiting("a connection to any broker");
         let connection = connection.await?;
@@ -216,20 +240,40 @@ impl Cluster {
 
     /// Returns the connection to a broker, and reconnects if it has closed.
     pub async fn connection(&self, broker: BrokerId) -> Result<Connection, ClientError> {
-        let metadata = self.metadata();
-        let node = metadata.brokers.get(&broker);
-        let address = node.ok_or(ClientError::UnknownBroker { broker: broker.0 })?.address();
-        let slot = Arc::clone(self.inner.slots.lock().entry(broker).or_default());
+        self.shared_connection(&self.address(broker)?, Some(broker)).await
+    }
+
+    /// Opens a connection that nothing else uses, for requests that the broker may hold.
+    pub async fn own_connection(&self, broker: BrokerId) -> Result<Connection, ClientError> {
+        self.open(&self.address(broker)?).await
+    }
+
+    fn address(&self, broker: BrokerId) -> Result<String, ClientError> {
+        let address = self.inner.metadata.load().brokers.get(&broker).map(BrokerNode::address);
+        address.ok_or(ClientError::UnknownBroker { broker: broker.0 })
+    }
+
+    async fn shared_connection(
+        &self,
+        address: &str,
+        broker: Option<BrokerId>,
+    ) -> Result<Connection, ClientError> {
+        let slot = Arc::clone(self.slots.lock().entry(address.to_owned()).or_default());
         let mut slot = slot.lock().await;
-        if let Some(connection) = &*slot
-            && !connection.is_closed()
-            && connection.address() == address
-        {
+        if let Some(connection) = slot.as_ref().filter(|connection| !connection.is_closed()) {
             return Ok(connection.clone());
         }
-        let _waiting = self.waiting(format!("a connection to broker {broker} at {address}"));
-        let connection = Connection::connect(&address, &self.inner.options.client).await?;
-        Ok(slot.insert(connection).clone())
+        let _waiting =
+            broker.map(|id| self.waiting(format!("a connection to broker {id} at {address}")));
+        Ok(slot.insert(self.open(address).await?).clone())
+    }
+
+    async fn open(&self, address: &str) -> Result<Connection, ClientError> {
+        let connection = Connection::connect(address, &self.inner.options.client).await?;
+        if let Some(pinned) = &self.inner.pinned {
+            pinned.verify(&connection).await?;
+        }
+        Ok(connection)
     }
 
     /// Returns a connection to any broker: an open one if possible, else the first that succeeds
@@ -238,9 +282,12 @@ impl Cluster {
     /// retrying cannot help: an invalid address, a refused login, or a TLS failure on first
     /// contact.
     pub async fn any_connection(&self) -> Result<Connection, ClientError> {
+        if let Some(pinned) = &self.inner.pinned {
+            return self.preferred_connection(pinned).await;
+        }
         let metadata = self.metadata();
-        for broker in metadata.brokers.keys() {
-            let slot = self.inner.slots.lock().get(broker).map(Arc::clone);
+        for broker in metadata.brokers.values() {
+            let slot = self.slots.lock().get(&broker.address()).map(Arc::clone);
             if let Some(slot) = slot
                 && let Ok(slot) = slot.try_lock()
                 && let Some(connection) = &*slot
@@ -250,9 +297,7 @@ impl Cluster {
             }
         }
         let known = metadata.brokers.keys().map(|&broker| self.connection(broker).boxed());
-        let options = &self.inner.options.client;
-        let bootstrap = self.inner.bootstrap.iter();
-        let bootstrap = bootstrap.map(|address| Connection::connect(address, options).boxed());
+        let bootstrap = self.inner.bootstrap.iter().map(|address| self.open(address).boxed());
         let mut attempts = known.chain(bootstrap);
         let mut under_way = FuturesUnordered::new();
         let mut reason = "none is configured".to_owned();
@@ -358,6 +403,20 @@ impl Cluster {
         let ClusterOptions { retry_backoff_ms, retry_backoff_max_ms, .. } = self.inner.options;
         Backoff::new(retry_backoff_ms, retry_backoff_max_ms)
     }
+}
+
+/// Groups neighbours of the same topic, as requests nest their partitions.
+pub fn by_topic<'a, T>(
+    items: impl IntoIterator<Item = (&'a TopicPartition, T)>,
+) -> impl Iterator<Item = (&'a str, Vec<T>)> {
+    let mut topics: Vec<(&str, Vec<T>)> = Vec::new();
+    for (name, item) in items {
+        match topics.last_mut().filter(|(topic, _)| **topic == *name.topic) {
+            Some((_, items)) => items.push(item),
+            None => topics.push((&name.topic, vec![item])),
+        }
+    }
+    topics.into_iter()
 }
 
 fn named(topics: &[&str]) -> Vec<MetadataRequestTopic> {

@@ -4,10 +4,10 @@
 //! A background task prefetches from all leaders in parallel, with one request per broker at a
 //! time, up to `prefetch_bytes`. [`Consumer::poll`] returns what has arrived: whole batches that
 //! share the memory of the response, for the caller to count, copy or decode.
-#![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
 mod fetched;
 mod fetcher;
+mod session;
 mod single_fetch;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -27,6 +27,7 @@ use crate::cluster::{Cluster, Isolation};
 pub use fetched::FetchedPartition;
 pub use fetched::{Visible, visible};
 use fetcher::{Command, Fetcher, Outcome};
+pub use session::{FetchPosition, FetchSession, LAST_VERSION_BY_NAME};
 pub use single_fetch::{raw_fetch, single_fetch};
 
 /// The position at which to start reading.

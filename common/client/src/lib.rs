@@ -1,4 +1,4 @@
-//! A Kafka client for the command line, the tests and the benchmarks. No server uses it.
+//! A Kafka client for the command line, the console, a broker's mirrors, and the tests.
 //!
 //! [`cluster`] knows the brokers and the leaders of partitions, and keeps a connection to each
 //! broker. [`producer`], [`consumer`], [`membership`] and [`admin`] build on it; [`partitioner`]

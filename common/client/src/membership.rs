@@ -6,7 +6,6 @@
 //! result. So ten thousand members cost no more than their connections. A broker answers the
 //! requests of a connection in order and may delay a JoinGroup for the duration of a rebalance, so
 //! members of the classic protocol must not share a connection.
-#![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
 mod classic;
 mod group_metadata;
@@ -29,12 +28,12 @@ use ottla_protocol::messages::offset_fetch::request::{
 };
 use ottla_protocol::wire::KafkaString;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, by_topic};
 
 pub use group_metadata::ConsumerGroupMetadata;
 
 /// The last version of OffsetFetch and OffsetCommit with topic names.
-const TOPIC_NAMES_UNTIL: i16 = 9;
+pub(crate) const TOPIC_NAMES_UNTIL: i16 = 9;
 
 /// The rebalance protocol of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -213,29 +212,12 @@ impl Membership {
 
     /// Commits offsets: for each partition that of the next record to read.
     pub async fn commit(&self, offsets: &BTreeMap<TopicPartition, i64>) -> Result<(), ClientError> {
-        let mut topics: Vec<OffsetCommitRequestTopic> = Vec::new();
-        for (name, offset) in offsets {
-            let partition = OffsetCommitRequestPartition {
-                partition_index: name.partition,
-                committed_offset: *offset,
-                committed_metadata: Some(KafkaString::new()),
-                ..OffsetCommitRequestPartition::default()
-            };
-            match topics.last_mut().filter(|topic| topic.name.as_str() == &*name.topic) {
-                Some(topic) => topic.partitions.push(partition),
-                None => topics.push(OffsetCommitRequestTopic {
-                    name: (*name.topic).into(),
-                    partitions: vec![partition],
-                    ..OffsetCommitRequestTopic::default()
-                }),
-            }
-        }
         let request = OffsetCommitRequest {
             group_id: self.group(),
             generation_id_or_member_epoch: self.epoch,
             member_id: self.id.clone(),
             group_instance_id: self.instance_id(),
-            topics,
+            topics: commit_topics(offsets),
             ..OffsetCommitRequest::default()
         };
         let answer = self.connection.dispatch(TOPIC_NAMES_UNTIL, &request).await?.await?;
@@ -303,4 +285,24 @@ impl Membership {
         self.assignment.clear();
         HeartbeatResult::Rejoin
     }
+}
+
+pub(crate) fn commit_topics(
+    offsets: &BTreeMap<TopicPartition, i64>,
+) -> Vec<OffsetCommitRequestTopic> {
+    let topics = by_topic(offsets.iter().map(|(name, offset)| {
+        let partition = OffsetCommitRequestPartition {
+            partition_index: name.partition,
+            committed_offset: *offset,
+            committed_metadata: Some(KafkaString::new()),
+            ..Default::default()
+        };
+        (name, partition)
+    }));
+    let topic = |(name, partitions): (&str, _)| OffsetCommitRequestTopic {
+        name: name.into(),
+        partitions,
+        ..Default::default()
+    };
+    topics.map(topic).collect()
 }

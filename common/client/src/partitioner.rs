@@ -1,7 +1,6 @@
 //! Chooses the partition of a record. With a key, by the same hash as Java's clients, so that all
 //! producers agree. Without a key, records stick to one partition until a batch is full, then move
 //! to another (KIP-480, KIP-794).
-#![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
 /// The partition for a key in a topic with `partitions` (at least 1) partitions.
 pub(crate) fn partition_for_key(key: &[u8], partitions: i32) -> i32 {

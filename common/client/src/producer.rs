@@ -15,7 +15,6 @@
 //! Retries preserve the order within a partition: after a batch has failed, newer ones wait until
 //! all batches in flight have completed and the failed ones have been sent again. With idempotence
 //! (KIP-98) brokers also drop the duplicates that retries cause. `transactions` builds on that.
-#![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
 mod accumulator;
 mod delivery;

@@ -1,25 +1,9 @@
-//! Finds the producers of partitions, in the search for hanging transactions.
+//! Selects the partitions in which to search for hanging transactions.
 
 use std::sync::Arc;
 
-use ottla_common::kafka_client::ClientError;
-use ottla_common::types::{BrokerId, TopicPartition};
-use ottla_protocol::messages::describe_producers::response::ProducerState;
-
-use ottla_client::admin::Admin;
 use ottla_client::cluster::TopicMetadata;
-
-/// The producers that the leader of a partition knows, or this replica.
-pub async fn producers_of(
-    admin: &Admin,
-    partition: &TopicPartition,
-    broker: Option<BrokerId>,
-) -> Result<Vec<ProducerState>, ClientError> {
-    match broker {
-        Some(broker) => admin.describe_producers_on(broker, partition).await,
-        None => admin.describe_producers(partition).await,
-    }
-}
+use ottla_common::types::{BrokerId, TopicPartition};
 
 /// The partitions of a topic, or those of them with a replica on this broker.
 pub fn partitions_of(topic: &TopicMetadata, broker: Option<BrokerId>) -> Vec<TopicPartition> {

@@ -257,7 +257,7 @@ impl Inner {
 
     async fn place(&self, key: ApiKey) -> Result<OwnedSemaphorePermit, ClientError> {
         let place = Arc::clone(&self.places).acquire_owned().await;
-        place.map_err(|_| self.disconnected(key))
+        place.map_err(|_| self.shared.disconnected(key.name(), None))
     }
 
     fn encode<R: ApiRequest>(
@@ -276,11 +276,6 @@ impl Inner {
 
     fn wire_error(&self, key: ApiKey, error: WireError) -> ClientError {
         ClientError::Wire { address: self.shared.address.clone(), api: key.name(), error }
-    }
-
-    fn disconnected(&self, key: ApiKey) -> ClientError {
-        let reason = "the connection was closed".to_owned();
-        ClientError::Disconnected { address: self.shared.address.clone(), api: key.name(), reason }
     }
 
     fn unsupported<R: ApiRequest>(&self, offered: &ApiVersionRanges) -> ClientError {
@@ -314,11 +309,7 @@ impl<R: ApiRequest> Pending<R> {
     }
 
     fn lost(&self) -> ClientError {
-        ClientError::Disconnected {
-            address: self.shared.address.clone(),
-            api: R::KEY.name(),
-            reason: "the connection was closed".to_owned(),
-        }
+        self.shared.disconnected(R::KEY.name(), None)
     }
 }
 

@@ -147,7 +147,7 @@ impl Shared {
         self.disconnected(api, self.state.lock().failure.as_deref())
     }
 
-    fn disconnected(&self, api: &'static str, reason: Option<&str>) -> ClientError {
+    pub(super) fn disconnected(&self, api: &'static str, reason: Option<&str>) -> ClientError {
         let reason = reason.unwrap_or("the connection was closed").to_owned();
         ClientError::Disconnected { address: self.address.clone(), api, reason }
     }

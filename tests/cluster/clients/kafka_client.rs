@@ -288,7 +288,7 @@ async fn offsets_producers_and_log_directories_are_described() {
         drop(producer.send(record).await.unwrap());
     }
     producer.flush().await;
-    let producers = admin.describe_producers(&partition).await.unwrap();
+    let producers = admin.describe_producers(&partition, None).await.unwrap();
     assert_eq!(producers.iter().map(|producer| producer.last_sequence).collect::<Vec<_>>(), [9]);
 
     let offsets = async |timestamp: i64| {

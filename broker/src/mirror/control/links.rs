@@ -17,7 +17,7 @@ use super::{check_brokers, invalid, link_in, no_link, not_now, select, timed_out
 use crate::controller::admin::{AdminError, create_node};
 use crate::mirror::Mirrors;
 use crate::mirror::link::Selection;
-use crate::mirror::source::{Lane, Source, login};
+use crate::mirror::source::{Source, login};
 use crate::mirror::tree::TopicEdit;
 
 const NAME_LENGTH_MAX: usize = 100;
@@ -41,7 +41,7 @@ fn check_settings(settings: &LinkSettings) -> Result<(), AdminError> {
     if settings.bootstrap.is_empty() {
         return Err(invalid("A mirror needs the address of a broker of its source."));
     }
-    if settings.throttle == Some(0) || settings.replication_factor.is_some_and(|it| it < 1) {
+    if settings.throttle == Some(0) || settings.replication_factor.unwrap_or(1) < 1 {
         return Err(invalid("The throttle and the replication factor must be at least 1."));
     }
     for filter in [&settings.topics, &settings.groups] {
@@ -51,7 +51,7 @@ fn check_settings(settings: &LinkSettings) -> Result<(), AdminError> {
 }
 
 /// Connects to a source, which must be the cluster `id` if that is given.
-async fn meet(
+async fn connect(
     name: &str,
     settings: &LinkSettings,
     id: Option<String>,
@@ -59,12 +59,12 @@ async fn meet(
     let options = tasks::block_in_place(|| login::options(name, &settings.properties));
     let options = options.map_err(|error| invalid(format!("Invalid properties: {error}.")))?;
     let source = Source::new(settings.bootstrap.clone(), options, id);
-    let connection = source.any(Lane::Leaders).await.map_err(unusable)?;
+    let connection = source.cluster.any_connection().await.map_err(unusable)?;
     if connection.version_of::<MetadataRequest>(i16::MAX).unwrap_or(0) < METADATA_VERSION_MIN {
         let text = "The source is older than Kafka 2.1. Upgrade it, or use MirrorMaker.";
         return Err(AdminError::new(ErrorCode::UnsupportedVersion, text));
     }
-    source.refresh(Some(&[])).await.map_err(unusable)?;
+    source.refresh(&[]).await.map_err(unusable)?;
     Ok(source)
 }
 
@@ -87,25 +87,22 @@ impl Mirrors {
         }
         check_settings(&settings)?;
         self.check_room(name)?;
-        let source = meet(name, &settings, None).await?;
-        let source_cluster_id = source.cluster_id().unwrap_or_default();
+        let source = connect(name, &settings, None).await?;
+        let source_cluster_id = source.cluster.metadata().cluster_id.clone().unwrap_or_default();
         if self.local.image.load().cluster_id.as_deref() == Some(&source_cluster_id) {
             return Err(invalid("The source is this cluster itself. Name a broker of the other."));
         }
         // Only an Ottla cluster answers, and only if the login may describe it.
-        let theirs = source.ask(Lane::Admin, &MirrorRequest::List.wrap()).await.ok();
+        let theirs = source.admin.cluster().send_to_any(&MirrorRequest::List.wrap()).await.ok();
         let theirs = theirs.as_ref().and_then(MirrorReply::of);
-        let returning = match reverse {
-            true => self.returning_topics(&source, &settings, theirs.as_ref()).await?,
-            false => Vec::new(),
+        let returning = if reverse {
+            self.returning_topics(&source, &settings, theirs.as_ref()).await?
+        } else {
+            Vec::new()
         };
         let their_range = theirs.and_then(|reply| reply.producer_id_range);
-        self.store(
-            name,
-            &MirrorLink { settings, source_cluster_id, is_paused: false },
-            their_range,
-        )
-        .await?;
+        let link = MirrorLink { settings, source_cluster_id, is_paused: false };
+        self.store(name, &link, their_range).await?;
         info!(mirror = name, reverse, "created a mirror");
         let since_ms = wall_time_ms();
         let edit = |edit: &mut TopicEdit<'_>| {
@@ -183,13 +180,13 @@ impl Mirrors {
                  describe the other cluster.",
             ));
         };
-        let at_source = source.refresh(None).await.map_err(unusable)?;
+        let at_source = source.refresh_all().await.map_err(unusable)?;
         let (image, selection) =
             (self.local.image.load(), Selection::new(&settings.topics).map_err(invalid)?);
         let mut names = Vec::new();
         for (name, there) in at_source.into_iter().filter(|(name, _)| selection.has(name)) {
             let is_own = image.mirrors.topic(&name).is_none_or(|mirror| mirror.state.is_open());
-            let Some(here) = image.topic(&name).filter(|it| is_own && it.id == there.id) else {
+            let Some(here) = image.topic(&name).filter(|here| is_own && here.id == there.id) else {
                 continue;
             };
             let mut mirrored = theirs.links.iter().flat_map(|link| &link.topics);
@@ -201,8 +198,8 @@ impl Mirrors {
                 )));
             }
             // Only then do epochs tell the records of the two clusters apart.
-            let lowest =
-                there.partitions.iter().take(here.partitions.len()).map(|it| it.epoch).min();
+            let shared = there.partitions.iter().take(here.partitions.len());
+            let lowest = shared.map(|partition| partition.leader_epoch).min();
             let first = mirrored.and_then(|topic| topic.own_epoch).or(lowest).unwrap_or(0);
             let is_ahead = here.partitions.iter().any(|partition| partition.leader_epoch >= first);
             if is_ahead || here.partitions.len() > there.partitions.len() {
@@ -237,7 +234,8 @@ impl Mirrors {
     pub(super) async fn alter(&self, name: &str, change: LinkChange) -> Result<(), AdminError> {
         let mut link = MirrorLink::clone(&*link_in(&self.local.image.load(), name)?);
         let LinkSettings { bootstrap, properties, .. } = &link.settings;
-        let is_elsewhere = change.bootstrap.iter().flatten().any(|it| !bootstrap.contains(it));
+        let is_elsewhere =
+            change.bootstrap.iter().flatten().any(|address| !bootstrap.contains(address));
         // The login is sent before the other side shows which cluster it is.
         if is_elsewhere
             && change.properties.is_none()
@@ -250,7 +248,7 @@ impl Mirrors {
         apply(&change, &mut link.settings);
         check_settings(&link.settings)?;
         if change.bootstrap.is_some() || change.properties.is_some() {
-            meet(name, &link.settings, Some(link.source_cluster_id)).await?;
+            connect(name, &link.settings, Some(link.source_cluster_id)).await?;
         }
         self.edit_link(name, &|link| apply(&change, &mut link.settings)).await
     }
@@ -298,15 +296,12 @@ impl Mirrors {
             }
         };
         self.local.edit_topics(&check()?, &forget).await?;
-        let version = self.local.image.load().mirrors.links.get(name).map(|it| it.node_version);
-        match self
-            .local
-            .write(vec![Op::DeleteRecursive { path: MirrorLink::path(name), version }])
-            .await?
-        {
-            true => info!(mirror = name, "deleted a mirror"),
-            false => return Err(busy()),
+        let version = self.local.image.load().mirrors.links.get(name).map(|held| held.node_version);
+        let delete = Op::DeleteRecursive { path: MirrorLink::path(name), version };
+        if !self.local.write(vec![delete]).await? {
+            return Err(busy());
         }
+        info!(mirror = name, "deleted a mirror");
         Ok(())
     }
 
@@ -325,20 +320,21 @@ impl Mirrors {
         if from_start && topics.is_empty() {
             return Err(invalid("Name the topics that are to be copied from their start."));
         }
-        let is_gone = |it: &MirroredTopic| from_start || it.stop == Some(StopReason::Recreated);
-        let is_copied = |it: &MirroredTopic| it.state == MirrorState::Mirroring;
-        let mut replaced = select(&image, name, topics, |it| is_copied(it) && is_gone(it))?;
-        let cut = select(&image, name, topics, |it| {
-            is_copied(it) && !is_gone(it) && !it.stopped.is_empty()
+        let is_gone =
+            |mirror: &MirroredTopic| from_start || mirror.stop == Some(StopReason::Recreated);
+        let is_copied = |mirror: &MirroredTopic| mirror.state == MirrorState::Mirroring;
+        let mut replaced =
+            select(&image, name, topics, |mirror| is_copied(mirror) && is_gone(mirror))?;
+        let cut = select(&image, name, topics, |mirror| {
+            is_copied(mirror) && !is_gone(mirror) && !mirror.stopped.is_empty()
         })?;
         if !replaced.is_empty() {
             let link = self.link(name).ok_or_else(|| no_link(name))?;
-            let at_source = link.source().map_err(unusable)?.refresh(Some(&replaced)).await;
-            let (at_source, [selection, _]) =
-                (at_source.map_err(unusable)?, link.selections(&value));
-            if let Some(topic) =
-                replaced.iter().find(|it| !at_source.contains_key(*it) || !selection.has(it))
-            {
+            let source = link.source().map_err(unusable)?;
+            let at_source = source.refresh(&replaced).await.map_err(unusable)?;
+            let [selection, _] = link.selections(&value);
+            let is_lost = |name: &&Arc<str>| !at_source.contains_key(*name) || !selection.has(name);
+            if let Some(topic) = replaced.iter().find(is_lost) {
                 return Err(not_now(format!(
                     "Topic {topic} would not be copied again: the source lacks it, or the mirror's \
                      patterns exclude it. Its copy is kept."

@@ -12,17 +12,16 @@ use std::time::Duration;
 use ottla_common::clock::wall_time_ms;
 use ottla_common::mirror::MirrorState;
 use ottla_common::mirror::requests::MirrorReply;
-use ottla_common::mirror::status::{
-    AbortedTransaction, ClampedOffset, MirrorPartitionStatus, OpenedTopic,
-};
-use serde::{Deserialize, Serialize};
+use ottla_common::mirror::status::{AbortedTransaction, ClampedOffset, OpenedTopic};
+use ottla_common::types::TopicPartition;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 use super::peers::Ask;
-use super::reports::partition_status;
+use super::reports::{SealedPartition, Transactor, partition_status};
 use super::{no_link, select, timed_out};
 use crate::controller::admin::AdminError;
+use crate::mirror::error::NotReady;
 use crate::mirror::following::offsets::CopyEnds;
 use crate::mirror::link::{Led, Link};
 use crate::mirror::tree::TopicEdit;
@@ -36,37 +35,6 @@ const TAKEOVER_POLL: Duration = Duration::from_secs(1);
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct SealedPartition {
-    topic: String,
-    status: MirrorPartitionStatus,
-    /// The leader epoch of the last copied record.
-    last_epoch: i32,
-    /// Whether the log is committed, with the markers.
-    is_committed: bool,
-    /// The transactional producers before the markers; none in a topic that was drained.
-    producers: Vec<Transactor>,
-}
-
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-struct Transactor {
-    id: i64,
-    epoch: i16,
-    last_timestamp: i64,
-    /// The first offset of its open transaction.
-    open_at: Option<i64>,
-}
-
-impl Transactor {
-    /// Whether this partition has the end of a transaction that is `open` in another. Before
-    /// `transaction.version` 2 all transactions of a producer have one epoch, and only the
-    /// timestamps tell.
-    fn has_ended(&self, open: &Self) -> bool {
-        let is_later = self.open_at.is_none() && self.last_timestamp >= open.last_timestamp;
-        self.id == open.id && (self.epoch > open.epoch || self.epoch == open.epoch && is_later)
-    }
-}
 
 /// By topic and partition number.
 type Sealed = BTreeMap<(String, i32), SealedPartition>;
@@ -99,7 +67,8 @@ impl Mirrors {
             }
             _ => {}
         }
-        let names = select(&self.local.image.load(), name, topics, |it| !it.state.is_open())?;
+        let names =
+            select(&self.local.image.load(), name, topics, |mirror| !mirror.state.is_open())?;
         let edit = |edit: &mut TopicEdit<'_>| {
             if edit.of(name).is_some_and(|mirror| mirror.state.is_copying()) {
                 seal(edit, false);
@@ -153,7 +122,7 @@ impl Mirrors {
         topics: Vec<String>,
         sealed: &mut Sealed,
         clamped: &mut Vec<(String, ClampedOffset)>,
-    ) -> Result<(), String> {
+    ) -> Result<(), NotReady> {
         let replies =
             self.ask_all(Ask::Seal { link: link.to_owned(), topics: topics.clone() }).await;
         for mut report in replies.into_values().flatten().flat_map(|reply| reply.sealed) {
@@ -171,11 +140,10 @@ impl Mirrors {
         for name in topics {
             let count = image.topic(&name).map_or(0, |topic| topic.partitions.len());
             let of_partitions = (0_i32..).take(count).map(|number| {
-                let report = sealed.get(&(name.clone(), number)).filter(|it| it.is_committed);
+                let report =
+                    sealed.get(&(name.clone(), number)).filter(|report| report.is_committed);
                 let end = report.map(|report| (report.status.end_offset, report.last_epoch));
-                end.ok_or_else(|| {
-                    format!("{name}-{number} has no leader, or too few in-sync replicas")
-                })
+                end.ok_or_else(|| NotReady::Uncommitted(TopicPartition::new(name.as_str(), number)))
             });
             match of_partitions.collect() {
                 Ok(all) => drop(ends.insert(name, all)),
@@ -187,10 +155,10 @@ impl Mirrors {
         }
         let replies = self.ask_all(Ask::Clamp { ends: ends.clone() }).await;
         clamped.extend(replies.values().flatten().flat_map(|reply| reply.clamped.iter().cloned()));
-        self.check_shards(&replies)?;
+        self.check_shards(&replies).map_err(NotReady::Peer)?;
         let edit = |edit: &mut TopicEdit<'_>| {
             let Some(ends) = ends.get(&*edit.topic.name) else { return };
-            if let Some(mirror) = edit.of(link).filter(|it| it.state == MirrorState::Sealed) {
+            if let Some(mirror) = edit.of(link).filter(|own| own.state == MirrorState::Sealed) {
                 mirror.state =
                     if mirror.is_drained { MirrorState::Promoted } else { MirrorState::FailedOver };
                 mirror.end_offsets = ends.iter().map(|(offset, _)| *offset).collect();
@@ -198,7 +166,7 @@ impl Mirrors {
             }
         };
         let names: Vec<Arc<str>> = ends.keys().map(|name| name.as_str().into()).collect();
-        self.local.edit_topics(&names, &edit).await.map_err(|error| error.message)?;
+        self.local.edit_topics(&names, &edit).await.map_err(NotReady::Write)?;
         missing
     }
 
@@ -299,8 +267,9 @@ fn opened(
 ) -> Vec<OpenedTopic> {
     let aborted = |report: &SealedPartition, open: &Transactor| {
         let first_offset = open.open_at?;
-        let ended =
-            sealed.iter().filter(|(_, it)| it.producers.iter().any(|it| it.has_ended(open)));
+        let ended = sealed
+            .iter()
+            .filter(|(_, other)| other.producers.iter().any(|producer| producer.has_ended(open)));
         Some(AbortedTransaction {
             partition: report.status.partition,
             producer_id: open.id,
@@ -313,7 +282,7 @@ fn opened(
         let mut topic = OpenedTopic { name: name.to_string(), ..OpenedTopic::default() };
         for (_, report) in sealed.range((name.to_string(), 0)..=(name.to_string(), i32::MAX)) {
             topic.partitions.push(report.status.clone());
-            topic.aborted.extend(report.producers.iter().filter_map(|it| aborted(report, it)));
+            topic.aborted.extend(report.producers.iter().filter_map(|open| aborted(report, open)));
         }
         let of_topic = clamped.iter().filter(|(topic, _)| **topic == **name);
         topic.clamped = of_topic.map(|(_, offset)| offset.clone()).collect();

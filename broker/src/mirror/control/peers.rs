@@ -14,8 +14,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
-use super::opening::SealedPartition;
-use super::reports::LinkReport;
+use super::reports::{LinkReport, SealedPartition};
 use crate::mirror::Mirrors;
 use crate::mirror::following::offsets::{self, CopyEnds};
 
@@ -144,7 +143,7 @@ impl Mirrors {
             }
             Ask::CopyOffsets { link } => {
                 let round = self.link(&link).ok_or("the mirror was deleted")?.groups.next().await;
-                round.failure.map_or(Ok(()), Err)?;
+                round.failure.map_or(Ok(()), |error| Err(error.to_string()))?;
                 reply.shards = round.shards;
             }
             Ask::Seal { link, topics } => reply.sealed = self.seal_led(&link, &topics).await,

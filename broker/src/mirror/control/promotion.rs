@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_common::clock::wall_time_ms;
+use ottla_common::cluster_tree::MirroredTopic;
 use ottla_common::mirror::MirrorState;
 use ottla_common::mirror::requests::{MirrorReply, PromoteLimits};
 use ottla_common::types::TopicPartition;
@@ -27,6 +28,7 @@ use super::reports::PartitionReport;
 use super::{check_brokers, link_in, no_link, not_now, select, timed_out};
 use crate::controller::admin::AdminError;
 use crate::mirror::Mirrors;
+use crate::mirror::error::NotReady;
 use crate::mirror::link::Link;
 use crate::mirror::tree::TopicEdit;
 
@@ -124,7 +126,8 @@ impl Promotion<'_> {
     fn check_states(&self) -> Result<(), AdminError> {
         let image = self.link.local.image.load();
         for name in &self.topics {
-            let mirror = image.mirrors.topic(name).filter(|it| it.state == MirrorState::Mirroring);
+            let mirror =
+                image.mirrors.topic(name).filter(|mirror| mirror.state == MirrorState::Mirroring);
             let Some(mirror) = mirror else {
                 return Err(not_now(format!("Another request is opening topic {name}.")));
             };
@@ -139,7 +142,7 @@ impl Promotion<'_> {
     }
 
     /// `goal` has the source's ends at some moment. The copy is close if it reaches them soon.
-    async fn is_close(&self, goal: &mut Option<(Instant, SourceEnds)>) -> Result<(), String> {
+    async fn is_close(&self, goal: &mut Option<(Instant, SourceEnds)>) -> Result<(), NotReady> {
         let (set_at, ends) = match goal {
             Some(goal) => goal,
             None => goal.insert((Instant::now(), self.source_ends().await?)),
@@ -148,7 +151,7 @@ impl Promotion<'_> {
         for (name, end) in ends.iter() {
             let copied = survey.of(name)?.status.end_offset;
             if copied < *end {
-                return Err(format!("{name} is copied up to offset {copied} of {end}"));
+                return Err(NotReady::Behind { name: name.clone(), copied, end: *end });
             }
         }
         let took = set_at.elapsed();
@@ -156,17 +159,18 @@ impl Promotion<'_> {
         if let Some((idle_ms, producer_id, topic)) = &survey.last_direct
             && *idle_ms < self.limits.quiet_ms.into()
         {
-            let who = match producer_id {
+            let producer = match producer_id {
                 ..0 => "a producer without an ID".to_owned(),
                 id => format!("producer {id}"),
             };
-            return Err(format!("{who} still writes to {topic} at the source; move it first"));
+            return Err(NotReady::DirectProducer { producer, topic: topic.clone() });
         }
         survey.check_transactions()?;
-        match took <= millis(self.limits.pause_ms).max(WAIT_POLL * 20) / 2 {
-            true => Ok(()),
-            false => Err(format!("the mirror is {} ms behind the source", took.as_millis())),
+        // Draining takes about as long again, and has to fit into the pause of the producers.
+        if took > millis(self.limits.pause_ms).max(WAIT_POLL * 20) / 2 {
+            return Err(NotReady::Lagging(took.as_millis()));
         }
+        Ok(())
     }
 
     /// Steps 2 and 3, and the seal.
@@ -176,33 +180,33 @@ impl Promotion<'_> {
         // It also tells this promotion from another.
         let deadline_ms = Some(wall_time_ms() + i64::from(self.limits.pause_ms) + TAKEOVER_MS);
         let hold = |edit: &mut TopicEdit<'_>| {
-            if let Some(mirror) = edit.of(link).filter(|it| it.state == MirrorState::Mirroring) {
+            if let Some(mirror) = edit.of(link).filter(|own| own.state == MirrorState::Mirroring) {
                 (mirror.state, mirror.deadline_ms) = (MirrorState::Draining, deadline_ms);
             }
         };
-        let mut why = "the brokers have not confirmed that forwarded writes are done".to_owned();
+        let mut why = NotReady::StillForwarding;
         let is_drained = match local.edit_topics(&self.topics, &hold).await {
             Ok(()) => timeout_at(deadline, self.drain(&mut why)).await.is_ok(),
             Err(error) => {
-                why = error.message;
+                why = NotReady::Write(error);
                 false
             }
         };
         let image = local.image.load();
-        let is_ours = |state, held_ms| (state, held_ms) == (MirrorState::Draining, deadline_ms);
-        let is_held = |name: &Arc<str>| {
-            image.mirrors.topic(name).is_some_and(|it| is_ours(it.state, it.deadline_ms))
+        let is_ours = |mirror: &MirroredTopic| {
+            mirror.state == MirrorState::Draining && mirror.deadline_ms == deadline_ms
         };
+        let is_held = |name: &Arc<str>| image.mirrors.topic(name).is_some_and(|held| is_ours(held));
         if is_drained && self.topics.iter().all(is_held) {
             let edit = |edit: &mut TopicEdit<'_>| {
-                if edit.of(link).is_some_and(|it| is_ours(it.state, it.deadline_ms)) {
+                if edit.of(link).is_some_and(|mirror| is_ours(mirror)) {
                     seal(edit, true);
                 }
             };
             return local.edit_topics(&self.topics, &edit).await;
         }
         if is_drained {
-            "another request has changed the topics".clone_into(&mut why);
+            why = NotReady::Overtaken;
         }
         warn!(mirror = link, "rolling back a promotion: {why}");
         self.mirrors.roll_back(link, &self.topics, deadline_ms).await?;
@@ -210,58 +214,59 @@ impl Promotion<'_> {
     }
 
     /// Returns when the topics are drained. Until then `why` says what is missing.
-    async fn drain(&self, why: &mut String) {
+    async fn drain(&self, why: &mut NotReady) {
         let image = self.link.local.image.load();
-        let ids: Vec<_> = self.topics.iter().filter_map(|it| Some(image.topic(it)?.id)).collect();
+        let ids: Vec<_> =
+            self.topics.iter().filter_map(|name| Some(image.topic(name)?.id)).collect();
         loop {
             let replies = self.mirrors.ask_all(Ask::Drain { topics: ids.clone() }).await;
             let Some(failure) = replies.into_values().find_map(Result::err) else { break };
-            *why = format!("no confirmation from {failure}");
+            *why = NotReady::Unconfirmed(failure);
             sleep(DRAIN_POLL).await;
         }
-        "the source or a broker has not answered in time".clone_into(why);
+        *why = NotReady::NoAnswer;
         while let Err(missing) = self.is_drained().await {
             *why = missing;
             sleep(DRAIN_POLL).await;
         }
     }
 
-    async fn is_drained(&self) -> Result<(), String> {
+    async fn is_drained(&self) -> Result<(), NotReady> {
         let (ends, survey) = (self.source_ends().await?, self.survey().await);
         for (name, end) in &ends {
             let report = survey.of(name)?;
             let copied = report.status.end_offset;
             if (copied, report.log_end_offset) != (*end, *end) {
-                return Err(format!("{name} is copied up to offset {copied} of {end}"));
+                return Err(NotReady::Behind { name: name.clone(), copied, end: *end });
             }
         }
         survey.check_transactions()?;
         if self.link.value().is_some_and(|value| !value.settings.groups.include.is_empty()) {
             if self.link.local.groups.partition_count().is_none() {
-                return Err("there is no topic for the offsets of groups yet".to_owned());
+                return Err(NotReady::NoOffsetsTopic);
             }
             let replies =
                 self.mirrors.ask_all(Ask::CopyOffsets { link: self.link.name.to_string() }).await;
-            let copied = self.mirrors.check_shards(&replies);
-            copied.map_err(|why| format!("the offsets of groups are not copied ({why})"))?;
+            self.mirrors.check_shards(&replies).map_err(NotReady::OffsetsNotCopied)?;
         }
         let later = self.source_ends().await?;
         match ends.iter().find(|(name, end)| later.get(*name) != Some(*end)) {
-            Some((name, _)) => Err(format!("a producer still writes to {name} at the source")),
+            Some((name, _)) => Err(NotReady::EndMoved(name.clone())),
             None => Ok(()),
         }
     }
 
     /// The high watermarks of all partitions, by new metadata.
-    async fn source_ends(&self) -> Result<SourceEnds, String> {
+    async fn source_ends(&self) -> Result<SourceEnds, NotReady> {
         let source = self.link.source()?;
         let (at_source, image) =
-            (source.refresh(Some(&self.topics)).await?, self.link.local.image.load());
+            (source.refresh(&self.topics).await?, self.link.local.image.load());
         let mut names = Vec::new();
         for name in &self.topics {
-            let mirror = image.mirrors.topic(name).ok_or_else(|| format!("{name} was deleted"))?;
-            let there = at_source.get(name).filter(|it| !it.replaces(mirror.source_topic_id));
-            let there = there.ok_or_else(|| format!("the source no longer has topic {name}"))?;
+            let mirror =
+                image.mirrors.topic(name).ok_or_else(|| NotReady::Deleted(name.clone()))?;
+            let there = at_source.get(name).filter(|topic| !topic.replaces(mirror.source_topic_id));
+            let there = there.ok_or_else(|| NotReady::DeletedAtSource(name.clone()))?;
             let numbers = (0_i32..).take(there.partitions.len());
             names.extend(numbers.map(|number| TopicPartition::new(Arc::clone(name), number)));
         }
@@ -269,8 +274,8 @@ impl Promotion<'_> {
         let Some(name) = names.iter().find(|name| !ends.contains_key(*name)) else {
             return Ok(ends);
         };
-        source.ask_elsewhere();
-        Err(format!("the source's leader of {name} does not answer"))
+        source.cluster.ask_elsewhere();
+        Err(NotReady::SilentLeader(name.clone()))
     }
 
     async fn survey(&self) -> Survey {
@@ -283,10 +288,12 @@ impl Promotion<'_> {
                 continue;
             };
             let direct = report.direct_producers.iter();
-            let direct = direct.map(|it| (it.idle_ms, it.producer_id, topic.clone()));
+            let direct =
+                direct.map(|producer| (producer.idle_ms, producer.producer_id, topic.clone()));
             survey.last_direct = direct.chain(survey.last_direct.take()).min();
-            let may_cut =
-                |number| image.mirrors.topic(&topic).is_some_and(|it| it.may_cut.contains(&number));
+            let may_cut = |number| {
+                image.mirrors.topic(&topic).is_some_and(|mirror| mirror.may_cut.contains(&number))
+            };
             for mut partition in report.partitions {
                 partition.agrees &= !may_cut(partition.status.partition);
                 let name =
@@ -299,17 +306,17 @@ impl Promotion<'_> {
 }
 
 impl Survey {
-    fn of(&self, name: &TopicPartition) -> Result<&PartitionReport, String> {
+    fn of(&self, name: &TopicPartition) -> Result<&PartitionReport, NotReady> {
         match self.partitions.get(name) {
             Some(report) if report.agrees => Ok(report),
-            Some(_) => Err(format!("{name} is not being copied at the moment")),
-            None => Err(format!("{name} has no leader in this cluster")),
+            Some(_) => Err(NotReady::NotCopying(name.clone())),
+            None => Err(NotReady::NoLeader(name.clone())),
         }
     }
 
-    fn check_transactions(&self) -> Result<(), String> {
+    fn check_transactions(&self) -> Result<(), NotReady> {
         match self.partitions.iter().find(|(_, report)| report.has_open_transaction) {
-            Some((name, _)) => Err(format!("a transaction is open in {name} at the source")),
+            Some((name, _)) => Err(NotReady::OpenTransaction(name.clone())),
             None => Ok(()),
         }
     }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::mirror::Mirrors;
-use crate::mirror::link::{Led, Link, Local};
+use crate::mirror::link::{Led, Link, LocalBroker};
 use crate::mirror::progress::Progress;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -49,6 +49,38 @@ pub(crate) struct PartitionReport {
     pub agrees: bool,
 }
 
+/// A leader's answer when a topic is sealed.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct SealedPartition {
+    pub topic: String,
+    pub status: MirrorPartitionStatus,
+    /// The leader epoch of the last copied record.
+    pub last_epoch: i32,
+    /// Whether the log is committed, with the markers.
+    pub is_committed: bool,
+    /// The transactional producers before the markers; none in a topic that was drained.
+    pub producers: Vec<Transactor>,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Transactor {
+    pub id: i64,
+    pub epoch: i16,
+    pub last_timestamp: i64,
+    /// The first offset of its open transaction.
+    pub open_at: Option<i64>,
+}
+
+impl Transactor {
+    /// Whether this partition has the end of a transaction that is `open` in another. Before
+    /// `transaction.version` 2 all transactions of a producer have one epoch, and only the
+    /// timestamps tell.
+    pub(super) fn has_ended(&self, open: &Self) -> bool {
+        let is_later = self.open_at.is_none() && self.last_timestamp >= open.last_timestamp;
+        self.id == open.id && (self.epoch > open.epoch || self.epoch == open.epoch && is_later)
+    }
+}
+
 fn age_ms(at: Instant) -> u64 {
     u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX)
 }
@@ -59,7 +91,7 @@ impl Mirrors {
         let links = self.links().into_iter();
         links
             .filter(|link| name.is_none_or(|name| *link.name == *name))
-            .map(|it| report(&it))
+            .map(|link| report(&link))
             .collect()
     }
 }
@@ -67,7 +99,8 @@ impl Mirrors {
 fn report(link: &Link) -> LinkReport {
     let (image, round) = (link.local.image.load(), link.groups.last());
     let source = link.source().ok();
-    let answered_at = source.as_ref().map(|source| source.answered_at().unwrap_or(source.made_at));
+    let answered_at =
+        source.as_ref().map(|source| source.cluster.refreshed_at().unwrap_or(source.made_at));
     let mut report = LinkReport {
         name: link.name.to_string(),
         is_copying: link.value().is_some_and(|value| !value.is_paused)
@@ -88,7 +121,7 @@ fn report(link: &Link) -> LinkReport {
         let at_source = source.as_ref().and_then(|source| source.topic(&name.topic));
         if led.mirror.state.is_copying()
             && led.mirror.stop_of(name.partition).is_none()
-            && at_source.is_some_and(|it| !it.replaces(led.mirror.source_topic_id))
+            && at_source.is_some_and(|topic| !topic.replaces(led.mirror.source_topic_id))
         {
             let silence_ms = u64::try_from(progress.silence().as_millis()).unwrap_or(u64::MAX);
             report.source_silence_ms = report.source_silence_ms.max(silence_ms);
@@ -109,7 +142,7 @@ fn report(link: &Link) -> LinkReport {
 }
 
 pub(super) fn partition_status(
-    local: &Local,
+    local: &LocalBroker,
     led: &Led,
     progress: Option<&Progress>,
 ) -> MirrorPartitionStatus {

@@ -46,7 +46,8 @@ impl Mirrors {
         let replies = self.ask_all(Ask::Report { link: name }).await;
         for link in &mut reply.links {
             let reports = replies.values().flatten().flat_map(|reply| &reply.links);
-            let reports: Vec<&LinkReport> = reports.filter(|it| it.name == link.name).collect();
+            let reports: Vec<&LinkReport> =
+                reports.filter(|report| report.name == link.name).collect();
             merge(link, &reports, with_partitions);
             let failures = replies.values().filter_map(|reply| reply.as_ref().err());
             link.problems.extend(failures.map(|why| format!("no report from {why}")));
@@ -74,8 +75,8 @@ fn listed(image: &MetadataImage, name: &str, link: &MirrorLink) -> LinkStatus {
 fn listed_topic(topic: &TopicImage, mirror: &MirroredTopic) -> MirrorTopicStatus {
     let whole = mirror.stop.map(|reason| StoppedPartition { partition: None, reason });
     let single = mirror.stopped.iter();
-    let single =
-        single.map(|(it, reason)| StoppedPartition { partition: Some(*it), reason: *reason });
+    let single = single
+        .map(|(number, reason)| StoppedPartition { partition: Some(*number), reason: *reason });
     MirrorTopicStatus {
         name: topic.name.to_string(),
         id: topic.id,
@@ -100,7 +101,8 @@ fn merge(link: &mut LinkStatus, reports: &[&LinkReport], with_partitions: bool) 
     link.problems.sort();
     link.problems.dedup();
     for topic in &mut link.topics {
-        let parts: Vec<_> = reports.iter().filter_map(|it| it.topics.get(&topic.name)).collect();
+        let parts: Vec<_> =
+            reports.iter().filter_map(|report| report.topics.get(&topic.name)).collect();
         merge_topic(topic, &parts);
         if !with_partitions {
             topic.partitions.clear();
@@ -111,7 +113,7 @@ fn merge(link: &mut LinkStatus, reports: &[&LinkReport], with_partitions: bool) 
 fn merge_topic(topic: &mut MirrorTopicStatus, reports: &[&TopicReport]) {
     let reported = reports.iter().flat_map(|report| &report.partitions);
     let mut known: BTreeMap<i32, _> =
-        reported.map(|it| (it.status.partition, it.status.clone())).collect();
+        reported.map(|report| (report.status.partition, report.status.clone())).collect();
     for partition in (0_i32..).take(topic.partition_count) {
         let status = known.remove(&partition);
         let status = status.unwrap_or(MirrorPartitionStatus { partition, ..Default::default() });

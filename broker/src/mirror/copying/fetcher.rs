@@ -11,9 +11,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use ottla_client::cluster::{
+    EARLIEST_TIMESTAMP, Isolation, LATEST_TIMESTAMP, ListedOffset, OffsetAnswer, OffsetQuery,
+    ends_of_epochs, list_offsets_at,
+};
+use ottla_client::consumer::{FetchPosition, FetchSession, LAST_VERSION_BY_NAME};
 use ottla_common::kafka_client::{ClientError, Connection};
 use ottla_common::tasks;
-use ottla_common::types::{TopicId, TopicPartition};
+use ottla_common::types::{BrokerId, TopicId, TopicPartition};
 use ottla_metadata::limits::MIRROR_FETCH_SIZE_MAX;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::fetch::{FetchRequest, FetchResponse};
@@ -21,17 +26,18 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 
 use super::findings::Found;
-use super::session::{FetchPosition, Session};
 use crate::mirror::link::Link;
-use crate::mirror::source::{Source, offsets};
-use crate::replication::outcome::{EARLIEST, LATEST};
+use crate::mirror::source::Source;
+use crate::replication::divergence::DivergingEpoch;
 use crate::replication::throttle::Throttle;
 pub(super) use copy::Assigned;
-use copy::{PartitionCopy, Setback};
+use copy::{CopyFailure, PartitionCopy};
 
-/// The last version of Fetch with topic names, and the first with IDs.
-const BY_NAME: i16 = 12;
-const BY_ID: i16 = 13;
+/// The first version of Fetch with topic IDs.
+const FIRST_VERSION_BY_ID: i16 = 13;
+
+/// How long the source may take to look up offsets.
+const LIST_TIMEOUT_MS: u64 = 10_000;
 
 /// How long the source may hold a fetch. A new partition waits as long.
 const WAIT_MS: i32 = 250;
@@ -55,7 +61,7 @@ impl Assignment {
 
 pub(super) struct Fetcher {
     pub link: Arc<Link>,
-    pub broker: i32,
+    pub broker: BrokerId,
     /// Its name in [`Link::report`].
     pub duty: String,
     pub findings: mpsc::UnboundedSender<Found>,
@@ -78,7 +84,7 @@ impl Fetcher {
             self.link.report(&self.duty, [problem]);
             self.link.leaders_changed.notify_one();
             // The broker may come back with a shorter log before the metadata shows a new epoch.
-            copies.values_mut().for_each(PartitionCopy::doubt);
+            copies.values_mut().for_each(PartitionCopy::invalidate_position);
             sleep(RECONNECT_PAUSE).await;
             source = update(&mut copies, &mut assignments);
         }
@@ -92,8 +98,8 @@ impl Fetcher {
         copies: &mut Copies,
         assignments: &mut watch::Receiver<Assignment>,
     ) -> Result<(), ClientError> {
-        let connection = source.connect(&source.address(self.broker)?).await?;
-        let mut session = Session::default();
+        let connection = source.cluster.own_connection(self.broker).await?;
+        let mut session = FetchSession::default();
         loop {
             let wait = self.throttle.count(0);
             if !wait.is_zero() {
@@ -113,7 +119,7 @@ impl Fetcher {
             let response = self.fetch(&connection, &mut session, copies).await?;
             // The next assignment may be a moment away, and a pause holds from its answer on.
             if self.link.value().is_none_or(|link| link.is_paused) {
-                session = Session::default();
+                session = FetchSession::default();
                 sleep(RECONNECT_PAUSE).await;
                 continue;
             }
@@ -129,15 +135,17 @@ impl Fetcher {
     async fn check(&self, connection: &Connection, copies: &mut Copies) -> Result<(), ClientError> {
         let (now, mut asked) = (Instant::now(), BTreeMap::new());
         for (name, copy) in copies.iter_mut() {
-            asked.extend(copy.question(now).map(|epochs| (name.clone(), epochs)));
+            asked.extend(copy.epoch_query(now).map(|query| (name.clone(), query)));
         }
         if asked.is_empty() {
             return Ok(());
         }
-        let mut answers = offsets::ends_of_epochs(connection, &asked).await?;
-        for (name, (_, epoch)) in asked {
+        let mut answers = ends_of_epochs(connection, &asked).await?;
+        for (name, query) in asked {
             let answer = answers.remove(&name).unwrap_or(Err(ErrorCode::UnknownTopicOrPartition));
-            self.step(copies, &name, |copy| copy.check(epoch, answer?));
+            let end = answer
+                .map(|end| DivergingEpoch { epoch: end.leader_epoch, end_offset: end.end_offset });
+            self.step(copies, &name, |copy| copy.check(query.epoch, end?));
         }
         Ok(())
     }
@@ -146,19 +154,23 @@ impl Fetcher {
     async fn fetch(
         &self,
         connection: &Connection,
-        session: &mut Session,
+        session: &mut FetchSession,
         copies: &Copies,
     ) -> Result<Option<(FetchResponse, Vec<TopicPartition>)>, ClientError> {
         let now = Instant::now();
-        let ready = copies.iter().filter_map(|(name, it)| Some((name.clone(), it.position(now)?)));
+        let ready =
+            copies.iter().filter_map(|(name, copy)| Some((name.clone(), copy.position(now)?)));
         let wanted: BTreeMap<TopicPartition, FetchPosition> = ready.collect();
         if wanted.is_empty() {
             sleep(SHORT_WAIT).await;
             return Ok(None);
         }
-        let has_ids = wanted.values().all(|position| !position.source_id.is_zero());
-        let version =
-            connection.version_of::<FetchRequest>(if has_ids { BY_ID } else { BY_NAME })?;
+        let has_ids = wanted.values().all(|position| !position.topic_id.is_zero());
+        let version = connection.version_of::<FetchRequest>(if has_ids {
+            FIRST_VERSION_BY_ID
+        } else {
+            LAST_VERSION_BY_NAME
+        })?;
         let fetched: Vec<TopicPartition> = wanted.keys().cloned().collect();
         // A throttled link fetches a little often, not much rarely.
         let share = i32::try_from(self.rate.load(Ordering::Relaxed) / 4).unwrap_or(i32::MAX);
@@ -171,7 +183,7 @@ impl Fetcher {
         };
         let response = connection.dispatch(version, &request).await?.await?;
         if response.error_code != 0 {
-            *session = Session::default();
+            *session = FetchSession::default();
             sleep(SHORT_WAIT).await;
             return Ok(None);
         }
@@ -197,14 +209,15 @@ impl Fetcher {
     ) -> BTreeMap<TopicPartition, i32> {
         let names: HashMap<TopicId, Arc<str>> = copies
             .iter()
-            .map(|(name, it)| (it.assigned.source_id, Arc::clone(&name.topic)))
+            .map(|(name, copy)| (copy.assigned.source_id, Arc::clone(&name.topic)))
             .collect();
         let own = self.link.local.image.load().mirrors.producer_id_range;
         let mut out_of_range = BTreeMap::new();
         for answer in response.responses {
-            let topic = match answer.topic_id.is_zero() {
-                true => Some(answer.topic.as_str().into()),
-                false => names.get(&answer.topic_id).cloned(),
+            let topic = if answer.topic_id.is_zero() {
+                Some(answer.topic.as_str().into())
+            } else {
+                names.get(&answer.topic_id).cloned()
             };
             let Some(topic) = topic else { continue };
             for data in answer.partitions {
@@ -230,7 +243,8 @@ impl Fetcher {
             // All starts are moved first, so that one write for each disk stores them. The source
             // repeats a start that could not be taken.
             tasks::block_in_place(|| {
-                let moved = trimmed.iter().filter(|(it, at)| it.delete_records_before(*at).is_ok());
+                let moved =
+                    trimmed.iter().filter(|(copy, at)| copy.delete_records_before(*at).is_ok());
                 for (partition, _) in moved.collect::<Vec<_>>() {
                     let _ = partition.write_start();
                 }
@@ -249,12 +263,10 @@ impl Fetcher {
         if partitions.is_empty() {
             return Ok(());
         }
-        let mut starts = offsets::list(connection, &partitions, EARLIEST).await?;
-        let mut ends = offsets::list(connection, &partitions, LATEST).await?;
-        for name in partitions.keys() {
-            let [start, end] = [&mut starts, &mut ends]
-                .map(|found| found.remove(name).unwrap_or(Err(ErrorCode::UnknownTopicOrPartition)));
-            self.step(copies, name, |copy| copy.out_of_range(start?, end?));
+        let starts = list_offsets(connection, &partitions, EARLIEST_TIMESTAMP).await?;
+        let ends = list_offsets(connection, &partitions, LATEST_TIMESTAMP).await?;
+        for ((name, start), (_, end)) in starts.into_iter().zip(ends) {
+            self.step(copies, &name, |copy| copy.out_of_range(offset(start)?, offset(end)?));
         }
         Ok(())
     }
@@ -264,23 +276,44 @@ impl Fetcher {
         &self,
         copies: &mut Copies,
         name: &TopicPartition,
-        step: impl FnOnce(&mut PartitionCopy) -> Result<(), Setback>,
+        step: impl FnOnce(&mut PartitionCopy) -> Result<(), CopyFailure>,
     ) {
         let Some(copy) = copies.get_mut(name) else { return };
-        let Err(setback) = step(copy) else { return };
-        match &setback {
-            Setback::Found(finding) => {
+        let Err(failure) = step(copy) else { return };
+        match &failure {
+            CopyFailure::Found(finding) => {
                 let Assigned { partition, leader_epoch, .. } = &copy.assigned;
                 let (name, id) = (name.clone(), partition.topic_id());
                 let found = Found { name, id, leader_epoch: *leader_epoch, finding: *finding };
                 // Fails only while the link stops.
                 let _ = self.findings.send(found);
             }
-            Setback::Source(_) | Setback::Wait => self.link.leaders_changed.notify_one(),
-            Setback::Here(_) => {}
+            CopyFailure::Source(_) | CopyFailure::Wait => self.link.leaders_changed.notify_one(),
+            CopyFailure::Local(_) => {}
         }
-        copy.set_back(setback);
+        copy.back_off(failure);
     }
+}
+
+/// Asks in the epochs that the fetches have named. A later leader may have a shorter log, which
+/// would look like a truncation.
+async fn list_offsets(
+    connection: &Connection,
+    epochs: &BTreeMap<TopicPartition, i32>,
+    timestamp: i64,
+) -> Result<Vec<OffsetAnswer>, ClientError> {
+    let query = |(partition, current_leader_epoch)| OffsetQuery {
+        partition,
+        current_leader_epoch,
+        timestamp,
+    };
+    let queries: Vec<_> = epochs.clone().into_iter().map(query).collect();
+    list_offsets_at(connection, &queries, Isolation::ReadUncommitted, LIST_TIMEOUT_MS).await
+}
+
+fn offset(listed: Result<ListedOffset, ClientError>) -> Result<i64, ErrorCode> {
+    let listed = listed.map_err(|error| error.code().unwrap_or(ErrorCode::UnknownServerError))?;
+    listed.offset.ok_or(ErrorCode::OffsetNotAvailable)
 }
 
 /// Takes the newest assignment. A copy keeps its position if nothing about it has changed.

@@ -34,17 +34,19 @@ pub(super) struct Found {
 /// Drops the findings that a new topic of the same name may have caused. Only Fetch names topics by
 /// ID, so a replaced topic can look like a truncated one.
 pub(super) async fn confirm(link: &Link, source: &Source, found: &mut Vec<Found>) {
-    let is_doubtful = |found: &Found| matches!(found.finding, Finding::Stop(_) | Finding::Cut(_));
-    let names = found.iter().filter(|it| is_doubtful(it)).map(|it| Arc::clone(&it.name.topic));
+    let needs_confirmation =
+        |found: &Found| matches!(found.finding, Finding::Stop(_) | Finding::Cut(_));
+    let unconfirmed = found.iter().filter(|found| needs_confirmation(found));
+    let names = unconfirmed.map(|found| Arc::clone(&found.name.topic));
     let names: Vec<Arc<str>> = names.collect::<BTreeSet<_>>().into_iter().collect();
     if names.is_empty() {
         return;
     }
-    let at_source = source.refresh(Some(&names)).await.unwrap_or_default();
+    let at_source = source.refresh(&names).await.unwrap_or_default();
     let image = link.local.image.load();
     found.retain(|found| {
         let both = at_source.get(&found.name.topic).zip(image.mirrors.topic(&found.name.topic));
-        !is_doubtful(found)
+        !needs_confirmation(found)
             || both.is_some_and(|(there, here)| !there.replaces(here.source_topic_id))
     });
 }
@@ -80,9 +82,10 @@ pub(super) async fn record(link: &Link, found: Vec<Found>) {
 
 fn apply(edit: &mut TopicEdit<'_>, link: &str, found: &Found) {
     let number = found.name.partition;
-    let is_current = edit.topic.id == found.id
-        && edit.topic.partition(number).is_some_and(|it| it.leader_epoch == found.leader_epoch);
-    let Some(mirror) = edit.of(link).filter(|it| is_current && it.state.is_copying()) else {
+    let leader_epoch = edit.topic.partition(number).map(|state| state.leader_epoch);
+    let is_current = edit.topic.id == found.id && leader_epoch == Some(found.leader_epoch);
+    let Some(mirror) = edit.of(link).filter(|mirror| is_current && mirror.state.is_copying())
+    else {
         return;
     };
     match found.finding {
@@ -98,7 +101,7 @@ fn apply(edit: &mut TopicEdit<'_>, link: &str, found: &Found) {
         Finding::Cut(mut cut) if mirror.may_cut.contains(&number) => {
             // A log that diverges over several epochs is cut in steps.
             if let Some(before) =
-                mirror.cuts.get(&number).filter(|it| it.first_offset == cut.end_offset)
+                mirror.cuts.get(&number).filter(|before| before.first_offset == cut.end_offset)
             {
                 cut.end_offset = before.end_offset;
             }

@@ -1,27 +1,23 @@
 //! Copies ACLs and client quotas. Only the source's changes are applied, so that what an operator
-//! adds, changes or removes in this cluster stays that way.
+//! adds, changes or removes in this cluster stays that way. To tell the two apart, the tree holds a
+//! hash of each rule that was copied.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_common::acl::{
-    ANY_CODE, AclBinding, AclEntry, AclFilter, AclOperation, HostPattern, PatternType, Permission,
-    ResourcePattern, ResourceType,
-};
+use ottla_client::admin::ClientQuotas;
+use ottla_common::acl::{AclBinding, AclEntry, AclFilter, ResourcePattern};
 use ottla_common::cluster_tree::{CopiedAccess, MirrorLink, QuotaEntity};
 use ottla_common::coordination::protocol::Op;
 use ottla_common::kafka_client::ClientError;
 use ottla_metadata::config::quotas::{QuotaOp, entity};
 use ottla_metadata::limits::MIRROR_ACCESS_RULES_MAX;
 use ottla_protocol::ErrorCode;
-use ottla_protocol::messages::describe_acls::DescribeAclsRequest;
-use ottla_protocol::messages::describe_acls::response::{AclDescription, DescribeAclsResource};
-use ottla_protocol::messages::describe_client_quotas::DescribeClientQuotasRequest;
 use ring::digest::{SHA256, digest};
 
 use crate::controller::acls::AclChange;
 use crate::controller::admin::create_node;
 use crate::mirror::link::Link;
-use crate::mirror::source::{Lane, Source};
+use crate::mirror::source::Source;
 
 type Quota = (QuotaEntity, String, f64);
 
@@ -34,8 +30,9 @@ pub(super) async fn follow(link: &Link, value: &MirrorLink, source: &Source) -> 
     let mut copied = before.clone().unwrap_or_default();
     if value.settings.copies_acls {
         match read_acls(source).await {
-            Ok(Some(acls)) => copy_acls(link, acls, &mut copied.acls, &mut problems).await,
-            Ok(None) => {}
+            Ok(acls) => copy_acls(link, acls, &mut copied.acls, &mut problems).await,
+            // The source has no authorizer.
+            Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => {}
             Err(error) => problems.push(format!("cannot read the source's ACLs: {error}")),
         }
     }
@@ -59,43 +56,17 @@ pub(super) async fn follow(link: &Link, value: &MirrorLink, source: &Source) -> 
     problems
 }
 
-/// `None` if the source has no authorizer.
-async fn read_acls(source: &Source) -> Result<Option<Vec<AclBinding>>, ClientError> {
-    let request = DescribeAclsRequest {
-        resource_type_filter: ANY_CODE,
-        resource_name_filter: None,
-        pattern_type_filter: ANY_CODE,
-        principal_filter: None,
-        host_filter: None,
-        operation: ANY_CODE,
-        permission_type: ANY_CODE,
-        ..DescribeAclsRequest::default()
-    };
-    let response = source.any(Lane::Admin).await?.send(&request).await?;
-    let code = ErrorCode::from_code(response.error_code);
-    if code == ErrorCode::SecurityDisabled {
-        return Ok(None);
-    }
-    ClientError::check(|| "Describe on the cluster".to_owned(), code, None::<&str>)?;
-    let resources = response.resources.iter();
-    let acls = resources.flat_map(|it| it.acls.iter().filter_map(move |acl| binding(it, acl)));
-    Ok(Some(acls.collect()))
+/// Leaves out resources and operations that this cluster does not have.
+async fn read_acls(source: &Source) -> Result<Vec<AclBinding>, ClientError> {
+    let acls = source.admin.describe_each_acl(&AclFilter::default()).await;
+    let acls = acls.map_err(|error| needing("Describe on the cluster", error))?;
+    Ok(acls.into_iter().flatten().filter(|acl| acl.validate().is_ok()).collect())
 }
 
-/// `None` for resources and operations that this cluster does not have.
-fn binding(resource: &DescribeAclsResource, acl: &AclDescription) -> Option<AclBinding> {
-    let pattern = ResourcePattern {
-        resource_type: ResourceType::from_code(resource.resource_type)?,
-        pattern_type: PatternType::from_code(resource.pattern_type)?,
-        name: resource.resource_name.to_string(),
-    };
-    let entry = AclEntry {
-        principal: acl.principal.to_string(),
-        host: HostPattern::new(acl.host.as_str()),
-        operation: AclOperation::from_code(acl.operation)?,
-        permission: Permission::from_code(acl.permission_type)?,
-    };
-    Some(AclBinding { pattern, entry }).filter(|acl| acl.validate().is_ok())
+/// Makes a refusal name the permission that the request needs.
+fn needing(permission: &str, error: ClientError) -> ClientError {
+    let Some(code) = error.code() else { return error };
+    ClientError::Refused { subject: permission.to_owned(), code, message: None }
 }
 
 async fn copy_acls(
@@ -145,19 +116,13 @@ async fn copy_acls(
 }
 
 async fn read_quotas(source: &Source) -> Result<Vec<Quota>, ClientError> {
-    let request = DescribeClientQuotasRequest::default();
-    let response = source.any(Lane::Admin).await?.send(&request).await?;
-    let code = ErrorCode::from_code(response.error_code);
-    ClientError::check(|| "DescribeConfigs on the cluster".to_owned(), code, None::<&str>)?;
+    let found = source.admin.describe_client_quotas(&BTreeMap::new(), false).await;
+    let found = found.map_err(|error| needing("DescribeConfigs on the cluster", error))?;
     let mut quotas = Vec::new();
-    for entry in response.entries.iter().flatten() {
-        let parts = entry.entity.iter();
-        let parts: Vec<_> =
-            parts.map(|it| (it.entity_type.as_str(), it.entity_name.as_deref())).collect();
-        if let Ok(owner) = entity(&parts) {
-            quotas.extend(
-                entry.values.iter().map(|it| (owner.clone(), it.key.to_string(), it.value)),
-            );
+    for ClientQuotas { entity: parts, values } in found {
+        let parts = parts.iter().map(|(part, name)| (part.wire(), name.as_deref()));
+        if let Ok(owner) = entity(&parts.collect::<Vec<_>>()) {
+            quotas.extend(values.into_iter().map(|(key, value)| (owner.clone(), key, value)));
         }
     }
     Ok(quotas)
@@ -172,7 +137,8 @@ async fn copy_quotas(
     if quotas.len() > MIRROR_ACCESS_RULES_MAX / 4 {
         return problems.push(format!("the source has too many quotas to copy ({})", quotas.len()));
     }
-    let mut now: BTreeSet<u64> = quotas.iter().map(|it| quota_hash(&it.0, &it.1, it.2)).collect();
+    let mut now: BTreeSet<u64> =
+        quotas.iter().map(|(owner, key, value)| quota_hash(owner, key, *value)).collect();
     let mut changes: BTreeMap<QuotaEntity, BTreeMap<String, Option<f64>>> = BTreeMap::new();
     for (owner, overrides) in link.local.image.load().quota_overrides() {
         for (key, value) in overrides.iter() {

@@ -4,19 +4,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ottla_client::admin::{ConfigResource, ConfigSource};
 use ottla_common::cluster_tree::MirrorLink;
+use ottla_metadata::config::Overrides;
 use ottla_metadata::config::describe::describe_topic;
 use ottla_metadata::config::dynamic::{AlterOp, Alteration};
-use ottla_metadata::config::{ConfigSource, Overrides};
 use ottla_protocol::ErrorCode;
-use ottla_protocol::messages::describe_configs::DescribeConfigsRequest;
-use ottla_protocol::messages::describe_configs::request::DescribeConfigsResource;
 
 use crate::controller::configs::ConfigChange;
+use crate::mirror::error::SourceError;
 use crate::mirror::link::Link;
-use crate::mirror::source::{Lane, Source};
+use crate::mirror::source::Source;
 
-const TOPIC_RESOURCE: i8 = 2;
 const TOPICS_PER_REQUEST: usize = 200;
 
 /// Prefixes of the keys that describe the source's brokers, storage or formats.
@@ -46,36 +45,30 @@ pub(super) async fn read(
     names: &[Arc<str>],
     problems: &mut Vec<String>,
 ) -> Vec<(Arc<str>, Configs)> {
-    let asked = names.iter().map(|name| DescribeConfigsResource {
-        resource_type: TOPIC_RESOURCE,
-        resource_name: (&**name).into(),
-        configuration_keys: None,
-        ..DescribeConfigsResource::default()
-    });
-    let request = DescribeConfigsRequest { resources: asked.collect(), ..Default::default() };
-    let results = source.ask(Lane::Admin, &request).await.map(|response| response.results);
-    let results = results.map_err(|problem| problems.push(problem)).unwrap_or_default();
+    let asked: Vec<_> = names.iter().map(|name| ConfigResource::topic(&**name)).collect();
+    let results = source.admin.describe_configs_with(&asked, None, false).await;
+    let results = results.map_err(|error| problems.push(SourceError::from(error).to_string()));
     let effective = link.local.dynamic.at(&link.local.image.load());
     let defaults = describe_topic(&Overrides::new(), &effective.layers()).into_iter();
-    let defaults: Overrides = defaults.filter_map(|it| Some((it.name, it.value?))).collect();
+    let defaults: Overrides =
+        defaults.filter_map(|entry| Some((entry.name, entry.value?))).collect();
     let mut topics = Vec::new();
-    for result in results {
-        let name = result.resource_name.as_str();
-        match ErrorCode::from_code(result.error_code) {
-            ErrorCode::None => {}
-            ErrorCode::UnknownTopicOrPartition => continue,
-            code => {
+    for (ConfigResource { name, .. }, entries) in results.unwrap_or_default() {
+        let entries = match entries.map_err(|error| error.code()) {
+            Ok(entries) => entries,
+            Err(None | Some(ErrorCode::UnknownTopicOrPartition)) => continue,
+            Err(Some(code)) => {
                 problems.push(format!(
                     "cannot read the configs of topic {name} at the source ({code}); the mirror's \
                      login needs DescribeConfigs on it"
                 ));
                 continue;
             }
-        }
+        };
         let mut configs = Configs::new();
-        for entry in &result.configs {
+        for entry in &entries {
             let Some(value) = entry.value.as_deref() else { continue };
-            let is_set = entry.config_source == ConfigSource::Topic.code();
+            let is_set = entry.source == ConfigSource::DynamicTopic;
             let Some(wanted) = wanted(&entry.name, value, is_set, &defaults) else { continue };
             let config = (entry.name.to_string(), wanted);
             let refusal = config.1.as_ref().and_then(|_| {
@@ -117,7 +110,7 @@ pub(super) async fn follow(link: &Link, value: &MirrorLink, source: &Source) -> 
                 let change = ConfigChange::Alter(changes);
                 let failure =
                     link.local.admin.alter_topic_config(&name, &change, false).await.err();
-                problems.extend(failure.map(|it| format!("cannot configure topic {name}: {it}")));
+                problems.extend(failure.map(|why| format!("cannot configure topic {name}: {why}")));
             }
         }
     }

@@ -9,22 +9,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use ottla_client::admin::CommittedOffset;
 use ottla_common::cluster_tree::MirroredTopic;
-use ottla_common::kafka_client::ClientError;
 use ottla_common::mirror::MirrorState;
 use ottla_common::mirror::status::{ClampedOffset, MirroredGroup};
 use ottla_common::types::TopicPartition;
 use ottla_groups::shard::{Commit, FetchedOffset, GroupShard, GroupTurn, OffsetToCommit};
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::ErrorCode;
-use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::groups::partition_of;
 use crate::internal_topics::partition_for;
-use crate::mirror::link::{Link, Local};
-use crate::mirror::source::groups::{self, SourceGroup, SourceGroups, SourceOffset};
-use crate::mirror::source::{Lane, Source};
+use crate::mirror::error::OffsetsError;
+use crate::mirror::group_rounds::{Followed, Round};
+use crate::mirror::link::{Link, LocalBroker};
+use crate::mirror::source::Source;
+use crate::mirror::source::groups::{SourceGroup, SourceGroups};
 
 /// With the time that a round takes, offsets are less than a second old.
 const ROUND_INTERVAL: Duration = Duration::from_millis(400);
@@ -36,57 +37,14 @@ const BROKER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a group's first member waits for the next round.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-#[derive(Clone, Default)]
-pub(in crate::mirror) struct Round {
-    started_at: Option<Instant>,
-    /// When the last round without a failure started.
-    pub complete_at: Option<Instant>,
-    /// The partitions of `__consumer_offsets` that it was for.
-    pub shards: Vec<i32>,
-    pub failure: Option<String>,
-    groups: Arc<BTreeMap<String, Arc<Followed>>>,
-    /// The source's share groups that this cluster lacks. Their progress is not copied.
-    share_groups: BTreeSet<String>,
-}
-
-struct Followed {
-    status: MirroredGroup,
-    /// The source's offsets, in topics of the link, that have been dealt with.
-    offsets: BTreeMap<TopicPartition, SourceOffset>,
-}
-
-impl Round {
-    pub(in crate::mirror) fn groups(&self) -> Vec<MirroredGroup> {
-        self.groups.values().map(|group| group.status.clone()).collect()
-    }
-}
-
-#[derive(Default)]
-pub(in crate::mirror) struct GroupRounds {
-    wanted: Notify,
-    last: watch::Sender<Round>,
-}
-
-impl GroupRounds {
-    pub(in crate::mirror) fn last(&self) -> Round {
-        self.last.borrow().clone()
-    }
-
-    /// The result of a round that starts after this call.
-    pub(in crate::mirror) async fn next(&self) -> Round {
-        let (asked_at, mut rounds) = (Some(Instant::now()), self.last.subscribe());
-        self.wanted.notify_one();
-        // The sender lives as long as `self`.
-        let _ = rounds.wait_for(|round| round.started_at >= asked_at).await;
-        self.last()
-    }
-}
-
 pub(in crate::mirror) async fn run(link: Arc<Link>) {
     loop {
         let started_at = Instant::now();
         let round = round(&link, link.groups.last(), started_at).await;
-        link.report("offsets", round.failure.iter().map(|it| format!("cannot copy offsets: {it}")));
+        link.report(
+            "offsets",
+            round.failure.iter().map(|why| format!("cannot copy offsets: {why}")),
+        );
         link.report("share groups", round.share_groups.iter().map(|name| not_copied(name)));
         link.groups.last.send_replace(round);
         sleep(ROUND_PAUSE).await;
@@ -108,9 +66,10 @@ async fn round(link: &Link, before: Round, started_at: Instant) -> Round {
         shards: local.groups.partitions(),
         ..Round::default()
     };
-    let has_topics =
-        image.mirrors.topics_of(&link.name).any(|(_, it)| it.state != MirrorState::FailedOver);
-    let value = link.value().filter(|it| !it.is_paused && !it.settings.groups.include.is_empty());
+    let mut topics = image.mirrors.topics_of(&link.name);
+    let has_topics = topics.any(|(_, mirror)| mirror.state != MirrorState::FailedOver);
+    let value =
+        link.value().filter(|value| !value.is_paused && !value.settings.groups.include.is_empty());
     let Some(value) = value.filter(|_| has_topics) else { return round };
     let Some(count) = local.groups.partition_count() else {
         return Round { complete_at: Some(link.started_at), ..round };
@@ -124,13 +83,15 @@ async fn round(link: &Link, before: Round, started_at: Instant) -> Round {
     let (at_source, mut failure) = match link.source() {
         Ok(source) => {
             let (mut groups, failure) = read(&source, &is_wanted).await;
+            // The controller stops a recreated topic within a poll. After a gap in the rounds it
+            // may not have seen the source yet.
             let is_interrupted = before.failure.is_some()
                 || before.complete_at.is_none_or(|at| at.elapsed() >= ROUND_INTERVAL * 3);
             let replaced =
                 if is_interrupted { drop_replaced(link, &source, &mut groups).await } else { None };
             (groups, failure.or(replaced))
         }
-        Err(problem) => (SourceGroups::new(), Some(problem)),
+        Err(error) => (SourceGroups::new(), Some(error.into())),
     };
     let (mut followed, mut commits) = (BTreeMap::new(), Vec::new());
     for (name, group) in at_source {
@@ -155,9 +116,7 @@ async fn round(link: &Link, before: Round, started_at: Instant) -> Round {
         match async { written?.wait().await? }.await {
             Ok(group) if group.offsets.is_empty() => {}
             Ok(group) => drop(followed.insert(name, Arc::new(group))),
-            Err(code) => {
-                failure = Some(format!("storing those of group {name:?} fails with {code}"))
-            }
+            Err(code) => failure = Some(OffsetsError::NotStored { group: name, code }),
         }
     }
     if failure.is_some() {
@@ -184,15 +143,14 @@ fn is_followed(mirror: &MirroredTopic) -> bool {
 async fn read(
     source: &Source,
     is_wanted: &(dyn Fn(&str) -> bool + Sync),
-) -> (SourceGroups, Option<String>) {
-    let asked = source.brokers().into_iter().map(|broker| async move {
-        let read = async { groups::read(&source.to(broker, Lane::Groups).await?, is_wanted).await };
-        let read: Result<Result<_, ClientError>, _> = timeout(BROKER_TIMEOUT, read).await;
-        let read = read.map_err(|_| format!("broker {broker} of the source does not answer"))?;
-        read.map_err(|error| error.to_string())
+) -> (SourceGroups, Option<OffsetsError>) {
+    let brokers: Vec<_> = source.cluster.metadata().brokers.keys().copied().collect();
+    let asked = brokers.into_iter().map(|broker| async move {
+        let read = timeout(BROKER_TIMEOUT, source.groups_of(broker, is_wanted)).await;
+        read.map_err(|_| OffsetsError::TimedOut(broker))?.map_err(OffsetsError::Client)
     });
     let answers = join_all(asked.collect::<Vec<_>>()).await;
-    let mut failure = answers.is_empty().then(|| "the source has not answered yet".to_owned());
+    let mut failure = answers.is_empty().then_some(OffsetsError::NoBrokers);
     let mut all = SourceGroups::new();
     for answer in answers {
         match answer {
@@ -205,33 +163,37 @@ async fn read(
 
 /// Removes the offsets in topics that the source has created again, unless the controller has
 /// stopped them already. Offsets name their topics without IDs. Returns why some were removed.
-async fn drop_replaced(link: &Link, source: &Source, groups: &mut SourceGroups) -> Option<String> {
+async fn drop_replaced(
+    link: &Link,
+    source: &Source,
+    groups: &mut SourceGroups,
+) -> Option<OffsetsError> {
     let image = link.local.image.load();
     let source_id = |name: &str| {
-        let mirror = image.mirrors.topic(name).filter(|it| *it.link == *link.name)?;
+        let mirror = image.mirrors.topic(name).filter(|mirror| *mirror.link == *link.name)?;
         (mirror.state == MirrorState::Mirroring && mirror.stop.is_none())
             .then_some(mirror.source_topic_id)
     };
     let names = groups.values().flat_map(|group| group.offsets.keys());
     let names: BTreeSet<Arc<str>> = names.map(|name| Arc::clone(&name.topic)).collect();
-    let mut names: Vec<Arc<str>> = names.into_iter().filter(|it| source_id(it).is_some()).collect();
+    let mut names = Vec::from_iter(names.into_iter().filter(|name| source_id(name).is_some()));
     if names.is_empty() {
         return None;
     }
-    let at_source = match source.refresh(Some(&names)).await {
+    let at_source = match source.refresh(&names).await {
         Ok(at_source) => at_source,
         Err(problem) => {
             groups.clear();
-            return Some(problem);
+            return Some(problem.into());
         }
     };
     names.retain(|name| {
-        at_source.get(name).zip(source_id(name)).is_some_and(|(it, id)| it.replaces(id))
+        at_source.get(name).zip(source_id(name)).is_some_and(|(topic, id)| topic.replaces(id))
     });
     for group in groups.values_mut() {
         group.offsets.retain(|name, _| !names.contains(&name.topic));
     }
-    names.first().map(|name| format!("the source has created topic {name} again"))
+    names.first().map(|name| OffsetsError::TopicRecreated(Arc::clone(name)))
 }
 
 struct GroupCopy<'a> {
@@ -251,7 +213,7 @@ impl GroupCopy<'_> {
         let has_members_here = shard.group(self.name).is_some_and(|group| !group.is_empty());
         let all = group.offsets.into_iter();
         let mut offsets: BTreeMap<_, _> =
-            all.filter_map(|(name, it)| self.storable(name, it)).collect();
+            all.filter_map(|(name, offset)| self.storable(name, offset)).collect();
         let mut due = Vec::new();
         for (name, offset) in offsets.iter().filter(|_| !has_members_here) {
             let held = shard.fetch_offset(self.name, &name.topic, name.partition, false);
@@ -276,21 +238,21 @@ impl GroupCopy<'_> {
     fn storable(
         &self,
         name: TopicPartition,
-        mut offset: SourceOffset,
-    ) -> Option<(TopicPartition, SourceOffset)> {
+        mut offset: CommittedOffset,
+    ) -> Option<(TopicPartition, CommittedOffset)> {
         let mirror = self.image.mirrors.topic(&name.topic)?;
         let state = self.image.topic(&name.topic)?.partition(name.partition)?;
         if mirror.state.is_open() {
             let end = *mirror.end_offsets.get(usize::try_from(name.partition).ok()?)?;
             if offset.offset > end {
-                (offset.offset, offset.leader_epoch) = (end, -1);
+                (offset.offset, offset.leader_epoch) = (end, None);
             }
         }
         // Consumers ignore a leader whose epoch is below that of their offset. It is raised soon.
         let is_storable = mirror.link == self.link
             && is_followed(mirror)
             && mirror.stop_of(name.partition).is_none()
-            && offset.leader_epoch <= state.leader_epoch;
+            && offset.leader_epoch.unwrap_or(-1) <= state.leader_epoch;
         is_storable.then_some((name, offset))
     }
 
@@ -299,7 +261,7 @@ impl GroupCopy<'_> {
     fn replaces(
         &self,
         name: &TopicPartition,
-        offset: &SourceOffset,
+        offset: &CommittedOffset,
         held: FetchedOffset,
         has_members: bool,
     ) -> bool {
@@ -330,7 +292,7 @@ impl GroupCopy<'_> {
 
 fn commit(
     group_id: &str,
-    offsets: &[(&TopicPartition, &SourceOffset)],
+    offsets: &[(&TopicPartition, &CommittedOffset)],
     image: &MetadataImage,
     shard: &mut GroupShard,
     turn: &mut GroupTurn,
@@ -343,7 +305,7 @@ fn commit(
         topic_id: image.topic(&name.topic).map(|topic| topic.id).unwrap_or_default(),
         partition: name.partition,
         offset: offset.offset,
-        leader_epoch: offset.leader_epoch,
+        leader_epoch: offset.leader_epoch.unwrap_or(-1),
         metadata: &offset.metadata,
     });
     let commit = Commit {
@@ -371,8 +333,8 @@ pub(in crate::mirror) async fn admits(link: &Link, group: &str) -> bool {
     let round = timeout(JOIN_TIMEOUT, link.groups.next()).await.ok();
     let is_certain = round.as_ref().is_some_and(|round| round.failure.is_none());
     let (round, image) = (round.unwrap_or_else(|| link.groups.last()), link.local.image.load());
-    let Some(followed) = round.groups.get(group).filter(|it| it.status.has_members_at_source)
-    else {
+    let followed = round.groups.get(group);
+    let Some(followed) = followed.filter(|group| group.status.has_members_at_source) else {
         return true;
     };
     // The source of a promoted topic may be gone for good.
@@ -387,7 +349,7 @@ pub(in crate::mirror) type CopyEnds = BTreeMap<String, Vec<(i64, i32)>>;
 /// Sets the offsets of one shard that lie beyond `ends` back to them. Returns them with their
 /// topics.
 pub(in crate::mirror) async fn clamp(
-    local: &Local,
+    local: &LocalBroker,
     number: i32,
     ends: &CopyEnds,
 ) -> Result<Vec<(String, ClampedOffset)>, ErrorCode> {
@@ -397,7 +359,7 @@ pub(in crate::mirror) async fn clamp(
             let (topic, partition) = (&*name.topic, name.partition);
             let end = ends.get(topic).and_then(|ends| ends.get(usize::try_from(partition).ok()?));
             let is_sealed =
-                image.mirrors.topic(topic).is_some_and(|it| it.state == MirrorState::Sealed);
+                image.mirrors.topic(topic).map(|mirror| mirror.state) == Some(MirrorState::Sealed);
             let Some(&(to, leader_epoch)) = end.filter(|(end, _)| is_sealed && from > *end) else {
                 continue;
             };
@@ -406,8 +368,8 @@ pub(in crate::mirror) async fn clamp(
             else {
                 continue;
             };
-            let offset =
-                SourceOffset { offset: to, leader_epoch, metadata: held.metadata.to_string() };
+            let metadata = held.metadata.to_string();
+            let offset = CommittedOffset { offset: to, leader_epoch: Some(leader_epoch), metadata };
             // Refused if the group has members. They find the end by its leader epoch.
             if commit(&group, &[(&name, &offset)], &image, shard, turn).is_ok() {
                 let group = group.to_string();

@@ -1,10 +1,10 @@
 //! Creates the source's new topics and partitions here, and stops topics that must not be copied
 //! any further. Deletions at the source are only reported.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
+use ottla_client::cluster::TopicMetadata;
 use ottla_common::clock::wall_time_ms;
 use ottla_common::cluster_tree::{MirrorLink, MirroredTopic};
 use ottla_common::coordination::protocol::Op;
@@ -13,16 +13,14 @@ use ottla_metadata::image::MetadataImage;
 use ottla_protocol::ErrorCode;
 
 use super::configs::{self, Configs};
-use crate::controller::admin::{TopicSpec, create_node};
+use crate::controller::admin::{AdminError, TopicSpec, create_node};
 use crate::mirror::link::Link;
 use crate::mirror::rules::OUTDATED_AFTER_MIN_MS;
-use crate::mirror::source::{Source, SourceTopic};
+use crate::mirror::source::{Source, SourceTopics};
 use crate::mirror::tree::TopicEdit;
 
 /// Topics whose configs are read in one request, and which are created concurrently.
 const CREATED_AT_ONCE: usize = 50;
-
-type SourceTopics = BTreeMap<Arc<str>, Arc<SourceTopic>>;
 
 /// Returns the problems.
 pub(super) async fn follow(
@@ -34,13 +32,16 @@ pub(super) async fn follow(
     let image = link.local.image.load();
     let (mut problems, mut copied, mut new) = (Vec::new(), Vec::new(), Vec::new());
     for (name, mirror) in image.mirrors.topics_of(&link.name) {
-        match at_source.contains_key(name) {
-            _ if mirror.state != MirrorState::Mirroring => {}
-            true => copied.push(Arc::clone(name)),
-            false => problems.push(format!(
+        if mirror.state != MirrorState::Mirroring {
+            continue;
+        }
+        if at_source.contains_key(name) {
+            copied.push(Arc::clone(name));
+        } else {
+            problems.push(format!(
                 "topic {name} is deleted at the source, or hidden from the mirror's login; its \
                  copy is kept"
-            )),
+            ));
         }
     }
     let [selection, _] = link.selections(value);
@@ -53,25 +54,30 @@ pub(super) async fn follow(
         }
     }
     let edit = |edit: &mut TopicEdit<'_>| review(link, at_source, edit);
-    problems.extend(link.local.edit_topics(&copied, &edit).await.err().map(|it| it.message));
+    problems.extend(link.local.edit_topics(&copied, &edit).await.err().map(|error| error.message));
     for name in &copied {
-        problems.extend(grow(link, name, at_source).await.err());
+        if let Err(error) = grow(link, name, at_source).await {
+            problems.push(format!("cannot add partitions to topic {name}: {error}"));
+        }
     }
     for names in new.chunks(CREATED_AT_ONCE) {
         let mut creations = Vec::new();
         for (name, configs) in configs::read(link, source, names, &mut problems).await {
             if let Some(topic) = at_source.get(&name) {
-                creations.push(create(link, name, topic, configs));
+                creations.push(async move {
+                    let error = create(link, topic, configs).await.err()?;
+                    Some(format!("cannot create topic {name}: {error}"))
+                });
             }
         }
-        problems.extend(join_all(creations).await.into_iter().filter_map(Result::err));
+        problems.extend(join_all(creations).await.into_iter().flatten());
     }
     problems
 }
 
 /// Why a topic of the source cannot be created here.
-fn obstacle(image: &MetadataImage, name: &str, topic: &SourceTopic) -> Option<String> {
-    Some(if let Some(mirror) = image.mirrors.topic(name).filter(|it| !it.state.is_open()) {
+fn obstacle(image: &MetadataImage, name: &str, topic: &TopicMetadata) -> Option<String> {
+    Some(if let Some(mirror) = image.mirrors.topic(name).filter(|mirror| !mirror.state.is_open()) {
         format!("mirror {:?} copies a topic of this name", mirror.link)
     } else if image.topic(name).is_some() || image.is_topic_missing(name) {
         "this cluster has a topic of this name; delete it, or exclude it from the mirror".to_owned()
@@ -104,6 +110,8 @@ fn review(link: &Link, at_source: &SourceTopics, edit: &mut TopicEdit<'_>) {
     if is_outdated || mirror.stop.is_some() || !mirror.stopped.is_empty() {
         return;
     }
+    // After `delete.retention.ms` the source may drop tombstones that the copy has not seen, and
+    // the copy would keep deleted keys for ever. Each contact moves that deadline.
     let config = link.local.dynamic.topic(&link.local.image.load(), &name);
     let span_ms = config.delete_retention_ms.max(OUTDATED_AFTER_MIN_MS);
     let latest_ms = now_ms.saturating_add(span_ms);
@@ -132,7 +140,7 @@ pub(super) async fn stop_outdated(link: &Link) {
     let _ = link.local.edit_topics(&names, &edit).await;
 }
 
-async fn grow(link: &Link, name: &str, at_source: &SourceTopics) -> Result<(), String> {
+async fn grow(link: &Link, name: &str, at_source: &SourceTopics) -> Result<(), AdminError> {
     let image = link.local.image.load();
     let is_copied = image.mirrors.topic(name).is_some_and(|mirror| mirror.stop.is_none());
     let (Some(topic), Some(there)) = (image.topic(name), at_source.get(name)) else {
@@ -142,18 +150,13 @@ async fn grow(link: &Link, name: &str, at_source: &SourceTopics) -> Result<(), S
         return Ok(());
     }
     let total = i32::try_from(there.partitions.len()).unwrap_or(i32::MAX);
-    let grown = link.local.admin.create_partitions(topic, total, None, false).await;
-    grown.map_err(|error| format!("cannot add partitions to topic {name}: {error}"))
+    link.local.admin.create_partitions(topic, total, None, false).await.map(drop)
 }
 
-async fn create(
-    link: &Link,
-    name: Arc<str>,
-    topic: &SourceTopic,
-    configs: Configs,
-) -> Result<(), String> {
+async fn create(link: &Link, topic: &TopicMetadata, configs: Configs) -> Result<(), AdminError> {
     let image = link.local.image.load();
-    let Some(value) = image.mirrors.links.get(&link.name).filter(|it| !it.value.is_paused) else {
+    let Some(value) = image.mirrors.links.get(&link.name).filter(|held| !held.value.is_paused)
+    else {
         return Ok(());
     };
     let mirror = MirroredTopic {
@@ -168,14 +171,16 @@ async fn create(
             version: Some(value.node_version),
             czxid: None,
         },
-        create_node(MirroredTopic::path(&name), mirror.encode()),
+        create_node(MirroredTopic::path(&topic.name), mirror.encode()),
     ];
     let chosen = value.value.settings.replication_factor;
+    // A reassignment adds replicas for a while, so the smallest count is the intended one.
+    let factor = topic.partitions.iter().map(|partition| partition.replicas.len()).min();
     let mut spec = TopicSpec {
-        name: name.to_string(),
+        name: topic.name.to_string(),
         partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
         replication_factor: chosen
-            .unwrap_or(i16::try_from(topic.replication_factor.max(1)).unwrap_or(i16::MAX)),
+            .unwrap_or(i16::try_from(factor.unwrap_or(1).max(1)).unwrap_or(i16::MAX)),
         configs: configs.into_iter().filter(|(_, value)| value.is_some()).collect(),
         ..TopicSpec::default()
     };
@@ -191,7 +196,7 @@ async fn create(
             {
                 spec.replication_factor -= 1;
             }
-            Err(error) => return Err(format!("cannot create topic {name}: {error}")),
+            Err(error) => return Err(error),
         }
     }
 }

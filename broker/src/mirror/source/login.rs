@@ -5,6 +5,8 @@ use ottla_common::http_client::file_path;
 use ottla_common::kafka_client::{ClientOptions, ClientSecurity, SASL_KEYS};
 use ottla_common::mirror::SourceProperties;
 
+use crate::mirror::error::SourceError;
+
 const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
 
 /// Shorter than a client's, so that a dead broker of the source holds a mirror up only briefly.
@@ -15,27 +17,25 @@ const REQUEST_TIMEOUT_MS: u64 = 20_000;
 pub(in crate::mirror) fn options(
     link: &str,
     properties: &SourceProperties,
-) -> Result<ClientOptions, String> {
+) -> Result<ClientOptions, SourceError> {
     let mut settings = Settings::new();
     for (key, value) in &properties.0 {
         let is_known = ["ssl.", "sasl."].iter().any(|prefix| key.starts_with(prefix))
             || SASL_KEYS.contains(&key.as_str())
             || ["security.protocol", "enable.ssl.certificate.verification"].contains(&key.as_str());
         if !is_known {
-            return Err(format!(
-                "the property {key:?} has no effect on a mirror: keep only security.protocol, \
-                 ssl.* and sasl.*"
-            ));
+            return Err(SourceError::UnknownProperty(key.clone()));
         }
         // The broker would send the content of any of its files to any address.
         if key == TOKEN_URL && file_path(value.trim()).is_some() {
-            return Err(format!("{TOKEN_URL} must be the URL of a provider, not a file"));
+            return Err(SourceError::TokenFile(TOKEN_URL));
         }
         let place = "the mirror's properties".to_owned();
         settings.set(key.clone(), value.clone(), config::Source::Flag, place);
     }
     Ok(ClientOptions {
-        security: ClientSecurity::from_properties(&settings).map_err(|error| error.to_string())?,
+        security: ClientSecurity::from_properties(&settings)
+            .map_err(|error| SourceError::Security(error.into()))?,
         connect_timeout_ms: CONNECT_TIMEOUT_MS,
         request_timeout_ms: REQUEST_TIMEOUT_MS,
         ..ClientOptions::named(format!("ottla-mirror-{link}"))
@@ -49,7 +49,8 @@ mod tests {
     #[test]
     fn other_properties_and_token_files_are_refused() {
         let with = |key: &str, value: &str| {
-            options("m", &SourceProperties([(key.to_owned(), value.to_owned())].into())).map(drop)
+            let properties = SourceProperties([(key.to_owned(), value.to_owned())].into());
+            options("m", &properties).map(drop).map_err(|error| error.to_string())
         };
         assert_eq!(with("security.protocol", "plaintext"), Ok(()));
         assert!(with("acks", "all").unwrap_err().contains("\"acks\" has no effect"));

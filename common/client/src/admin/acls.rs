@@ -17,6 +17,18 @@ use super::{Admin, check};
 impl Admin {
     /// Returns the ACLs that a filter selects, sorted by resource.
     pub async fn describe_acls(&self, filter: &AclFilter) -> Result<Vec<AclBinding>, ClientError> {
+        let acls = self.describe_each_acl(filter).await?;
+        let mut acls = acls.into_iter().collect::<Result<Vec<_>, _>>()?;
+        acls.sort();
+        Ok(acls)
+    }
+
+    /// The same in the broker's order, with an error for each ACL whose resource type or operation
+    /// this client does not know.
+    pub async fn describe_each_acl(
+        &self,
+        filter: &AclFilter,
+    ) -> Result<Vec<Result<AclBinding, ClientError>>, ClientError> {
         let wire = wire_filter(filter);
         let request = DescribeAclsRequest {
             resource_type_filter: wire.resource_type_filter,
@@ -32,13 +44,12 @@ impl Admin {
         check("listing ACLs", response.error_code, response.error_message.as_ref())?;
         let mut acls = Vec::new();
         for found in &response.resources {
-            let pattern = pattern(found.resource_type, found.pattern_type, &found.resource_name)?;
-            for acl in &found.acls {
-                let entry = entry(&acl.principal, &acl.host, acl.operation, acl.permission_type)?;
-                acls.push(AclBinding { pattern: pattern.clone(), entry });
-            }
+            let pattern = pattern(found.resource_type, found.pattern_type, &found.resource_name);
+            acls.extend(found.acls.iter().map(|acl| {
+                let entry = entry(&acl.principal, &acl.host, acl.operation, acl.permission_type);
+                Ok(AclBinding { pattern: pattern.clone()?, entry: entry? })
+            }));
         }
-        acls.sort();
         Ok(acls)
     }
 

@@ -209,6 +209,16 @@ impl Admin {
         resources: &[ConfigResource],
         keys: Option<&[&str]>,
     ) -> Result<Results<ConfigResource, Vec<ConfigEntry>>, ClientError> {
+        self.describe_configs_with(resources, keys, true).await
+    }
+
+    /// The same with a choice about the synonyms, which double the size of a response.
+    pub async fn describe_configs_with(
+        &self,
+        resources: &[ConfigResource],
+        keys: Option<&[&str]>,
+        include_synonyms: bool,
+    ) -> Result<Results<ConfigResource, Vec<ConfigEntry>>, ClientError> {
         let mut results = Vec::new();
         for (broker, resources) in by_broker(resources, |resource| resource) {
             let wire = |resource: &&ConfigResource| DescribeConfigsResource {
@@ -219,7 +229,7 @@ impl Admin {
             };
             let request = DescribeConfigsRequest {
                 resources: resources.iter().map(wire).collect(),
-                include_synonyms: true,
+                include_synonyms,
                 include_documentation: false,
                 ..Default::default()
             };

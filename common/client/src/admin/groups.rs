@@ -10,91 +10,19 @@ use ottla_protocol::messages::consumer_group_describe::response as described;
 use ottla_protocol::messages::delete_groups::DeleteGroupsRequest;
 use ottla_protocol::messages::describe_groups::DescribeGroupsRequest;
 use ottla_protocol::messages::describe_groups::response::DescribedGroupMember;
-use ottla_protocol::messages::list_groups::ListGroupsRequest;
 use ottla_protocol::messages::offset_commit::OffsetCommitRequest;
-use ottla_protocol::messages::offset_commit::request::{
-    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
 use ottla_protocol::messages::offset_delete::OffsetDeleteRequest;
 use ottla_protocol::messages::offset_delete::request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
-use ottla_protocol::messages::offset_fetch::OffsetFetchRequest;
-use ottla_protocol::messages::offset_fetch::request::OffsetFetchRequestGroup;
 use ottla_protocol::messages::records::consumer_protocol_assignment as assignment;
-use ottla_protocol::wire::{Decode, KafkaString, Reader};
+use ottla_protocol::wire::{Decode, Reader};
 
-use super::streams_groups::{self, StreamsMember, Topology};
-use super::{Admin, Results, check, share_groups};
+use super::group_coordinator::{CommittedOffset, GroupCoordinator, ListedGroup};
+use super::group_description::{GroupDescription, GroupMember, is_of_other_kind};
+use super::{Admin, Results, check, partitions_of, share_groups, streams_groups};
 use crate::cluster::CoordinatorKind;
-
-/// The last version of OffsetFetch and OffsetCommit with topic names.
-const TOPIC_NAMES_UNTIL: i16 = 9;
-
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ListedGroup {
-    pub id: String,
-    /// `classic`, `consumer`, `share`, `streams`, or empty if the broker is too old to report it.
-    pub kind: String,
-    /// `consumer` for consumer groups; Kafka Connect and others have their own.
-    pub protocol_type: String,
-    /// The broker's name of the state, such as `Stable`.
-    pub state: String,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct GroupDescription {
-    pub id: String,
-    /// `classic`, `consumer`, `share` or `streams`.
-    pub kind: &'static str,
-    /// The broker's name of the state, such as `Stable`.
-    pub state: String,
-    pub assignor: String,
-    pub coordinator: BrokerId,
-    /// The group epoch; a classic group has none.
-    pub epoch: Option<i32>,
-    /// The epoch of the target assignment; a classic group has none.
-    pub assignment_epoch: Option<i32>,
-    pub members: Vec<GroupMember>,
-    /// Of a streams group.
-    pub topology: Option<Topology>,
-}
-
-impl GroupDescription {
-    pub fn is_share_group(&self) -> bool {
-        self.kind == "share"
-    }
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct GroupMember {
-    pub id: String,
-    /// `group.instance.id` of a static member.
-    pub instance_id: Option<String>,
-    pub client_id: String,
-    pub host: String,
-    /// In a streams group, the partitions of its active tasks. In a share group, other members may
-    /// have them too.
-    pub assignment: Vec<TopicPartition>,
-    /// The assignment that the member is moving to (consumer and streams groups).
-    pub target: Vec<TopicPartition>,
-    /// The member epoch; a classic group has none.
-    pub epoch: Option<i32>,
-    /// Whether the member itself uses the consumer protocol, in a group of that protocol. `None` if
-    /// the broker does not report it.
-    pub is_upgraded: Option<bool>,
-    pub streams: Option<StreamsMember>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CommittedOffset {
-    /// The offset of the next record to read.
-    pub offset: i64,
-    /// The leader epoch of the last consumed record, if the member committed it.
-    pub leader_epoch: Option<i32>,
-    /// The text that the member committed with the offset.
-    pub metadata: String,
-}
+use crate::membership::{TOPIC_NAMES_UNTIL, commit_topics};
 
 impl Admin {
     /// Lists the groups of all brokers, sorted by id.
@@ -102,18 +30,9 @@ impl Admin {
         let metadata = self.cluster.refresh_all().await?;
         let mut groups = Vec::new();
         for broker in metadata.brokers.keys() {
-            let request = ListGroupsRequest::default();
-            let response = self.cluster.retry(|| async {
-                let response = self.cluster.connection(*broker).await?.send(&request).await?;
-                check(&format!("groups of broker {broker}"), response.error_code, None)?;
-                Ok(response)
-            });
-            groups.extend(response.await?.groups.into_iter().map(|group| ListedGroup {
-                id: group.group_id.to_string(),
-                kind: group.group_type.to_lowercase(),
-                protocol_type: group.protocol_type.to_string(),
-                state: group.group_state.to_string(),
-            }));
+            let listed =
+                self.cluster.retry(|| async { self.groups_of(*broker).await?.list().await });
+            groups.extend(listed.await?);
         }
         groups.sort();
         Ok(groups)
@@ -166,47 +85,10 @@ impl Admin {
         &self,
         group: &str,
     ) -> Result<BTreeMap<TopicPartition, CommittedOffset>, ClientError> {
-        self.with_coordinator(group, |connection, _| async move {
-            let version = connection.version_of::<OffsetFetchRequest>(TOPIC_NAMES_UNTIL)?;
-            let mut request = OffsetFetchRequest::default();
-            // Versions from 8 on hold several groups. `topics: None` asks for all topics.
-            if version >= 8 {
-                let all = OffsetFetchRequestGroup {
-                    group_id: group.into(),
-                    topics: None,
-                    ..OffsetFetchRequestGroup::default()
-                };
-                request.groups = vec![all];
-            } else {
-                (request.group_id, request.topics) = (group.into(), None);
-            }
-            // `dispatch` caps the version. The first `await` sends, the second gets the response.
-            let response = connection.dispatch(TOPIC_NAMES_UNTIL, &request).await?.await?;
-            let subject = format!("offsets of group {group}");
-            check(&subject, response.error_code, None)?;
-            let mut offsets = BTreeMap::new();
-            // Up to version 7 the offsets are in `topics`, later in `groups`; the other one is
-            // empty.
-            for topic in response.topics {
-                for at in topic.partitions {
-                    let name = TopicPartition::new(topic.name.as_str(), at.partition_index);
-                    let found =
-                        committed(at.committed_offset, at.committed_leader_epoch, at.metadata);
-                    offsets.extend(found.map(|found| (name, found)));
-                }
-            }
-            for group in response.groups {
-                check(&subject, group.error_code, None)?;
-                for topic in group.topics {
-                    for at in topic.partitions {
-                        let name = TopicPartition::new(topic.name.as_str(), at.partition_index);
-                        let found =
-                            committed(at.committed_offset, at.committed_leader_epoch, at.metadata);
-                        offsets.extend(found.map(|found| (name, found)));
-                    }
-                }
-            }
-            Ok(offsets)
+        self.with_coordinator(group, |connection, broker| async move {
+            let mut answers =
+                GroupCoordinator { connection, broker }.offsets(&[group], false).await?;
+            answers.pop().map_or_else(|| Ok(BTreeMap::new()), |(_, offsets)| offsets)
         })
         .await
     }
@@ -218,27 +100,9 @@ impl Admin {
         group: &str,
         offsets: &BTreeMap<TopicPartition, i64>,
     ) -> Result<Results<TopicPartition, ()>, ClientError> {
-        let mut topics: Vec<OffsetCommitRequestTopic> = Vec::new();
-        // The map is sorted, so the partitions of a topic are adjacent.
-        for (name, offset) in offsets {
-            let partition = OffsetCommitRequestPartition {
-                partition_index: name.partition,
-                committed_offset: *offset,
-                committed_metadata: Some("".into()),
-                ..OffsetCommitRequestPartition::default()
-            };
-            match topics.last_mut().filter(|topic| topic.name.as_str() == &*name.topic) {
-                Some(topic) => topic.partitions.push(partition),
-                None => topics.push(OffsetCommitRequestTopic {
-                    name: (*name.topic).into(),
-                    partitions: vec![partition],
-                    ..OffsetCommitRequestTopic::default()
-                }),
-            }
-        }
         let request = &OffsetCommitRequest {
             group_id: group.into(),
-            topics,
+            topics: commit_topics(offsets),
             ..OffsetCommitRequest::default()
         };
         self.with_coordinator(group, |connection, _| async move {
@@ -302,31 +166,6 @@ impl Admin {
         })
         .await
     }
-}
-
-/// Returns `None` if the partition has no committed offset, for which the protocol has -1.
-fn committed(
-    offset: i64,
-    leader_epoch: i32,
-    metadata: Option<KafkaString>,
-) -> Option<CommittedOffset> {
-    (offset >= 0).then(|| CommittedOffset {
-        offset,
-        leader_epoch: (leader_epoch >= 0).then_some(leader_epoch),
-        metadata: metadata.map(String::from).unwrap_or_default(),
-    })
-}
-
-pub(super) fn not_found(group: &str) -> ClientError {
-    let subject = format!("group {group}");
-    ClientError::Refused { subject, code: ErrorCode::GroupIdNotFound, message: None }
-}
-
-/// Whether a request for one kind of group failed because the broker has no such group of that
-/// kind, or does not offer the kind.
-pub(super) fn is_of_other_kind(error: &ClientError) -> bool {
-    matches!(error, ClientError::UnsupportedVersion { .. })
-        || matches!(error.code(), Some(ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion))
 }
 
 /// Each kind has a request of its own, and only ListGroups, which returns all groups, names a kind.
@@ -400,11 +239,7 @@ async fn describe_consumer_group(
 }
 
 fn topic_partitions(topics: &[described::TopicPartitions]) -> Vec<TopicPartition> {
-    let partitions = topics.iter().flat_map(|topic| {
-        let name: std::sync::Arc<str> = topic.topic_name.as_str().into();
-        topic.partitions.iter().map(move |number| TopicPartition::new(name.clone(), *number))
-    });
-    partitions.collect()
+    topics.iter().flat_map(|topic| partitions_of(&topic.topic_name, &topic.partitions)).collect()
 }
 
 async fn describe_classic_group(
@@ -440,10 +275,7 @@ fn classic_member(member: DescribedGroupMember) -> GroupMember {
         assignment::ConsumerProtocolAssignment::decode(&mut bytes, version).ok()
     });
     let topics = assignment.map(|found| found.assigned_partitions).unwrap_or_default();
-    let partitions = topics.iter().flat_map(|topic| {
-        let name: std::sync::Arc<str> = topic.topic.as_str().into();
-        topic.partitions.iter().map(move |number| TopicPartition::new(name.clone(), *number))
-    });
+    let partitions = topics.iter().flat_map(|topic| partitions_of(&topic.topic, &topic.partitions));
     GroupMember {
         assignment: partitions.collect(),
         id: member.member_id.to_string(),

@@ -19,7 +19,7 @@ use ottla_protocol::messages::describe_log_dirs::request::DescribableLogDirTopic
 use ottla_protocol::messages::describe_log_dirs::response::DescribeLogDirsResult;
 use tokio::time::Instant;
 
-use super::{Admin, Results, check};
+use super::{Admin, Results, check, missing};
 use crate::cluster::{Isolation, ListedOffset};
 
 impl Admin {
@@ -193,13 +193,8 @@ fn low_watermark(answer: &DeleteRecordsResponse, tp: &TopicPartition) -> Result<
     let subject = format!("deleting records of {tp}");
     let topics = answer.topics.iter().filter(|topic| *topic.name == *tp.topic);
     let mut partitions = topics.flat_map(|topic| &topic.partitions);
-    let Some(found) = partitions.find(|found| found.partition_index == tp.partition) else {
-        return Err(ClientError::Refused {
-            subject,
-            code: ottla_protocol::error_code::ErrorCode::UnknownServerError,
-            message: Some("missing in the broker's response".to_owned()),
-        });
-    };
+    let found = partitions.find(|found| found.partition_index == tp.partition);
+    let found = found.ok_or_else(|| missing(&subject))?;
     check(&subject, found.error_code, None)?;
     Ok(found.low_watermark)
 }

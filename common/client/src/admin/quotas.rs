@@ -53,13 +53,14 @@ pub struct ClientQuotas {
 }
 
 impl ClientQuotas {
-    fn new(entry: EntryData) -> Self {
-        let parts = entry.entity.into_iter().filter_map(|part| {
+    /// `None` if a component is unknown: without it, the quotas would seem to be another entity's.
+    fn new(entry: EntryData) -> Option<Self> {
+        let parts = entry.entity.into_iter().map(|part| {
             let name = part.entity_name.map(|name| name.to_string());
             Some((QuotaPart::from_wire(&part.entity_type)?, name))
         });
         let values = entry.values.into_iter().map(|value| (value.key.to_string(), value.value));
-        Self { entity: parts.collect(), values: values.collect() }
+        Some(Self { entity: parts.collect::<Option<_>>()?, values: values.collect() })
     }
 }
 
@@ -88,7 +89,7 @@ impl Admin {
         let response = self.cluster.send_to_any(&request).await?;
         check("DescribeClientQuotas", response.error_code, response.error_message.as_ref())?;
         let entries = response.entries.unwrap_or_default();
-        Ok(entries.into_iter().map(ClientQuotas::new).collect())
+        Ok(entries.into_iter().filter_map(ClientQuotas::new).collect())
     }
 
     /// Sets quotas of an entity, and removes those without a value; applies all changes or none.

@@ -12,24 +12,13 @@ use ottla_protocol::messages::alter_share_group_offsets::request::{
 };
 use ottla_protocol::messages::delete_share_group_offsets::DeleteShareGroupOffsetsRequest;
 use ottla_protocol::messages::delete_share_group_offsets::request as deleted;
-use ottla_protocol::messages::describe_share_group_offsets::DescribeShareGroupOffsetsRequest;
-use ottla_protocol::messages::describe_share_group_offsets::request as asked;
 use ottla_protocol::messages::share_group_describe::ShareGroupDescribeRequest;
 use ottla_protocol::messages::share_group_describe::response::Member;
 
-use super::groups::{GroupDescription, GroupMember, is_of_other_kind, not_found};
-use super::{Admin, Results, check};
-
-/// The progress of a share group in a partition.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ShareOffset {
-    /// All records before this offset are finished. `None` until the group has fetched.
-    pub start: Option<i64>,
-    pub leader_epoch: Option<i32>,
-    /// The unfinished records from `start` on. `None` before Kafka 4.2, and if the partition's
-    /// leader does not answer.
-    pub lag: Option<i64>,
-}
+use super::group_coordinator::{GroupCoordinator, ShareOffset};
+use super::group_description::{GroupDescription, GroupMember, is_of_other_kind, not_found};
+use super::{Admin, Results, check, partitions_of};
+use crate::cluster::by_topic;
 
 impl Admin {
     /// Describes a share group. Fails if it does not exist or is of another kind.
@@ -57,31 +46,15 @@ impl Admin {
         &self,
         group: &str,
     ) -> Result<BTreeMap<TopicPartition, ShareOffset>, ClientError> {
-        let all = asked::DescribeShareGroupOffsetsRequestGroup {
-            group_id: group.into(),
-            topics: None,
-            ..Default::default()
-        };
-        let request = &DescribeShareGroupOffsetsRequest { groups: vec![all], ..Default::default() };
-        self.with_coordinator(group, |connection, _| async move {
-            let response = connection.send(request).await?;
-            let (subject, mut offsets) = (format!("offsets of group {group}"), BTreeMap::new());
-            for found in response.groups {
-                check(&subject, found.error_code, found.error_message.as_ref())?;
-                for topic in found.topics {
-                    for at in topic.partitions {
+        self.with_coordinator(group, |connection, broker| async move {
+            let coordinator = GroupCoordinator { connection, broker };
+            let mut offsets = BTreeMap::new();
+            for (_, partitions) in coordinator.share_offsets(&[group]).await? {
+                for (name, offset) in partitions? {
+                    match offset {
                         // The topic was deleted in the meantime.
-                        if at.error_code == ErrorCode::UnknownTopicOrPartition.code() {
-                            continue;
-                        }
-                        check(&subject, at.error_code, at.error_message.as_ref())?;
-                        let offset = ShareOffset {
-                            start: (at.start_offset >= 0).then_some(at.start_offset),
-                            leader_epoch: (at.leader_epoch >= 0).then_some(at.leader_epoch),
-                            lag: (at.lag >= 0).then_some(at.lag),
-                        };
-                        let name = topic.topic_name.as_str();
-                        offsets.insert(TopicPartition::new(name, at.partition_index), offset);
+                        Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {}
+                        offset => offsets.extend([(name, offset?)]),
                     }
                 }
             }
@@ -97,23 +70,19 @@ impl Admin {
         group: &str,
         offsets: &BTreeMap<TopicPartition, i64>,
     ) -> Result<Results<TopicPartition, ()>, ClientError> {
-        let mut topics: Vec<AlterShareGroupOffsetsRequestTopic> = Vec::new();
-        // The map is sorted, so the partitions of a topic are adjacent.
-        for (name, offset) in offsets {
+        let partitions = offsets.iter().map(|(name, offset)| {
             let partition = AlterShareGroupOffsetsRequestPartition {
                 partition_index: name.partition,
                 start_offset: *offset,
                 ..Default::default()
             };
-            match topics.last_mut().filter(|topic| topic.topic_name.as_str() == &*name.topic) {
-                Some(topic) => topic.partitions.push(partition),
-                None => topics.push(AlterShareGroupOffsetsRequestTopic {
-                    topic_name: (*name.topic).into(),
-                    partitions: vec![partition],
-                    ..Default::default()
-                }),
-            }
-        }
+            (name, partition)
+        });
+        let topics = by_topic(partitions).map(|(name, partitions)| {
+            let topic_name = name.into();
+            AlterShareGroupOffsetsRequestTopic { topic_name, partitions, ..Default::default() }
+        });
+        let topics = topics.collect();
         let request =
             &AlterShareGroupOffsetsRequest { group_id: group.into(), topics, ..Default::default() };
         self.with_coordinator(group, |connection, _| async move {
@@ -191,17 +160,13 @@ pub(super) async fn describe(
 }
 
 fn member(member: &Member) -> GroupMember {
-    let mut assignment = Vec::new();
-    for topic in &member.assignment.topic_partitions {
-        for number in &topic.partitions {
-            assignment.push(TopicPartition::new(topic.topic_name.as_str(), *number));
-        }
-    }
+    let topics = member.assignment.topic_partitions.iter();
+    let assignment = topics.flat_map(|topic| partitions_of(&topic.topic_name, &topic.partitions));
     GroupMember {
         id: member.member_id.to_string(),
         client_id: member.client_id.to_string(),
         host: member.client_host.to_string(),
-        assignment,
+        assignment: assignment.collect(),
         epoch: Some(member.member_epoch),
         ..GroupMember::default()
     }

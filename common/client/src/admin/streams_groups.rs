@@ -1,105 +1,17 @@
 //! Streams groups (KIP-1071): their topologies and tasks. Their offsets are ordinary committed
 //! offsets.
 
-use std::collections::BTreeSet;
-
 use ottla_common::kafka_client::{ClientError, Connection};
 use ottla_common::types::TopicPartition;
 use ottla_protocol::messages::streams_group_describe::StreamsGroupDescribeRequest;
 use ottla_protocol::messages::streams_group_describe::response as described;
 use ottla_protocol::wire::KafkaString;
 
-use super::groups::{GroupDescription, GroupMember, not_found};
+use super::group_description::{
+    GroupDescription, GroupMember, MemberTasks, StreamsMember, Subtopology, TaskIds, Topology,
+    not_found,
+};
 use super::{Admin, check};
-
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Topology {
-    pub epoch: i32,
-    /// Kafka reports none while the group is not ready.
-    pub subtopologies: Vec<Subtopology>,
-}
-
-/// A part of a topology, with one task for each partition of its inputs.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Subtopology {
-    pub id: String,
-    pub source_topics: Vec<String>,
-    /// The repartition topics that it reads.
-    pub repartition_topics: Vec<String>,
-    pub changelog_topics: Vec<String>,
-}
-
-/// What only a member of a streams group has.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct StreamsMember {
-    /// The same for all threads of an instance of the application.
-    pub process_id: String,
-    pub is_classic: bool,
-    pub tasks: MemberTasks,
-    /// The tasks that the member is moving to.
-    pub target: MemberTasks,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct MemberTasks {
-    pub active: Vec<TaskIds>,
-    pub standby: Vec<TaskIds>,
-    pub warmup: Vec<TaskIds>,
-}
-
-/// Tasks of one subtopology.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TaskIds {
-    pub subtopology: String,
-    pub partitions: Vec<i32>,
-}
-
-impl TaskIds {
-    /// As Kafka Streams names tasks in its log: `0_3`.
-    pub fn names(tasks: &[Self]) -> Vec<String> {
-        let mut names = Vec::new();
-        for ids in tasks {
-            names.extend(ids.partitions.iter().map(|it| format!("{}_{it}", ids.subtopology)));
-        }
-        names
-    }
-}
-
-impl Subtopology {
-    /// The topics that its tasks read.
-    pub fn inputs(&self) -> impl Iterator<Item = &String> {
-        self.source_topics.iter().chain(&self.repartition_topics)
-    }
-}
-
-impl Topology {
-    pub fn source_topics(&self) -> BTreeSet<String> {
-        self.subtopologies.iter().flat_map(|part| part.source_topics.clone()).collect()
-    }
-
-    /// The repartition and changelog topics, without source topics that serve as changelogs.
-    pub fn internal_topics(&self) -> BTreeSet<String> {
-        let mut topics = BTreeSet::new();
-        for part in &self.subtopologies {
-            topics.extend(part.repartition_topics.iter().chain(&part.changelog_topics).cloned());
-        }
-        &topics - &self.source_topics()
-    }
-
-    /// The partitions that these tasks read. If the inputs of a subtopology differ in their
-    /// partition counts, some of them do not exist.
-    fn partitions(&self, tasks: &[TaskIds]) -> Vec<TopicPartition> {
-        let mut partitions = Vec::new();
-        for ids in tasks {
-            let part = self.subtopologies.iter().find(|part| part.id == ids.subtopology);
-            for topic in part.into_iter().flat_map(Subtopology::inputs) {
-                let numbers = ids.partitions.iter();
-                partitions.extend(numbers.map(|it| TopicPartition::new(topic.as_str(), *it)));
-            }
-        }
-        partitions
-    }
-}
 
 impl Admin {
     /// Describes a streams group. Fails if it does not exist or is of another kind.
@@ -133,7 +45,7 @@ impl Admin {
             !topics.contains(&&*name.topic)
                 || metadata
                     .topic(&name.topic)
-                    .is_some_and(|it| it.partition(name.partition).is_ok())
+                    .is_some_and(|topic| topic.partition(name.partition).is_ok())
         };
         for member in &mut group.members {
             member.assignment.retain(exists);
@@ -154,7 +66,7 @@ pub(super) async fn describe(
     let found = response.groups.pop().ok_or_else(|| not_found(group))?;
     check(&format!("group {group}"), found.error_code, found.error_message.as_ref())?;
     let topology = found.topology.as_ref().map(topology_of).unwrap_or_default();
-    let members = found.members.iter().map(|it| member_of(it, &topology)).collect();
+    let members = found.members.iter().map(|member| member_of(member, &topology)).collect();
     Ok(GroupDescription {
         kind: "streams",
         state: found.group_state.to_string(),

@@ -23,7 +23,7 @@ use ottla_protocol::messages::describe_topic_partitions::request::{Cursor, Topic
 use ottla_protocol::messages::describe_topic_partitions::response as described;
 use ottla_protocol::request::ApiRequest;
 
-use super::{Admin, Results, check};
+use super::{Admin, Results, check, missing};
 use crate::cluster::TopicMetadata;
 
 /// From this version on, DeleteTopics lists `DeleteTopicState`s instead of plain names.
@@ -134,7 +134,7 @@ impl Admin {
     /// Creates one topic. Fails if the cluster refuses it.
     pub async fn create_topic(&self, topic: &NewTopic) -> Result<CreatedTopic, ClientError> {
         let mut results = self.create_topics(std::slice::from_ref(topic), false).await?;
-        results.pop().map_or_else(|| Err(no_answer(&topic.name)), |(_, result)| result)
+        results.pop().ok_or_else(|| missing(&format!("topic {:?}", topic.name)))?.1
     }
 
     /// Deletes topics. Ottla's brokers keep them in their trash for a while.
@@ -170,7 +170,8 @@ impl Admin {
                 }
                 let response = connection.send(&request).await?;
                 // A broker that is not the controller deletes none of them.
-                let moved = response.responses.iter().any(|it| it.error_code == NOT_CONTROLLER);
+                let moved =
+                    response.responses.iter().any(|topic| topic.error_code == NOT_CONTROLLER);
                 check("deleting topics", if moved { NOT_CONTROLLER } else { 0 }, None)?;
                 Ok(response)
             })
@@ -275,14 +276,6 @@ impl Admin {
 }
 
 const NOT_CONTROLLER: i16 = ErrorCode::NotController.code();
-
-fn no_answer(name: &str) -> ClientError {
-    ClientError::Refused {
-        subject: format!("topic {name:?}"),
-        code: ErrorCode::UnknownServerError,
-        message: Some("missing in the broker's response".to_owned()),
-    }
-}
 
 #[cfg(test)]
 mod tests {

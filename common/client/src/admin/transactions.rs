@@ -22,7 +22,7 @@ use ottla_protocol::messages::write_txn_markers::request::{
     WritableTxnMarker, WritableTxnMarkerTopic,
 };
 
-use super::{Admin, check};
+use super::{Admin, check, missing, partitions_of};
 use crate::cluster::CoordinatorKind;
 
 /// The transactions to list; by default all.
@@ -149,15 +149,11 @@ impl Admin {
                 let coordinator = self.cluster.find_coordinator(kind, transactional_id).await?;
                 let connection = self.cluster.connection(coordinator).await?;
                 let mut answer = connection.send(&request).await?;
-                let Some(found) = answer.transaction_states.pop() else {
-                    return Err(missing(&subject));
-                };
+                let found = answer.transaction_states.pop().ok_or_else(|| missing(&subject))?;
                 check(&subject, found.error_code, None)?;
-                let partitions = found.topics.iter().flat_map(|topic| {
-                    let name: std::sync::Arc<str> = topic.topic.as_str().into();
-                    let numbers = topic.partitions.iter();
-                    numbers.map(move |number| TopicPartition::new(name.clone(), *number))
-                });
+                let topics = found.topics.iter();
+                let partitions =
+                    topics.flat_map(|topic| partitions_of(&topic.topic, &topic.partitions));
                 let started_at_ms = found.transaction_start_time_ms;
                 Ok(TransactionDescription {
                     transactional_id: found.transactional_id.to_string(),
@@ -173,24 +169,8 @@ impl Admin {
             .await
     }
 
-    /// The idempotent producers that the partition leader knows.
+    /// The idempotent producers that the partition's leader knows, or the replica on `broker`.
     pub async fn describe_producers(
-        &self,
-        partition: &TopicPartition,
-    ) -> Result<Vec<ProducerState>, ClientError> {
-        self.producers_of(partition, None).await
-    }
-
-    /// The idempotent producers that one replica of a partition knows.
-    pub async fn describe_producers_on(
-        &self,
-        broker: BrokerId,
-        partition: &TopicPartition,
-    ) -> Result<Vec<ProducerState>, ClientError> {
-        self.producers_of(partition, Some(broker)).await
-    }
-
-    async fn producers_of(
         &self,
         partition: &TopicPartition,
         broker: Option<BrokerId>,
@@ -210,9 +190,7 @@ impl Admin {
                 };
                 let answer = self.cluster.connection(broker).await?.send(&request).await?;
                 let mut partitions = answer.topics.into_iter().flat_map(|topic| topic.partitions);
-                let Some(answer) = partitions.next() else {
-                    return Err(missing(&subject));
-                };
+                let answer = partitions.next().ok_or_else(|| missing(&subject))?;
                 check(&subject, answer.error_code, answer.error_message.as_ref())?;
                 Ok(answer.active_producers)
             })
@@ -225,7 +203,7 @@ impl Admin {
         partition: &TopicPartition,
         broker: Option<BrokerId>,
     ) -> Result<Vec<OpenTransaction>, ClientError> {
-        let producers = self.producers_of(partition, broker).await?;
+        let producers = self.describe_producers(partition, broker).await?;
         let open = producers.iter().filter(|producer| producer.current_txn_start_offset >= 0);
         let open = open.map(|producer| OpenTransaction {
             partition: partition.clone(),
@@ -307,9 +285,7 @@ impl Admin {
                 let answer = self.cluster.connection(leader).await?.send(&request).await?;
                 let topics = answer.markers.iter().flat_map(|marker| &marker.topics);
                 let mut partitions = topics.flat_map(|topic| &topic.partitions);
-                let Some(found) = partitions.next() else {
-                    return Err(missing(&subject));
-                };
+                let found = partitions.next().ok_or_else(|| missing(&subject))?;
                 check(&subject, found.error_code, None)
             })
             .await
@@ -355,14 +331,6 @@ fn hanging(
         Some(HangingTransaction { open, transactional_id })
     });
     hanging.collect()
-}
-
-fn missing(subject: &str) -> ClientError {
-    ClientError::Refused {
-        subject: subject.to_owned(),
-        code: ErrorCode::UnknownServerError,
-        message: Some("missing in the broker's response".to_owned()),
-    }
 }
 
 #[cfg(test)]

@@ -45,9 +45,10 @@ impl Cluster {
         let is_batched = connection.version_of::<FindCoordinatorRequest>(i16::MAX)? >= 4;
         let mut request =
             FindCoordinatorRequest { key_type: kind.wire(), ..FindCoordinatorRequest::default() };
-        match is_batched {
-            true => request.coordinator_keys = vec![key.into()],
-            false => request.key = key.into(),
+        if is_batched {
+            request.coordinator_keys = vec![key.into()];
+        } else {
+            request.key = key.into();
         }
         let mut response = connection.send(&request).await?;
         let (node_id, code, message) = match response.coordinators.pop() {

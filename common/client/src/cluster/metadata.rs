@@ -67,6 +67,11 @@ impl TopicMetadata {
         leader.ok_or_else(|| ClientError::NoLeader { topic: topic(), partition })
     }
 
+    /// Whether this is another topic than the one that had `id`. Without IDs nobody can tell.
+    pub fn replaces(&self, id: TopicId) -> bool {
+        !id.is_zero() && !self.id.is_zero() && self.id != id
+    }
+
     pub fn partitions_count(&self) -> i32 {
         i32::try_from(self.partitions.len()).unwrap_or(i32::MAX)
     }
@@ -151,6 +156,15 @@ impl ClusterMetadata {
         let ids = next.topics.values().filter(|topic| !topic.id.is_zero());
         next.topic_names = ids.map(|topic| (topic.id, Arc::clone(&topic.name))).collect();
         next
+    }
+
+    /// Forgets the topics with errors, and the errors. They would otherwise pile up in a client
+    /// that looks up names on behalf of others.
+    pub(super) fn without_failed_topics(mut self) -> Self {
+        for name in std::mem::take(&mut self.errors).keys() {
+            self.topics.remove(name.as_str());
+        }
+        self
     }
 
     /// Stores a topic of a response. Leader epochs are compared only under the same topic id: a

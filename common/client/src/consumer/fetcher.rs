@@ -17,20 +17,18 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use ottla_common::kafka_client::ClientError;
 use ottla_common::types::{BrokerId, TopicPartition};
-use ottla_protocol::messages::fetch::request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::fetch::{FetchRequest, FetchResponse};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::fetched::FetchedPartition;
+use super::session::{FetchPosition, LAST_VERSION_BY_NAME, fetch_topics};
 use super::{Buffered, ConsumerOptions, Position};
 use crate::cluster::{
     Backoff, Cluster, ClusterMetadata, EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, OffsetAnswer,
 };
 
-/// The last version of Fetch with topic names; later ones have topic ids.
-pub(super) const LAST_VERSION_BY_NAME: i16 = 12;
 /// The maximum sleep when no timer is set.
 const IDLE: Duration = Duration::from_secs(3_600);
 
@@ -277,33 +275,21 @@ impl Fetcher {
         requested: &[RequestedPartition],
         metadata: &ClusterMetadata,
     ) -> (FetchRequest, i16) {
-        let mut version_max = i16::MAX;
-        let mut topics: Vec<FetchTopic> = Vec::new();
-        for RequestedPartition { partition, position, .. } in requested {
-            let topic = metadata.topic(&partition.topic);
-            let known = topic.and_then(|topic| topic.partition(partition.partition).ok());
-            let entry = FetchPartition {
-                partition: partition.partition,
-                current_leader_epoch: known.map_or(-1, |known| known.leader_epoch),
-                fetch_offset: *position,
-                partition_max_bytes: self.options.partition_fetch_bytes,
-                ..FetchPartition::default()
-            };
-            if let Some(open) = topics.last_mut().filter(|open| *open.topic == *partition.topic) {
-                open.partitions.push(entry);
-                continue;
-            }
-            let topic_id = topic.map(|topic| topic.id).unwrap_or_default();
-            if topic_id.is_zero() {
-                version_max = LAST_VERSION_BY_NAME;
-            }
-            topics.push(FetchTopic {
-                topic: (*partition.topic).into(),
-                topic_id,
-                partitions: vec![entry],
-                ..FetchTopic::default()
-            });
-        }
+        let topics = fetch_topics(requested.iter().map(
+            |RequestedPartition { partition, position, .. }| {
+                let topic = metadata.topic(&partition.topic);
+                let known = topic.and_then(|topic| topic.partition(partition.partition).ok());
+                let position = FetchPosition {
+                    topic_id: topic.map(|topic| topic.id).unwrap_or_default(),
+                    leader_epoch: known.map_or(-1, |known| known.leader_epoch),
+                    offset: *position,
+                    max_bytes: self.options.partition_fetch_bytes,
+                };
+                (partition, position)
+            },
+        ));
+        let lacks_id = topics.iter().any(|topic| topic.topic_id.is_zero());
+        let version_max = if lacks_id { LAST_VERSION_BY_NAME } else { i16::MAX };
         let request = FetchRequest {
             max_wait_ms: self.options.fetch_max_wait_ms,
             min_bytes: self.options.fetch_min_bytes,

@@ -1,15 +1,14 @@
 //! One fetch that does not wait for records, for operations that look at a few batches.
 
 use ottla_common::kafka_client::ClientError;
-use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_common::types::{BrokerId, TopicId, TopicPartition};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::fetch::FetchRequest;
-use ottla_protocol::messages::fetch::request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::fetch::response::PartitionData;
 use ottla_protocol::wire::Records;
 
 use super::fetched::{FetchedPartition, visible};
-use super::fetcher::LAST_VERSION_BY_NAME;
+use super::session::{FetchPosition, LAST_VERSION_BY_NAME, fetch_topics};
 use crate::cluster::{Cluster, Isolation};
 
 const RESPONSE_BYTES_MAX: i32 = 16 << 20;
@@ -27,7 +26,7 @@ pub async fn single_fetch(
     for (name, data) in raw_fetch(cluster, leader, positions, isolation, partition_bytes).await? {
         let at = positions.binary_search_by(|(asked, _)| asked.cmp(&name));
         if let Some((_, position)) = at.ok().and_then(|at| positions.get(at)) {
-            results.push(fetched(name, *position, data));
+            results.push(fetched(name, *position, data, false));
         }
     }
     Ok(results)
@@ -41,23 +40,13 @@ pub async fn raw_fetch(
     isolation: Isolation,
     partition_bytes: i32,
 ) -> Result<Vec<(TopicPartition, PartitionData)>, ClientError> {
-    let mut topics: Vec<FetchTopic> = Vec::new();
-    for (name, position) in positions {
-        let partition = FetchPartition {
-            partition: name.partition,
-            fetch_offset: *position,
-            partition_max_bytes: partition_bytes,
-            ..FetchPartition::default()
-        };
-        match topics.last_mut().filter(|topic| *topic.topic == *name.topic) {
-            Some(topic) => topic.partitions.push(partition),
-            None => topics.push(FetchTopic {
-                topic: (*name.topic).into(),
-                partitions: vec![partition],
-                ..FetchTopic::default()
-            }),
-        }
-    }
+    let at = |offset| FetchPosition {
+        topic_id: TopicId::ZERO,
+        leader_epoch: -1,
+        offset,
+        max_bytes: partition_bytes,
+    };
+    let topics = fetch_topics(positions.iter().map(|(name, offset)| (name, at(*offset))));
     let request = FetchRequest {
         max_bytes: RESPONSE_BYTES_MAX,
         isolation_level: isolation.wire(),
@@ -77,10 +66,12 @@ pub async fn raw_fetch(
     Ok(results)
 }
 
-fn fetched(
+/// Splits a partition's records into batches, and drops those that a consumer must not see.
+pub(super) fn fetched(
     partition: TopicPartition,
     position: i64,
     data: PartitionData,
+    check_crcs: bool,
 ) -> Result<FetchedPartition, ClientError> {
     let code = ErrorCode::from_code(data.error_code);
     ClientError::check(|| format!("Fetch of {partition}"), code, None::<&str>)?;
@@ -90,7 +81,7 @@ fn fetched(
     };
     let aborted = data.aborted_transactions.unwrap_or_default();
     let aborted: Vec<_> = aborted.iter().map(|it| (it.producer_id, it.first_offset)).collect();
-    let seen = visible(records, position, &aborted, false).map_err(|error| {
+    let seen = visible(records, position, &aborted, check_crcs).map_err(|error| {
         ClientError::invalid_batch(&partition.topic, partition.partition, &error)
     })?;
     Ok(FetchedPartition {

@@ -171,7 +171,8 @@ impl Inner {
         // Bypasses the limit of requests in flight: the requests that wait for this login may hold
         // all of the connection's permits.
         let place = Arc::new(Semaphore::new(1)).try_acquire_owned();
-        self.enqueue(version, request, place.map_err(|_| self.disconnected(R::KEY))?)?.await
+        let place = place.map_err(|_| self.shared.disconnected(R::KEY.name(), None))?;
+        self.enqueue(version, request, place)?.await
     }
 
     fn subject(&self, login: &SaslLogin) -> String {

@@ -12,7 +12,7 @@ use ottla_client::admin::{Admin, HangingTransaction, TransactionDescription, Tra
 use ottla_client::units::duration_ms;
 use ottla_common::clock::wall_time_ms;
 use ottla_common::types::{BrokerId, TopicPartition};
-use ottla_operations::producers::{partitions_of, producers_of};
+use ottla_operations::producers::partitions_of;
 use ottla_protocol::error_code::ErrorCode;
 use serde_json::{Value, json};
 
@@ -192,7 +192,7 @@ async fn describe_producers(
         topic.partition(number)?;
         let partition = TopicPartition::new(Arc::clone(&topic.name), number);
         let broker = arguments.broker.map(BrokerId);
-        for producer in producers_of(admin, &partition, broker).await? {
+        for producer in admin.describe_producers(&partition, broker).await? {
             let known = |value: i64| (value >= 0).then_some(value);
             rows.push([
                 number.into(),

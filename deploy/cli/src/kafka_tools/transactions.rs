@@ -10,7 +10,7 @@ use ottla_client::admin::{Admin, OpenTransaction, TransactionFilter};
 use ottla_client::cluster::TopicMetadata;
 use ottla_common::clock::wall_time_ms;
 use ottla_common::types::{BrokerId, TopicPartition};
-use ottla_operations::producers::{partitions_of, producers_of};
+use ottla_operations::producers::partitions_of;
 use ottla_protocol::error_code::ErrorCode;
 
 use super::client_options::CommonArguments;
@@ -212,7 +212,7 @@ async fn describe(admin: &Admin, id: &str) -> anyhow::Result<()> {
 async fn describe_producers(admin: &Admin, arguments: &DescribeProducers) -> anyhow::Result<()> {
     let partition = TopicPartition::new(arguments.topic.as_str(), arguments.partition);
     let broker = arguments.broker_id.map(BrokerId);
-    let known = producers_of(admin, &partition, broker).await.map_err(|error| {
+    let known = admin.describe_producers(&partition, broker).await.map_err(|error| {
         let replica = broker.map_or("leader".to_owned(), |broker| format!("broker {broker}"));
         let what = format!("Failed to describe producers for partition {partition} on {replica}");
         fail_with(what, message_of(&error))

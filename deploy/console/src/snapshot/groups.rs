@@ -1,32 +1,18 @@
-//! The groups of a snapshot. Each broker is asked about all its groups in a few requests, where the
-//! admin client would send several for each group.
+//! The groups of a snapshot, and their lags. Each broker is asked about all its groups in a few
+//! requests, so that a snapshot of thousands of groups stays cheap.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 
 use futures_util::future::join_all;
-use ottla_client::admin::Admin;
+use ottla_client::admin::{Admin, GroupCoordinator, ListedGroup};
 use ottla_client::cluster::ClusterMetadata;
-use ottla_common::kafka_client::{ClientError, Connection};
+use ottla_common::kafka_client::ClientError;
 use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_operations::lag::{Lags, Offsets};
-use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::messages::consumer_group_describe::ConsumerGroupDescribeRequest;
-use ottla_protocol::messages::describe_groups::DescribeGroupsRequest;
-use ottla_protocol::messages::describe_share_group_offsets::DescribeShareGroupOffsetsRequest;
-use ottla_protocol::messages::describe_share_group_offsets::request as share_offsets;
-use ottla_protocol::messages::list_groups::ListGroupsRequest;
-use ottla_protocol::messages::offset_fetch::OffsetFetchRequest;
-use ottla_protocol::messages::offset_fetch::request::OffsetFetchRequestGroup;
-use ottla_protocol::messages::share_group_describe::ShareGroupDescribeRequest;
-use ottla_protocol::messages::streams_group_describe::StreamsGroupDescribeRequest;
 
 use super::{GroupRow, LogRange, Position, Snapshot};
 use crate::limits::{COUNTED_LAGS_MAX, GROUPS_PER_REQUEST};
 
-/// The versions of OffsetFetch that take several groups and answer with the names of topics.
-const SEVERAL_GROUPS_FROM: i16 = 8;
-const TOPIC_NAMES_UNTIL: i16 = 9;
 /// The largest difference of offsets in which [`Lags`] counts the records.
 const COUNTED_GAP_MAX: i64 = 1_000;
 /// Up to this difference they are counted at first sight, before it is known to stand still.
@@ -56,13 +42,9 @@ pub(super) async fn read(admin: &Admin, metadata: &ClusterMetadata, snapshot: &m
             }
         }
     }
-    snapshot.groups.sort_by(by_id);
+    snapshot.groups.sort_by(|a, b| a.id.cmp(&b.id));
     // Two brokers may list a group while it moves.
     snapshot.groups.dedup_by(|a, b| a.id == b.id);
-}
-
-fn by_id(a: &GroupRow, b: &GroupRow) -> std::cmp::Ordering {
-    a.id.cmp(&b.id)
 }
 
 fn find<'a>(groups: &'a mut [GroupRow], id: &str) -> Option<&'a mut GroupRow> {
@@ -76,160 +58,73 @@ async fn of_broker(
     admin: &Admin,
     broker: BrokerId,
 ) -> Result<(Vec<GroupRow>, Option<ClientError>), ClientError> {
-    let connection = admin.cluster().connection(broker).await?;
-    let listed = connection.send(&ListGroupsRequest::default()).await?;
-    let code = ErrorCode::from_code(listed.error_code);
-    ClientError::check(|| "ListGroups".to_owned(), code, None::<&str>)?;
-    let mut groups = Vec::new();
-    for group in listed.groups {
-        let kind = match (group.group_type.to_lowercase(), group.protocol_type.as_str()) {
-            (kind, _) if !matches!(kind.as_str(), "" | "classic") => kind,
-            (_, "" | "consumer") => "classic".to_owned(),
-            (_, protocol) => protocol.to_owned(),
-        };
-        let (id, state) = (group.group_id.as_str().into(), group.group_state.to_string());
-        let members = (state == "Empty").then_some(0);
-        groups.push(GroupRow { id, state, kind, members, ..GroupRow::default() });
+    let coordinator = admin.groups_of(broker).await?;
+    let listed = coordinator.list().await?;
+    let mut groups: Vec<GroupRow> = listed.iter().map(row).collect();
+    for batch in listed.chunks(GROUPS_PER_REQUEST) {
+        // The listing already shows that an empty group has no members.
+        let active: Vec<_> = batch.iter().filter(|group| group.state != "Empty").collect();
+        for (id, summary) in coordinator.summaries(&active).await? {
+            if let Some(group) = find(&mut groups, &id) {
+                group.members = summary.ok().map(|summary| summary.members);
+            }
+        }
+        let ids: Vec<&str> = batch.iter().map(|group| group.id.as_str()).collect();
+        for (id, offsets) in coordinator.offsets(&ids, false).await? {
+            if let (Some(group), Ok(offsets)) = (find(&mut groups, &id), offsets) {
+                let positions = offsets.into_iter().map(|(name, at)| position(name, at.offset));
+                group.positions = positions.collect();
+            }
+        }
     }
-    groups.sort_by(by_id);
-    for part in groups.chunks_mut(GROUPS_PER_REQUEST) {
-        read_members(&connection, part).await?;
-        read_offsets(admin, &connection, part).await?;
-    }
+    let shared = listed.iter().filter(|group| group.kind == "share");
+    let ids: Vec<&str> = shared.map(|group| group.id.as_str()).collect();
     let mut failure = None;
-    for part in groups.chunks_mut(GROUPS_PER_REQUEST) {
-        failure = read_start_offsets(&connection, part).await.err().or(failure);
+    for ids in ids.chunks(GROUPS_PER_REQUEST) {
+        failure = read_start_offsets(&coordinator, ids, &mut groups).await.err().or(failure);
     }
     Ok((groups, failure))
 }
 
-async fn read_members(connection: &Connection, groups: &mut [GroupRow]) -> Result<(), ClientError> {
-    let mut classic = DescribeGroupsRequest::default();
-    let mut consumer = ConsumerGroupDescribeRequest::default();
-    let mut share = ShareGroupDescribeRequest::default();
-    let mut streams = StreamsGroupDescribeRequest::default();
-    for group in groups.iter().filter(|group| group.members.is_none()) {
-        let ids = match group.kind.as_str() {
-            "consumer" => &mut consumer.group_ids,
-            "share" => &mut share.group_ids,
-            "streams" => &mut streams.group_ids,
-            _ => &mut classic.groups,
-        };
-        ids.push((*group.id).into());
-    }
-    let mut counts = Vec::new();
-    if !classic.groups.is_empty() {
-        for group in connection.send(&classic).await?.groups {
-            counts.push((group.group_id, group.error_code, group.members.len()));
-        }
-    }
-    if !consumer.group_ids.is_empty() {
-        for group in connection.send(&consumer).await?.groups {
-            counts.push((group.group_id, group.error_code, group.members.len()));
-        }
-    }
-    if !share.group_ids.is_empty() {
-        for group in connection.send(&share).await?.groups {
-            counts.push((group.group_id, group.error_code, group.members.len()));
-        }
-    }
-    if !streams.group_ids.is_empty() {
-        for group in connection.send(&streams).await?.groups {
-            counts.push((group.group_id, group.error_code, group.members.len()));
-        }
-    }
-    for (id, error_code, count) in counts {
-        if let Some(group) = find(groups, id.as_str()) {
-            group.members = (error_code == 0).then_some(count);
-        }
-    }
-    Ok(())
-}
-
-async fn read_offsets(
-    admin: &Admin,
-    connection: &Connection,
-    groups: &mut [GroupRow],
-) -> Result<(), ClientError> {
-    let position = |partition, committed| Position {
-        partition,
-        committed,
-        log: LogRange::default(),
-        lag: None,
-        moved_at_ms: 0,
+fn row(group: &ListedGroup) -> GroupRow {
+    // Kafka Connect and others use the classic protocol, and are better known by their own names.
+    let kind = match (group.kind.as_str(), group.protocol_type.as_str()) {
+        ("" | "classic", "" | "consumer") => "classic",
+        ("" | "classic", protocol) => protocol,
+        (kind, _) => kind,
     };
-    if connection.version_of::<OffsetFetchRequest>(TOPIC_NAMES_UNTIL)? < SEVERAL_GROUPS_FROM {
-        for group in groups {
-            for (partition, at) in admin.group_offsets(&group.id).await.unwrap_or_default() {
-                group.positions.push(position(partition, at.offset));
-            }
-        }
-        return Ok(());
+    GroupRow {
+        id: group.id.as_str().into(),
+        state: group.state.clone(),
+        kind: kind.to_owned(),
+        members: (group.state == "Empty").then_some(0),
+        ..GroupRow::default()
     }
-    let mut request = OffsetFetchRequest::default();
-    for group in groups.iter() {
-        let group_id = (*group.id).into();
-        request.groups.push(OffsetFetchRequestGroup {
-            group_id,
-            topics: None,
-            ..Default::default()
-        });
-    }
-    for answer in connection.dispatch(TOPIC_NAMES_UNTIL, &request).await?.await?.groups {
-        let Some(group) = find(groups, answer.group_id.as_str()) else { continue };
-        for topic in answer.topics {
-            let name: Arc<str> = topic.name.as_str().into();
-            for at in topic.partitions.iter().filter(|at| at.committed_offset >= 0) {
-                let partition = TopicPartition::new(Arc::clone(&name), at.partition_index);
-                group.positions.push(position(partition, at.committed_offset));
-            }
-        }
-        group.positions.sort_by(|a, b| a.partition.cmp(&b.partition));
-    }
-    Ok(())
 }
 
-/// The positions of share groups, with the lags that the broker reports.
+fn position(partition: TopicPartition, committed: i64) -> Position {
+    Position { partition, committed, log: LogRange::default(), lag: None, moved_at_ms: 0 }
+}
+
+/// The positions of share groups, with the lags that the broker reports. Keeps all that it can
+/// read, and returns the first error.
 async fn read_start_offsets(
-    connection: &Connection,
+    coordinator: &GroupCoordinator,
+    ids: &[&str],
     groups: &mut [GroupRow],
 ) -> Result<(), ClientError> {
-    let mut request = DescribeShareGroupOffsetsRequest::default();
-    for group in groups.iter().filter(|group| group.is_share_group()) {
-        request.groups.push(share_offsets::DescribeShareGroupOffsetsRequestGroup {
-            group_id: (*group.id).into(),
-            topics: None,
-            ..Default::default()
-        });
-    }
-    if request.groups.is_empty() {
-        return Ok(());
-    }
-    let mut result = Ok(());
-    for answer in connection.send(&request).await?.groups {
-        let Some(group) = find(groups, answer.group_id.as_str()) else { continue };
-        let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
-        for code in partitions.map(|at| at.error_code).chain([answer.error_code]) {
-            let (subject, code) = (|| format!("group {}", group.id), ErrorCode::from_code(code));
-            result = result.and_then(|()| ClientError::check(subject, code, None::<&str>));
-        }
-        for topic in answer.topics {
-            let name: Arc<str> = topic.topic_name.as_str().into();
-            for at in
-                topic.partitions.iter().filter(|at| at.error_code == 0 && at.start_offset >= 0)
-            {
-                group.positions.push(Position {
-                    partition: TopicPartition::new(Arc::clone(&name), at.partition_index),
-                    committed: at.start_offset,
-                    log: LogRange::default(),
-                    lag: (at.lag >= 0).then_some(at.lag),
-                    moved_at_ms: 0,
-                });
+    let mut errors = Vec::new();
+    for (id, partitions) in coordinator.share_offsets(ids).await? {
+        let Some(group) = find(groups, &id) else { continue };
+        for (name, offset) in partitions.map_err(|error| errors.push(error)).unwrap_or_default() {
+            let offset = offset.map_err(|error| errors.push(error)).unwrap_or_default();
+            if let Some(start) = offset.start {
+                group.positions.push(Position { lag: offset.lag, ..position(name, start) });
             }
         }
         group.positions.sort_by(|a, b| a.partition.cmp(&b.partition));
     }
-    result
+    errors.into_iter().next().map_or(Ok(()), Err)
 }
 
 /// Computes the lags, and what has changed since the previous snapshot.
@@ -248,6 +143,7 @@ pub(super) async fn add_lags(
                 topic.groups.push(index);
             }
             at.log = topic.log_mut(at.partition.partition).map(|log| *log).unwrap_or_default();
+            // Records that retention has deleted will never be read, so they are no lag.
             let from = at.committed.max(at.log.start.unwrap_or(0));
             // A share group has reported its lag, which leaves out finished records.
             let reported = at.lag.unwrap_or(i64::MAX);
@@ -263,7 +159,7 @@ pub(super) async fn add_lags(
 
 fn earlier<'a>(group: Option<&'a GroupRow>, at: &Position) -> Option<&'a Position> {
     let positions = &group?.positions;
-    positions.get(positions.binary_search_by(|it| it.partition.cmp(&at.partition)).ok()?)
+    positions.get(positions.binary_search_by(|then| then.partition.cmp(&at.partition)).ok()?)
 }
 
 /// Replaces small lags that stand still by their number of records: after a transaction's marker
@@ -310,6 +206,8 @@ async fn count_records(
     }
 }
 
+/// Adds up a group's lag. One snapshot cannot show whether a group is stuck or falls behind, so the
+/// times at which its offsets, lag and state last changed are carried over from the previous one.
 fn summarize(group: &mut GroupRow, snapshot: &Snapshot, previous: &Snapshot) {
     let (now_ms, before) = (snapshot.at_ms, previous.group(&group.id));
     for at in &mut group.positions {
@@ -321,6 +219,7 @@ fn summarize(group: &mut GroupRow, snapshot: &Snapshot, previous: &Snapshot) {
         group.lag = Some(group.lag.unwrap_or(0).saturating_add(lag));
         let topic = if lag > 0 { snapshot.topic(&at.partition.topic) } else { None };
         if let Some(topic) = topic.filter(|topic| topic.steady_rate > 0.01) {
+            // Assumes that the topic's records are spread evenly over its partitions.
             let seconds = lag as f64 * topic.logs.len() as f64 / topic.steady_rate;
             group.behind_ms = group.behind_ms.max(Some((seconds * 1000.0) as i64));
         }

@@ -42,16 +42,14 @@ pub(crate) struct SnapshotReader {
 
 impl SnapshotReader {
     pub(crate) fn new(admin: Admin) -> Self {
-        let (log_dirs, counted) = (Vec::new(), HashMap::new());
-        let (log_dirs_due_ms, denied_until_ms, ends_at_ms) = (0, 0, 0);
         Self {
             admin,
             traffic: None,
-            log_dirs,
-            log_dirs_due_ms,
-            denied_until_ms,
-            ends_at_ms,
-            counted,
+            log_dirs: Vec::new(),
+            log_dirs_due_ms: 0,
+            denied_until_ms: 0,
+            ends_at_ms: 0,
+            counted: HashMap::new(),
         }
     }
 
@@ -97,7 +95,8 @@ impl SnapshotReader {
         for timestamp in [EARLIEST_TIMESTAMP, LATEST_TIMESTAMP] {
             let mut wanted = Vec::new();
             for topic in &snapshot.topics {
-                for partition in topic.metadata.partitions.iter().filter(|it| it.leader.is_some()) {
+                let partitions = topic.metadata.partitions.iter();
+                for partition in partitions.filter(|partition| partition.leader.is_some()) {
                     let name = Arc::clone(&topic.metadata.name);
                     wanted.push((TopicPartition::new(name, partition.partition), timestamp));
                 }
@@ -133,7 +132,7 @@ impl SnapshotReader {
         for broker in &mut snapshot.brokers {
             let id = broker.id.to_string();
             broker.flow =
-                rates.brokers.iter().find(|it| it.name == id).map(flow).unwrap_or_default();
+                rates.brokers.iter().find(|rate| rate.name == id).map(flow).unwrap_or_default();
         }
         for topic in &mut snapshot.topics {
             topic.flow = Flow { records_in: None, bytes_in: Some(0.0), bytes_out: Some(0.0) };
@@ -254,7 +253,7 @@ fn compare(topic: &mut TopicRow, previous: &Snapshot, elapsed_s: f64) {
             topic.size_bytes = Some(topic.size_bytes.unwrap_or(0) + size);
         }
     }
-    let before = previous.topic(topic.name()).filter(|it| it.metadata.id == topic.metadata.id);
+    let before = previous.topic(topic.name()).filter(|then| then.metadata.id == topic.metadata.id);
     let Some(before) = before else { return };
     let mut added = None;
     for (now, then) in topic.logs.iter().zip(&before.logs) {

@@ -4,11 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ottla_client::cluster::EpochQuery;
+use ottla_client::consumer::FetchPosition;
 use ottla_common::cluster_tree::ProducerIdRange;
 use ottla_common::mirror::{CutRecords, StopReason};
 use ottla_common::tasks;
 use ottla_common::types::TopicId;
-use ottla_metadata::limits::MIRROR_UNCOMMITTED_SIZE_MAX;
+use ottla_metadata::limits::{MIRROR_PARTITION_FETCH_SIZE_MAX, MIRROR_UNCOMMITTED_SIZE_MAX};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::fetch::response::PartitionData;
 use ottla_protocol::wire::Records;
@@ -18,18 +20,17 @@ use tracing::info;
 
 use crate::mirror::copying::batches::prepare;
 use crate::mirror::copying::findings::Finding;
-use crate::mirror::copying::session::FetchPosition;
 use crate::mirror::progress::Progress;
 use crate::mirror::rules;
 use crate::replication::divergence::{DivergingEpoch, LogEnd};
 use crate::replication::partition::Partition;
 use crate::replication::partition::mirroring::{CopyError, Cut};
 
-/// The pause after a setback. It doubles with each further one.
+/// The pause after a failure. It doubles with each further one.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Elections cause a few setbacks in a row. From this many on, they are a problem.
+/// Elections cause a few failures in a row. From this many on, they are a problem.
 const REPORTED_FROM: u32 = 4;
 
 /// A damaged batch is fetched this often before the partition stops.
@@ -48,8 +49,8 @@ pub(in crate::mirror::copying) struct Assigned {
 
 impl PartialEq for Assigned {
     fn eq(&self, other: &Self) -> bool {
-        let values = |it: &Self| {
-            (it.leader_epoch, it.source_epoch, it.source_id, it.may_cut, it.follows_start)
+        let values = |copy: &Self| {
+            (copy.leader_epoch, copy.source_epoch, copy.source_id, copy.may_cut, copy.follows_start)
         };
         Arc::ptr_eq(&self.partition, &other.partition)
             && Arc::ptr_eq(&self.progress, &other.progress)
@@ -58,25 +59,25 @@ impl PartialEq for Assigned {
 }
 
 /// Why a partition is not fetched for a moment.
-pub(super) enum Setback {
+pub(super) enum CopyFailure {
     Source(ErrorCode),
-    Here(String),
+    Local(String),
     /// For newer metadata of either cluster.
     Wait,
     Found(Finding),
 }
 
-impl From<ErrorCode> for Setback {
+impl From<ErrorCode> for CopyFailure {
     fn from(code: ErrorCode) -> Self {
         Self::Source(code)
     }
 }
 
-impl From<CopyError> for Setback {
+impl From<CopyError> for CopyFailure {
     fn from(error: CopyError) -> Self {
         match error {
             CopyError::Outdated => Self::Wait,
-            error => Self::Here(error.to_string()),
+            error => Self::Local(error.to_string()),
         }
     }
 }
@@ -89,7 +90,7 @@ pub(super) struct PartitionCopy {
     asked_at: i64,
     /// Whether the followers may be too far behind for more records.
     has_appended: bool,
-    setbacks: u32,
+    failures: u32,
     retry_at: Option<Instant>,
     problem: Option<String>,
 }
@@ -101,38 +102,39 @@ impl PartitionCopy {
             offset: None,
             asked_at: 0,
             has_appended: true,
-            setbacks: 0,
+            failures: 0,
             retry_at: None,
             problem: None,
         }
     }
 
-    pub(super) fn doubt(&mut self) {
+    /// Has the source confirm the log's end again before the next fetch.
+    pub(super) fn invalidate_position(&mut self) {
         self.offset = None;
-        self.assigned.progress.doubt();
+        self.assigned.progress.forget_agreement();
     }
 
     pub(super) fn problem(&self) -> Option<String> {
         self.problem.clone()
     }
 
-    pub(super) fn set_back(&mut self, setback: Setback) {
-        self.doubt();
-        let pause = PAUSE_MIN.saturating_mul(1 << self.setbacks.min(8)).min(PAUSE_MAX);
-        let pause = if matches!(setback, Setback::Found(_)) { PAUSE_MAX } else { pause };
+    pub(super) fn back_off(&mut self, failure: CopyFailure) {
+        self.invalidate_position();
+        let pause = PAUSE_MIN.saturating_mul(1 << self.failures.min(8)).min(PAUSE_MAX);
+        let pause = if matches!(failure, CopyFailure::Found(_)) { PAUSE_MAX } else { pause };
         self.retry_at = Some(Instant::now() + pause);
-        self.setbacks = self.setbacks.saturating_add(1);
-        let cause = match setback {
-            Setback::Source(ErrorCode::TopicAuthorizationFailed) => {
+        self.failures = self.failures.saturating_add(1);
+        let cause = match failure {
+            CopyFailure::Source(ErrorCode::TopicAuthorizationFailed) => {
                 "the mirror's login needs Read on the topic at the source".to_owned()
             }
-            Setback::Source(code) => format!("the source answers {code}"),
-            Setback::Here(cause) => cause,
-            Setback::Wait | Setback::Found(_) => return,
+            CopyFailure::Source(code) => format!("the source answers {code}"),
+            CopyFailure::Local(cause) => cause,
+            CopyFailure::Wait | CopyFailure::Found(_) => return,
         };
         let name = self.assigned.partition.topic_partition();
         self.problem =
-            (self.setbacks >= REPORTED_FROM).then(|| format!("cannot copy {name}: {cause}"));
+            (self.failures >= REPORTED_FROM).then(|| format!("cannot copy {name}: {cause}"));
     }
 
     fn end(&self) -> LogEnd {
@@ -140,30 +142,32 @@ impl PartitionCopy {
         LogEnd { offset: log.offsets.end, epoch: log.latest_leader_epoch.unwrap_or(-1) }
     }
 
-    /// The source's current epoch and the log's last one, if the source has to be asked about it.
-    pub(super) fn question(&mut self, now: Instant) -> Option<(i32, i32)> {
+    /// Asks where the log's last epoch ends at the source, unless the position is known. A log
+    /// without epochs has nothing that the source could contradict.
+    pub(super) fn epoch_query(&mut self, now: Instant) -> Option<EpochQuery> {
         if self.offset.is_some() || self.retry_at.is_some_and(|at| at > now) {
             return None;
         }
         let end = self.end();
         self.asked_at = end.offset;
         self.offset = (end.epoch < 0).then_some(end.offset);
-        (end.epoch >= 0).then_some((self.assigned.source_epoch, end.epoch))
+        let current_leader_epoch = self.assigned.source_epoch;
+        (end.epoch >= 0).then_some(EpochQuery { current_leader_epoch, epoch: end.epoch })
     }
 
-    /// Takes the source's answer to [`PartitionCopy::question`].
-    pub(super) fn check(&mut self, epoch: i32, answer: DivergingEpoch) -> Result<(), Setback> {
+    /// Takes the source's answer to [`PartitionCopy::epoch_query`].
+    pub(super) fn check(&mut self, epoch: i32, answer: DivergingEpoch) -> Result<(), CopyFailure> {
         let Assigned { partition, source_epoch, source_id, .. } = &self.assigned;
         let end = LogEnd { offset: self.asked_at, epoch };
         // The source's leader has confirmed an epoch that is older than the copy's records. With
         // the same topic ID it is a deposed leader. Without IDs nothing else shows a new topic.
         if (0..epoch).contains(source_epoch) {
-            return Err(match source_id.is_zero() {
-                true => Setback::Found(Finding::Stop(StopReason::Recreated)),
-                false => Setback::Here(format!(
-                    "the source's leader epoch {source_epoch} is below that of copied records"
-                )),
-            });
+            if source_id.is_zero() {
+                return Err(CopyFailure::Found(Finding::Stop(StopReason::Recreated)));
+            }
+            return Err(CopyFailure::Local(format!(
+                "the source's leader epoch {source_epoch} is below that of copied records"
+            )));
         }
         match rules::diverges_at(end, answer, |epoch| partition.end_of_epoch(epoch)) {
             Some(offset) => Err(self.contradicted(end.offset, Cut::From(offset))),
@@ -175,7 +179,7 @@ impl PartitionCopy {
     }
 
     /// Stops the partition, or cuts its log if an operator has allowed that.
-    fn contradicted(&self, end_offset: i64, cut: Cut) -> Setback {
+    fn contradicted(&self, end_offset: i64, cut: Cut) -> CopyFailure {
         let Assigned { partition, leader_epoch, may_cut, .. } = &self.assigned;
         let (reason, first_offset) = match cut {
             Cut::From(offset) => (StopReason::Truncated { offset }, offset),
@@ -184,10 +188,10 @@ impl PartitionCopy {
             }
         };
         if !may_cut {
-            return Setback::Found(Finding::Stop(reason));
+            return CopyFailure::Found(Finding::Stop(reason));
         }
         match partition.plan_cut(*leader_epoch, end_offset, cut) {
-            Ok(()) => Setback::Found(Finding::Cut(CutRecords { first_offset, end_offset })),
+            Ok(()) => CopyFailure::Found(Finding::Cut(CutRecords { first_offset, end_offset })),
             Err(error) => error.into(),
         }
     }
@@ -199,7 +203,12 @@ impl PartitionCopy {
         let is_far_ahead = self.has_appended
             && partition.bytes_between(partition.high_watermark(), offset)
                 > MIRROR_UNCOMMITTED_SIZE_MAX;
-        let position = FetchPosition { source_id: *source_id, source_epoch: *source_epoch, offset };
+        let position = FetchPosition {
+            topic_id: *source_id,
+            leader_epoch: *source_epoch,
+            offset,
+            max_bytes: MIRROR_PARTITION_FETCH_SIZE_MAX,
+        };
         (!is_far_ahead).then_some(position)
     }
 
@@ -208,7 +217,7 @@ impl PartitionCopy {
         &mut self,
         data: PartitionData,
         own: Option<ProducerIdRange>,
-    ) -> Result<(u64, u64), Setback> {
+    ) -> Result<(u64, u64), CopyFailure> {
         let Assigned { partition, progress, leader_epoch, .. } = &self.assigned;
         let Some(offset) = self.offset else { return Ok((0, 0)) };
         if data.error_code != 0 {
@@ -220,9 +229,11 @@ impl PartitionCopy {
             Some(Records::Bytes(bytes)) => bytes,
             _ => Bytes::new(),
         };
-        let invalid = |cause: String| match self.setbacks + 1 >= INVALID_ATTEMPTS {
-            true => Setback::Found(Finding::Stop(StopReason::InvalidBatch { offset })),
-            false => Setback::Here(cause),
+        let invalid = |cause: String| {
+            if self.failures + 1 < INVALID_ATTEMPTS {
+                return CopyFailure::Local(cause);
+            }
+            CopyFailure::Found(Finding::Stop(StopReason::InvalidBatch { offset }))
         };
         let new = prepare(records, LogEnd { offset, ..self.end() }, *leader_epoch);
         let new = new.map_err(|error| invalid(error.to_string()))?;
@@ -239,7 +250,7 @@ impl PartitionCopy {
         }
         if let Some(epoch) = new.later_epoch {
             progress.need_epoch(epoch);
-            return Err(Setback::Wait);
+            return Err(CopyFailure::Wait);
         }
         let counts = new.headers.iter().filter(|header| !header.is_control());
         Ok((size, counts.map(|header| u64::try_from(header.records_count).unwrap_or(0)).sum()))
@@ -251,7 +262,7 @@ impl PartitionCopy {
         let Assigned { partition, progress, leader_epoch, follows_start, .. } = &self.assigned;
         let offset = self.offset?;
         progress.confirm(*leader_epoch, now);
-        (self.setbacks, self.retry_at, self.problem) = (0, None, None);
+        (self.failures, self.retry_at, self.problem) = (0, None, None);
         if self.has_appended {
             self.has_appended = partition.high_watermark() < offset;
         }
@@ -261,7 +272,7 @@ impl PartitionCopy {
     }
 
     /// Takes the source's offsets after it has found the copy's end outside of them.
-    pub(super) fn out_of_range(&mut self, start: i64, end: i64) -> Result<(), Setback> {
+    pub(super) fn out_of_range(&mut self, start: i64, end: i64) -> Result<(), CopyFailure> {
         let Assigned { partition, progress, leader_epoch, .. } = &self.assigned;
         let Some(offset) = self.offset else { return Ok(()) };
         progress.saw(Some(start), end);
@@ -269,7 +280,7 @@ impl PartitionCopy {
             return Err(self.contradicted(offset, Cut::From(end)));
         }
         if offset >= start {
-            return Err(Setback::Source(ErrorCode::OffsetOutOfRange));
+            return Err(CopyFailure::Source(ErrorCode::OffsetOutOfRange));
         }
         if partition.log_start_offset() < offset {
             return Err(self.contradicted(offset, Cut::StartOver(start)));

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
 use ottla_common::kafka_client::ClientError;
 use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_protocol::error_code::ErrorCode;
@@ -14,7 +15,8 @@ use ottla_protocol::messages::fetch::response::PartitionData;
 use ottla_protocol::wire::Records;
 use tokio::time::Instant;
 
-use super::super::fetched::{FetchedPartition, visible};
+use super::super::fetched::FetchedPartition;
+use super::super::single_fetch::fetched;
 use super::super::{OffsetReset, Position};
 use super::{Event, Fetcher, Outcome, ReadState, RequestedPartition};
 use crate::cluster::{Isolation, OffsetAnswer};
@@ -83,33 +85,21 @@ impl Fetcher {
         }
     }
 
-    fn fetched_partition(&mut self, requested: RequestedPartition, data: PartitionData) {
+    fn fetched_partition(&mut self, requested: RequestedPartition, mut data: PartitionData) {
         let code = ErrorCode::from_code(data.error_code);
         match code {
             ErrorCode::None => {}
             ErrorCode::OffsetOutOfRange => return self.out_of_range(&requested),
             code => return self.handle_error(&requested, refused(&requested.partition, code)),
         }
-        let records = match data.records {
-            Some(Records::Bytes(records)) => records,
-            _ => bytes::Bytes::new(),
-        };
-        let bytes = records.len();
-        let aborted: Vec<(i64, i64)> = match self.options.isolation {
-            Isolation::ReadUncommitted => Vec::new(),
-            Isolation::ReadCommitted => {
-                let aborted = data.aborted_transactions.unwrap_or_default();
-                aborted.iter().map(|aborted| (aborted.producer_id, aborted.first_offset)).collect()
-            }
-        };
-        // Splits the records into batches, and drops those that the consumer must not see.
-        let seen = match visible(records, requested.position, &aborted, self.options.check_crcs) {
+        let bytes = data.records.as_ref().and_then(Records::as_bytes).map_or(0, Bytes::len);
+        if self.options.isolation == Isolation::ReadUncommitted {
+            data.aborted_transactions = None;
+        }
+        let name = requested.partition.clone();
+        let seen = match fetched(name, requested.position, data, self.options.check_crcs) {
             Ok(seen) => seen,
-            Err(error) => {
-                let TopicPartition { topic, partition } = &requested.partition;
-                let error = ClientError::invalid_batch(topic, *partition, &error);
-                return self.fail(&requested, error);
-            }
+            Err(error) => return self.fail(&requested, error),
         };
         let Some(reading) = self.reading.get_mut(&requested.partition) else {
             return;
@@ -124,20 +114,7 @@ impl Fetcher {
             return;
         }
         reading.state = ReadState::At(seen.next_offset);
-        self.report(
-            &requested.partition,
-            requested.generation,
-            bytes,
-            Ok(FetchedPartition {
-                partition: requested.partition.clone(),
-                start_offset: requested.position,
-                next_offset: seen.next_offset,
-                high_watermark: data.high_watermark,
-                last_stable_offset: data.last_stable_offset,
-                log_start_offset: data.log_start_offset,
-                batches: seen.batches,
-            }),
-        );
+        self.report(&requested.partition, requested.generation, bytes, Ok(seen));
     }
 
     fn out_of_range(&mut self, requested: &RequestedPartition) {

@@ -7,14 +7,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
-use ottla_client::cluster::{Cluster, TopicMetadata};
+use ottla_client::cluster::{
+    Cluster, EARLIEST_TIMESTAMP, Isolation, OffsetQuery, TopicMetadata, list_offsets_at,
+};
+use ottla_common::types::TopicPartition;
 use ottla_common::latencies::Latencies;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::fetch::request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::fetch::response::PartitionData;
 use ottla_protocol::messages::fetch::{FetchRequest, FetchResponse};
-use ottla_protocol::messages::list_offsets::ListOffsetsRequest;
-use ottla_protocol::messages::list_offsets::request::{ListOffsetsPartition, ListOffsetsTopic};
 use ottla_protocol::record_batch::batches;
 use ottla_protocol::records::RecordLimits;
 use serde_json::json;
@@ -28,8 +29,6 @@ use super::{BenchConsumeArguments, positive};
 const MAX_WAIT_MS: i32 = 500;
 /// How long to wait for the next record without --follow.
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// ListOffsets: the first offset.
-const EARLIEST: i64 = -2;
 
 /// Runs the benchmark until the high watermarks, or the limit of records or time (the [`Budget`]).
 /// Without --follow, it also ends when no record has arrived for `idle_timeout`.
@@ -89,25 +88,16 @@ async fn first_offsets(
     leader: &LeaderConnection,
     topic: &TopicMetadata,
 ) -> anyhow::Result<BTreeMap<i32, i64>> {
-    let partitions = leader.partitions.iter().map(|&partition_index| ListOffsetsPartition {
-        partition_index,
-        timestamp: EARLIEST,
-        ..ListOffsetsPartition::default()
+    let queries = leader.partitions.iter().map(|&number| OffsetQuery {
+        partition: TopicPartition::new(Arc::clone(&topic.name), number),
+        current_leader_epoch: -1,
+        timestamp: EARLIEST_TIMESTAMP,
     });
-    let request = ListOffsetsRequest {
-        replica_id: -1,
-        topics: vec![ListOffsetsTopic {
-            name: topic.name.as_ref().into(),
-            partitions: partitions.collect(),
-            ..ListOffsetsTopic::default()
-        }],
-        ..ListOffsetsRequest::default()
-    };
-    let response = leader.connection.send(&request).await?;
-    let mut offsets = BTreeMap::new();
-    for partition in response.topics.iter().flat_map(|topic| &topic.partitions) {
-        check(topic, partition.partition_index, partition.error_code)?;
-        offsets.insert(partition.partition_index, partition.offset);
+    let (queries, mut offsets) = (Vec::from_iter(queries), BTreeMap::new());
+    for (name, first) in
+        list_offsets_at(&leader.connection, &queries, Isolation::default(), 0).await?
+    {
+        offsets.insert(name.partition, first?.offset.unwrap_or(-1));
     }
     Ok(offsets)
 }
