@@ -42,7 +42,7 @@ use tracing::{info, warn};
 
 use crate::error::Error;
 use crate::handlers::shared::context::Parts;
-use crate::monitoring::{self, BrokerPages};
+use crate::monitoring::{self, BrokerPages, CoordinatorSurvey};
 use crate::replication::directories::DirectoryRecord;
 use crate::replication::housekeeping;
 use crate::replication::resignation::KeptLogs;
@@ -174,6 +174,7 @@ impl Broker {
             unread: limits.unread.clone(),
             protected_mode: protected_mode.clone(),
             has_joined: AtomicBool::default(),
+            coordinators: CoordinatorSurvey::default(),
         };
         let http_address = monitoring::start(&config, pages, &background).await?;
         let registrar = joining::registrar(&config, &client, &seen, &addresses, &protected_mode);

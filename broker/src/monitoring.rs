@@ -13,6 +13,7 @@ mod mirrors;
 mod server;
 mod share;
 mod transactions;
+mod troubles;
 mod unread;
 mod usage;
 
@@ -21,6 +22,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::future::BoxFuture;
+use ottla_common::cluster_tree::DiskCondition;
 use ottla_common::http::monitoring::{Pages, encode_durations};
 use ottla_common::metrics::Durations;
 use ottla_common::net::SharedLimits;
@@ -41,6 +43,7 @@ use crate::network::unread_replies::UnreadReplies;
 use crate::telemetry::clients::TelemetryFigures;
 use groups::GroupFigures;
 pub(crate) use server::start;
+pub(crate) use troubles::CoordinatorSurvey;
 use usage::UsageFigures;
 
 /// What the HTTP pages read.
@@ -53,6 +56,7 @@ pub(crate) struct BrokerPages {
     pub protected_mode: Arc<ProtectedMode>,
     /// Whether this broker has joined a cluster with a controller since it started.
     pub has_joined: AtomicBool,
+    pub coordinators: CoordinatorSurvey,
 }
 
 impl BrokerPages {
@@ -102,7 +106,19 @@ impl Pages for BrokerPages {
         if !self.parts.replicas.logs().has_online_dir() {
             return Err("no log directory is online".to_owned());
         }
+        let dirs = self.parts.replicas.logs().dirs();
+        if dirs.iter().all(|dir| dir.health().condition() == DiskCondition::Hung) {
+            return Err(self.faults().join("; "));
+        }
         Ok(())
+    }
+
+    fn faults(&self) -> Vec<String> {
+        troubles::faults(&self.parts)
+    }
+
+    fn refresh(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.coordinators.refresh(&self.parts))
     }
 
     fn warnings(&self) -> Vec<String> {
@@ -124,7 +140,9 @@ impl Pages for BrokerPages {
         let problems = self.parts.problems.sentences();
         let logs = self.parts.replicas.logs().problems();
         full.chain(logs)
+            .chain(troubles::slow_disks(&self.parts))
             .chain(silence)
+            .chain(self.coordinators.warnings())
             .chain(problems)
             .chain(self.parts.audit.as_ref().and_then(ottla_common::audit::AuditLog::problem))
             .chain(self.protected_mode.warning())
@@ -321,6 +339,12 @@ fn gauges(pages: &BrokerPages) -> Vec<GaugeFigure> {
         ("offline_partitions", "Partitions in the cluster without a leader", offline as f64),
         ("offline_log_dirs", "Log directories that have failed", offline_dirs as f64),
         ("full_log_dirs", "Log directories on full disks", full_dirs as f64),
+        ("stalled_log_dirs", "Log directories on disks that hang", {
+            dirs.iter().filter(|dir| dir.health().is_stalled()).count() as f64
+        }),
+        ("slow_log_dirs", "Log directories whose syncs take a second or more", {
+            dirs.iter().filter(|dir| dir.health().slow_sync_ms().is_some()).count() as f64
+        }),
         ("log_size_bytes", "Size of all logs", size as f64),
         ("trash_size_bytes", "Size of the discarded records in the trash", {
             dirs.iter().map(|dir| dir.trash().size_bytes()).sum::<u64>() as f64

@@ -10,6 +10,7 @@
 //!   Kafka's Fetch. [`divergence`] finds the offset from which two logs differ.
 //! - Lost disks: [`resignation`] removes this broker from the ISRs of partitions whose records it
 //!   has lost, which it detects with the record of its [`directories`].
+//! - Disks that hang or are full: [`disk_watch`] reports them to the controller.
 //! - Wrong metadata: [`log_audit`] compares the logs with the tree, and `ownership` decides
 //!   whether a log may be given up.
 //! - Clients: [`waiting`] parks produces and fetches, [`fetch_sessions`] implements incremental
@@ -19,6 +20,7 @@
 
 pub(crate) mod assignments;
 pub(crate) mod directories;
+pub(crate) mod disk_watch;
 pub mod divergence;
 pub(crate) mod fetch_fields;
 pub(crate) mod fetch_sessions;

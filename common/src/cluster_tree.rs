@@ -16,6 +16,7 @@
 //! | `/brokers/ids/<id>` | [`BrokerRegistration`] |
 //! | `/brokers/directories/<id>` | [`BrokerDirectories`] |
 //! | `/brokers/logs/<id>-<page>` | [`LogReport`] |
+//! | `/brokers/logs/<id>-disks` | [`DiskReport`] |
 //! | `/brokers/configured/<id>` | none; see [`ConfigOverrides::marker_path`] |
 //! | `/brokers/topics/<topic>` | [`TopicAssignment`] |
 //! | `/brokers/topics/<topic>/partitions/<n>/state` | [`PartitionState`] |
@@ -43,6 +44,7 @@ mod acls;
 mod adoption;
 mod brokers;
 mod configs;
+mod disks;
 mod logs;
 mod mirrors;
 mod quotas;
@@ -62,6 +64,7 @@ pub use acls::ResourceAcls;
 pub use adoption::AdoptionPhase;
 pub use brokers::{BrokerDirectories, BrokerRegistration, Endpoint, SupportedFeature};
 pub use configs::{ConfigKind, ConfigOverrides};
+pub use disks::{DiskCondition, DiskReport, TroubledDisk};
 pub use logs::{AwaitedLog, LogHistory, LogPosition, LogReport, ReportedLog};
 pub use mirrors::{CopiedAccess, MirrorLink, MirroredTopic, ProducerIdRange};
 pub use quotas::QuotaEntity;
@@ -521,6 +524,7 @@ pub enum TreePath {
     Broker(BrokerId),
     /// By broker and page number.
     LogReport(BrokerId, u32),
+    DiskReport(BrokerId),
     /// See [`ConfigOverrides::marker_path`].
     ConfigMarker {
         kind: ConfigKind,
@@ -583,7 +587,8 @@ impl TreePath {
                 Some(Self::PartitionState { topic: topic.to_owned(), partition })
             }
             ["brokers", "logs", name, "", ..] => {
-                LogReport::parse_name(name).map(|(id, page)| Self::LogReport(id, page))
+                let logs = LogReport::parse_name(name).map(|(id, page)| Self::LogReport(id, page));
+                logs.or_else(|| DiskReport::parse_name(name).map(Self::DiskReport))
             }
             ["brokers", "topics", topic, "configured", "", ..] => {
                 Some(Self::ConfigMarker { kind: ConfigKind::Topics, name: topic.to_owned() })

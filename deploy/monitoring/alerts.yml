@@ -50,6 +50,34 @@ groups:
           severity: critical
         annotations:
           summary: "Broker {{ $labels.instance }} cannot reach the coordinators"
+      - alert: OttlaCoordinatorStalled
+        expr: ottla_coordinator_stalled > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Coordinator {{ $labels.instance }} does not keep up with the others, and takes no clients"
+      - alert: OttlaDiskHung
+        expr: ottla_broker_stalled_log_dirs > 0
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "A disk of {{ $labels.instance }} hangs"
+      - alert: OttlaDiskSlow
+        expr: ottla_broker_slow_log_dirs > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Syncs on a disk of {{ $labels.instance }} take a second or more"
+      - alert: OttlaDiskFull
+        expr: ottla_broker_full_log_dirs > 0
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "A disk of {{ $labels.instance }} is full, and stores no records"
       - alert: OttlaDiskFilling
         expr: ottla_broker_disk_free_bytes / ottla_broker_disk_size_bytes < 0.15
         for: 5m

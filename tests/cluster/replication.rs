@@ -1,6 +1,7 @@
 //! Replication between several brokers while some of them fail.
 
 mod acknowledged;
+mod bad_disks;
 mod good_copies;
 mod lost_coordinators;
 mod resignation;

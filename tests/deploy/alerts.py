@@ -6,7 +6,8 @@ usage: alerts.py FOLDER [--hold]
 
 FOLDER has `ottla`, `ottla-broker`, `ottla-coordinator` and `replication-load`. Only the durations of the rules are
 changed, to a few seconds. --hold prints Prometheus' address and waits for Enter before the faults, to look at the
-dashboards. Needs `prometheus` and `promtool` (Debian: prometheus), root and loop devices; exits with 77 without.
+dashboards. Needs `prometheus` and `promtool` (Debian: prometheus), `strace`, root and loop devices; exits with 77
+without.
 """
 
 import contextlib
@@ -159,6 +160,55 @@ def no_majority(cluster):
         cluster.members[node].start()
 
 
+def dead_coordinator(cluster):
+    cluster.members[3].kill()
+    yield {"OttlaServerDown"}
+    cluster.members[3].start()
+
+
+@contextlib.contextmanager
+def late_syncs(server, delay_s):
+    """Holds up every sync of a server."""
+    command = ["strace", "--follow-forks", f"--attach={server.process.pid}", f"--output={os.devnull}", "--trace=/sync",
+               f"--inject=/sync:delay_enter={delay_s}s"]
+    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as tracer:
+        try:
+            said = tracer.stderr.readline()
+            if "attached" not in said:
+                raise Failed(f"strace says: {said}")
+            yield
+        finally:
+            tracer.kill()
+
+
+def stalled_coordinator(cluster):
+    with late_syncs(cluster.members[2], 3600):
+        # A member falls behind only if there is something to write.
+        cluster.retry("topics", "create", "news", "-p", "1", "-r", "3")
+        yield {"OttlaCoordinatorStalled"}
+
+
+def slow_disk(cluster):
+    with late_syncs(cluster.brokers[3], 2):
+        cluster.client("produce", "scratch", text="slow\n")
+        yield {"OttlaDiskSlow"}
+
+
+def hung_disk(cluster):
+    with late_syncs(cluster.brokers[2], 3600):
+        cluster.client("produce", "scratch", text="hung\n")
+        yield {"OttlaDiskHung"}
+
+
+def full_disk(cluster):
+    ballast = os.path.join(cluster.disks["broker", 1].mount_point, "ballast")
+    power_cut.fill(ballast)
+    # More than the file system may still find.
+    cluster.client("produce", "scratch", text=("x" * 100_000 + "\n") * 50)
+    yield {"OttlaDiskFull"}
+    os.remove(ballast)
+
+
 def filling_disk(cluster):
     disk = cluster.disks["broker", 1].mount_point
     filler, usage = os.path.join(disk, "filler"), shutil.disk_usage(disk)
@@ -206,8 +256,9 @@ def dead_source(cluster):
     cluster.source.start()
 
 
-FAULTS = [stalled_group, dead_broker, unclean_election, no_majority, filling_disk, few_files, expiring_certificate,
-          throttled_mirror, recreated_source_topic, dead_source]
+FAULTS = [stalled_group, dead_broker, unclean_election, no_majority, dead_coordinator, stalled_coordinator, slow_disk,
+          hung_disk, full_disk, filling_disk, few_files, expiring_certificate, throttled_mirror, recreated_source_topic,
+          dead_source]
 
 
 def start_cluster(binaries, base, stack):
@@ -224,6 +275,7 @@ def start_cluster(binaries, base, stack):
     until(lambda: cluster.are_registered(3), "all brokers are registered")
     cluster.retry("topics", "create", TOPIC, "-p", str(PARTITIONS), "-r", "3", "--config", "min.insync.replicas=3")
     cluster.retry("topics", "create", "orders", "-p", "1", "-r", "3")
+    cluster.retry("topics", "create", "scratch", "-p", "1", "-r", "3")
     cluster.retry("topics", "create", "unreplicated", "-p", "3", "-r", "1")
     cluster.client("produce", "orders", text="read\n")
     cluster.client("consume", "orders", "--group", "billing", "--from-beginning", "--exit-at-end")
@@ -238,9 +290,10 @@ def start_cluster(binaries, base, stack):
 def fire_all(cluster, prometheus):
     fired = set()
     for fault in FAULTS:
-        for expected in fault(cluster):
-            until(lambda: expected <= prometheus.firing(), f"{sorted(expected)} fire", pause_s=0.3)
-            fired |= expected
+        with contextlib.closing(fault(cluster)) as stages:
+            for expected in stages:
+                until(lambda: expected <= prometheus.firing(), f"{sorted(expected)} fire", pause_s=0.3)
+                fired |= expected
         until(lambda: prometheus.scrapes_all() and not prometheus.firing(), f"no alert fires after {fault.__name__}",
               pause_s=0.3)
         print(f"{fault.__name__}: fired and cleared {', '.join(sorted(expected))}", flush=True)
@@ -254,8 +307,8 @@ def main():
     if len(sys.argv) < 2 or sys.argv[1].startswith("-"):
         sys.exit(__doc__)
     power_cut.skip_unless_possible()
-    if not (shutil.which("prometheus") and shutil.which("promtool")):
-        power_cut.skip("prometheus and promtool are not on the PATH")
+    if not all(map(shutil.which, ["prometheus", "promtool", "strace"])):
+        power_cut.skip("prometheus, promtool or strace is not on the PATH")
     subprocess.run(["promtool", "check", "rules", os.path.join(MONITORING, "alerts.yml")], check=True)
     with contextlib.ExitStack() as stack:
         base = stack.enter_context(tempfile.TemporaryDirectory(prefix="alerts-"))

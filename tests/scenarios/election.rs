@@ -5,11 +5,13 @@
 //! topic replicas=1,2,3 [min=N] [unclean]   creates the partition with all replicas in sync
 //! start ID...       registers brokers
 //! crash ID...       ends the brokers' registrations at the same time
+//! die ID...         brokers stop running, but their sessions live on
+//! disk STATE ID...  brokers report their disks: healthy, slow, recovering, stalled, hung, full
 //! bounce ID...      brokers restart before the controller sees them missing
 //! leave ID...       brokers announce their shutdown
 //! isr ID,...        the leader writes this ISR
 //! lost ID           a broker with an empty disk removes itself from the ISR and the ELR
-//! min N             changes min.insync.replicas
+//! min N             changes min.insync.replicas, and the leader brings the ELR up to date
 //! prefer            elects the preferred leader
 //! elect-unclean     runs one unclean election
 //! reassign ID,...   reassigns the partition to these replicas
@@ -19,14 +21,14 @@
 //! Each step prints the partition's state, and its replicas during and after a reassignment. The
 //! ELR (eligible leader replicas, KIP-966) are replicas outside the ISR with all committed records.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use ottla_broker::controller::election::{
     ElectionDecision, ElectionRules, PartitionElection, Presence,
 };
 use ottla_broker::controller::reassignment;
-use ottla_common::cluster_tree::PartitionAssignment;
+use ottla_common::cluster_tree::{DiskCondition, PartitionAssignment};
 use ottla_common::types::{BrokerId, Zxid};
 use ottla_metadata::eligible::{InSyncAndEligible, eligible_after};
 use ottla_metadata::image::PartitionImage;
@@ -36,6 +38,8 @@ struct World {
     partition: PartitionImage,
     /// The registered brokers.
     brokers: BTreeMap<BrokerId, Presence>,
+    /// Brokers that are registered and do not run.
+    dead: BTreeSet<BrokerId>,
     rules: ElectionRules,
     /// Orders registrations and writes of the state, as the coordinator does. A broker epoch later
     /// than the state's `state_mzxid` shows that the broker has restarted since.
@@ -54,7 +58,8 @@ fn text(brokers: &[BrokerId]) -> String {
 impl World {
     fn new() -> Self {
         let rules = ElectionRules { min_insync_replicas: 1, unclean_allowed: false };
-        Self { partition: PartitionImage::default(), brokers: BTreeMap::new(), rules, zxid: 0 }
+        let (partition, brokers, dead) = Default::default();
+        Self { partition, brokers, dead, rules, zxid: 0 }
     }
 
     fn run(&mut self, step: &Step) -> String {
@@ -76,9 +81,19 @@ impl World {
                     self.brokers.get_mut(&ids(id)[0]).unwrap().is_leaving = true;
                 }
             }
+            ["die", ref dead @ ..] => self.dead.extend(dead.iter().map(|id| ids(id)[0])),
+            ["disk", state, ref reporting @ ..] => {
+                for id in reporting {
+                    let disk = serde_json::from_value(state.into()).unwrap();
+                    self.brokers.get_mut(&ids(id)[0]).unwrap().disk = disk;
+                }
+            }
             ["isr", list] => self.set_isr(ids(list)),
             ["lost", id] => self.lose_log(ids(id)[0]),
-            ["min", number] => self.rules.min_insync_replicas = number.parse().unwrap(),
+            ["min", number] => {
+                self.rules.min_insync_replicas = number.parse().unwrap();
+                self.set_isr(self.partition.isr.clone());
+            }
             ["prefer"] => {
                 let decision = self.situation().prefer();
                 return self.write(decision);
@@ -159,7 +174,9 @@ impl World {
 
     fn register(&mut self, broker: BrokerId) {
         self.zxid += 1;
-        let presence = Presence { broker_epoch: self.zxid, is_leaving: false };
+        let presence =
+            Presence { broker_epoch: self.zxid, is_leaving: false, disk: DiskCondition::Healthy };
+        self.dead.remove(&broker);
         self.brokers.insert(broker, presence);
     }
 
@@ -197,6 +214,10 @@ impl World {
                 self.partition.leader_epoch = state.leader_epoch;
                 (self.partition.isr, self.partition.elr) = (state.isr, state.elr);
                 self.written();
+                // A leader that runs clears the ELR at once, if its ISR is large enough.
+                if state.leader.is_some_and(|leader| !self.dead.contains(&leader)) {
+                    self.set_isr(self.partition.isr.clone());
+                }
                 format!("{kind:?}").to_lowercase()
             }
         };

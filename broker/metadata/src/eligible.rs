@@ -5,6 +5,9 @@
 //! nothing more is committed. So a replica that leaves the ISR then keeps having all committed
 //! records for as long as that lasts. Such replicas may lead if the last in-sync replica is lost.
 //!
+//! The controller asks for a larger ISR than `min.insync.replicas`, since it cannot know that the
+//! members that remain are running.
+//!
 //! This puts two duties on the leader. It commits nothing while the state names an eligible
 //! replica, whatever its own view of `min.insync.replicas` is: it clears the list first. And every
 //! write of a state, by the controller or the leader, takes its list from [`eligible_after`].

@@ -29,6 +29,7 @@ use crate::controller::config_markers::mark_configs;
 use crate::error::Error;
 use crate::handlers::shared::context::Parts;
 use crate::replication::directories::DirectoryRecord;
+use crate::replication::disk_watch::DiskWatch;
 use crate::replication::isr_changes::IsrKeeper;
 use crate::replication::log_audit::{AuditInputs, LogAudit};
 use crate::replication::resignation::{KeptLogs, Resignation};
@@ -121,6 +122,15 @@ pub(crate) fn take_up_duties(
         metrics: parts.metrics.clone(),
     };
     background.spawn(isr_keeper.run(background.clone()));
+    let disk_watch = DiskWatch {
+        client: client.clone(),
+        broker_id: parts.broker_id,
+        broker_epoch: broker_epoch.clone(),
+        seen: seen.clone(),
+        replicas: parts.replicas.clone(),
+        timeout_ms: parts.config.replication.log_dir_stall_timeout_ms,
+    };
+    disk_watch.start(background);
     let campaign = Campaign {
         client: client.clone(),
         image: seen.clone(),

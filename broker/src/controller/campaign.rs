@@ -78,6 +78,9 @@ struct ControllerState {
     /// The next round decides them again.
     retry: BTreeSet<PartitionName>,
     recoveries: Recoveries,
+    /// Partitions whose preferred leaders have handed over because of their disks. They return as
+    /// soon as they can, without waiting for the next balance.
+    displaced: BTreeSet<PartitionName>,
 }
 
 impl Campaign {
@@ -139,7 +142,8 @@ impl Campaign {
                 let (previous, retry) = (None, BTreeSet::new());
                 let timeout_ms = self.config.coordinator.session_timeout_ms;
                 let recoveries = Recoveries::new(Duration::from_millis(u64::from(timeout_ms)));
-                ControllerState { term, expired_sessions, previous, retry, recoveries }
+                let displaced = BTreeSet::new();
+                ControllerState { term, expired_sessions, previous, retry, recoveries, displaced }
             };
             *controller = term.map(begin);
         }
@@ -211,13 +215,15 @@ impl Campaign {
             controller_epoch: controller.term.controller_epoch,
         };
         let mut elections = scan.elections();
-        if is_balance_due {
-            // One write per partition: a second would fail on the node's version.
-            let others = |back: &Election| {
-                let name = (&back.topic, back.partition);
-                elections.iter().all(|election| (&election.topic, election.partition) != name)
-            };
-            let back: Vec<Election> = scan.preferred().into_iter().filter(others).collect();
+        if self.config.replication.auto_leader_rebalance_enable {
+            let returning = returning_leaders(&scan, &elections, &mut controller.displaced);
+            let mut back = if is_balance_due { scan.preferred() } else { returning };
+            if !back.is_empty() {
+                // One write per partition: a second would fail on the node's version.
+                let taken: BTreeSet<_> =
+                    elections.iter().map(|e| (&e.topic, e.partition)).collect();
+                back.retain(|back| !taken.contains(&(&back.topic, back.partition)));
+            }
             elections.extend(back);
         }
         let mut completions = scan.completions(&elections);
@@ -300,6 +306,36 @@ impl Campaign {
         let stat = raised.ok_or(CoordinationClientError::WrongAnswer)?;
         Ok(ControllerTerm { controller_epoch, node_version: stat.version, since: stat.mzxid })
     }
+}
+
+/// The elections that give `displaced` partitions back to their preferred leaders. Brings
+/// `displaced` up to date with the image and with the `elections` of this round.
+fn returning_leaders(
+    scan: &PartitionScan<'_>,
+    elections: &[Election],
+    displaced: &mut BTreeSet<PartitionName>,
+) -> Vec<Election> {
+    let is_led_by_preferred = |topic: &str, number: i32| {
+        let partition = scan.image.topic(topic).and_then(|topic| topic.partition(number));
+        partition.map(|partition| partition.leader == partition.replicas.first().copied())
+    };
+    // The image may not show a handover yet; the leader's disk is still unfit then.
+    let is_unfit = |topic: &str, number: i32| {
+        let topic = scan.image.topic(topic)?;
+        let preferred = *topic.partition(number)?.replicas.first()?;
+        Some(scan.image.disk_of(preferred, topic.id, number).is_unfit())
+    };
+    displaced.retain(|(topic, number)| {
+        is_led_by_preferred(topic, *number) == Some(false) || is_unfit(topic, *number) == Some(true)
+    });
+    let handovers = elections.iter().filter(|election| {
+        election.kind == ElectionKind::BetterDisk
+            && is_led_by_preferred(&election.topic, election.partition) == Some(true)
+    });
+    displaced.extend(handovers.map(|election| (election.topic.clone(), election.partition)));
+    let back =
+        |(topic, number): &PartitionName| scan.preferred_of(scan.image.topic(topic)?, *number);
+    displaced.iter().filter_map(back).collect()
 }
 
 /// The write of a partition's new state. It checks the leader's broker epoch: otherwise a leader

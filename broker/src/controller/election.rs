@@ -15,14 +15,20 @@
 //!    later.
 //! 4. A leader that is shutting down hands over to another ISR member; if there is none, it leads
 //!    until it is gone.
+//! 5. A registration does not prove that a broker runs: its session outlives it. So members that
+//!    leave become eligible also if the rest is not a majority of the replicas. They stay so until
+//!    the leader, which commits nothing meanwhile, shows that it runs by clearing the ELR.
+//! 6. A leader whose disk hangs or is full hands over to an ISR member with a much better disk, and
+//!    leaves the ISR. Such a follower leaves too, unless `min.insync.replicas` needs it. Among
+//!    equal candidates for any election, those with such disks come last.
 //!
 //! Unless rule 3 finds an ISR member that has been running, the controller compares the replicas'
 //! logs before it writes the decision (`recoveries`).
 
-use ottla_common::cluster_tree::PartitionState;
-use ottla_common::types::BrokerId;
+use ottla_common::cluster_tree::{DiskCondition, PartitionState};
+use ottla_common::types::{BrokerId, TopicId};
 use ottla_metadata::eligible::{InSyncAndEligible, eligible_after};
-use ottla_metadata::image::{BrokerImage, PartitionImage};
+use ottla_metadata::image::{MetadataImage, PartitionImage};
 
 /// The topic configs that elections depend on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,11 +45,15 @@ pub struct Presence {
     pub broker_epoch: i64,
     /// Whether it is in controlled shutdown.
     pub is_leaving: bool,
+    /// Of the disk that holds its replica of the partition.
+    pub disk: DiskCondition,
 }
 
 impl Presence {
-    pub fn of(broker: &BrokerImage) -> Self {
-        Self { broker_epoch: broker.broker_epoch, is_leaving: broker.shutting_down }
+    /// `None` if the broker is gone.
+    pub fn of(image: &MetadataImage, id: BrokerId, topic: TopicId, partition: i32) -> Option<Self> {
+        let (broker, disk) = (image.brokers.get(&id)?, image.disk_of(id, topic, partition));
+        Some(Self { broker_epoch: broker.broker_epoch, is_leaving: broker.shutting_down, disk })
     }
 }
 
@@ -53,6 +63,8 @@ pub enum ElectionKind {
     Isr,
     /// An ISR member is elected.
     Clean,
+    /// An ISR member is elected because the leader's disk hangs or is full.
+    BetterDisk,
     /// An eligible leader replica is elected: it is outside the ISR but has all committed records.
     Eligible,
     /// The replica with the most complete log is elected, after the logs were compared.
@@ -89,7 +101,11 @@ impl<'a, P: Fn(BrokerId) -> Option<Presence>> PartitionElection<'a, P> {
     /// here.
     pub fn is_settled(&self) -> bool {
         let PartitionImage { leader, isr, elr, .. } = self.partition;
-        let member = |broker: &BrokerId| self.stays_in_sync(*broker) && self.is_replica(*broker);
+        let member = |broker: &BrokerId| {
+            self.stays_in_sync(*broker)
+                && self.is_replica(*broker)
+                && !self.disk(*broker).is_failing()
+        };
         elr.is_empty() && leader.is_some_and(|l| isr.contains(&l)) && isr.iter().all(member)
     }
 
@@ -104,7 +120,9 @@ impl<'a, P: Fn(BrokerId) -> Option<Presence>> PartitionElection<'a, P> {
     /// The state with the preferred leader elected, or `None` if it leads already or cannot lead.
     pub fn prefer(&self) -> Option<ElectionDecision> {
         let preferred = *self.partition.replicas.first()?;
-        let can_lead = self.is_available(preferred) && self.partition.isr.contains(&preferred);
+        let can_lead = self.is_available(preferred)
+            && self.partition.isr.contains(&preferred)
+            && !self.disk(preferred).is_unfit();
         // Without a leader, the logs may have to be compared first.
         if !can_lead || self.partition.leader.is_none_or(|leader| leader == preferred) {
             return None;
@@ -131,12 +149,33 @@ impl<'a, P: Fn(BrokerId) -> Option<Presence>> PartitionElection<'a, P> {
             let elr = self.eligible(&in_sync, rules);
             return Some(self.decision(ElectionKind::Clean, Some(next), in_sync, elr));
         }
+        let is_better = |b| in_sync.contains(&b) && self.disk(leader).yields_to(self.disk(b));
+        if let Some(next) = self.first_replica(is_better) {
+            let others = self.members(|b| b != leader && self.stays_in_sync(b));
+            let others = self.without_failing(others, next, rules);
+            let elr = self.eligible(&others, rules);
+            return Some(self.decision(ElectionKind::BetterDisk, Some(next), others, elr));
+        }
         let kept = self.members(|b| b == leader || self.stays_in_sync(b));
+        let kept = self.without_failing(kept, leader, rules);
         let elr = self.eligible(&kept, rules);
         if kept == *isr && is_same_set(&elr, &self.partition.elr) {
             return None;
         }
         Some(self.decision(ElectionKind::Isr, Some(leader), kept, elr))
+    }
+
+    /// `isr` without the followers whose disks hold up the leader, if enough members remain.
+    fn without_failing(
+        &self,
+        isr: Vec<BrokerId>,
+        leader: BrokerId,
+        rules: ElectionRules,
+    ) -> Vec<BrokerId> {
+        let mut rest = isr.clone();
+        rest.retain(|broker| !self.disk(*broker).yields_to(self.disk(leader)));
+        let needed = rules.min_insync_replicas.min(self.partition.replicas.len());
+        if rest.len() >= needed { rest } else { isr }
     }
 
     fn elect(&self, rules: ElectionRules) -> Option<ElectionDecision> {
@@ -187,11 +226,12 @@ impl<'a, P: Fn(BrokerId) -> Option<Presence>> PartitionElection<'a, P> {
         ElectionDecision { state, kind }
     }
 
-    /// The eligible leader replicas after the ISR changes to `isr`.
+    /// The eligible leader replicas after the ISR changes to `isr` (rules 1 and 5).
     fn eligible(&self, isr: &[BrokerId], rules: ElectionRules) -> Vec<BrokerId> {
         let PartitionImage { replicas, isr: old_isr, elr, .. } = self.partition;
         let old = InSyncAndEligible { isr: old_isr, elr };
-        eligible_after(old, isr, rules.min_insync_replicas, replicas)
+        let majority = replicas.len() / 2 + 1;
+        eligible_after(old, isr, rules.min_insync_replicas.max(majority), replicas)
     }
 
     /// The leader of an unclean election: a live replica from before the current reassignment, or
@@ -208,8 +248,14 @@ impl<'a, P: Fn(BrokerId) -> Option<Presence>> PartitionElection<'a, P> {
         isr.filter(|broker| self.is_replica(*broker) && condition(*broker)).collect()
     }
 
+    /// In replica order, but those on unfit disks last.
     fn first_replica(&self, condition: impl Fn(BrokerId) -> bool) -> Option<BrokerId> {
-        self.partition.replicas.iter().copied().find(|broker| condition(*broker))
+        let candidates = self.partition.replicas.iter().copied().filter(|id| condition(*id));
+        candidates.min_by_key(|broker| self.disk(*broker).is_unfit())
+    }
+
+    fn disk(&self, broker: BrokerId) -> DiskCondition {
+        (self.presence)(broker).map(|presence| presence.disk).unwrap_or_default()
     }
 
     fn is_replica(&self, broker: BrokerId) -> bool {

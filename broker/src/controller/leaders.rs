@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_common::cluster_tree::PartitionState;
-use ottla_common::types::BrokerId;
+use ottla_common::types::{BrokerId, TopicId};
 use ottla_metadata::config::{BrokerConfig, TopicConfig};
 use ottla_metadata::image::{MetadataImage, Overrides, TopicChange, TopicImage};
 
@@ -60,13 +60,15 @@ impl PartitionScan<'_> {
     /// Elections that restore preferred leaders.
     pub fn preferred(&self) -> Vec<Election> {
         let topics = self.image.topics.values();
-        let numbered = topics.flat_map(|t| (0_i32..).zip(&t.partitions).map(move |p| (t, p)));
-        let back = numbered.filter_map(|(topic, (number, partition))| {
-            let election =
-                PartitionElection::new(partition, self.controller_epoch, self.presence());
-            Some(election_of(topic, number, election.prefer()?))
-        });
-        back.collect()
+        let numbered = topics.flat_map(|t| (0_i32..).take(t.partitions.len()).map(move |n| (t, n)));
+        numbered.filter_map(|(topic, number)| self.preferred_of(topic, number)).collect()
+    }
+
+    pub(super) fn preferred_of(&self, topic: &TopicImage, number: i32) -> Option<Election> {
+        let presence = self.presence(topic.id, number);
+        let election =
+            PartitionElection::new(topic.partition(number)?, self.controller_epoch, presence);
+        Some(election_of(topic, number, election.prefer()?))
     }
 
     /// One change per topic that completes its finished reassignments. Skips topics in `elections`,
@@ -133,15 +135,16 @@ impl PartitionScan<'_> {
         rules: impl Fn() -> ElectionRules,
     ) -> Option<Election> {
         let partition = topic.partition(number)?;
-        let election = PartitionElection::new(partition, self.controller_epoch, self.presence());
+        let presence = self.presence(topic.id, number);
+        let election = PartitionElection::new(partition, self.controller_epoch, presence);
         if election.is_settled() {
             return None;
         }
         Some(election_of(topic, number, election.decide(rules())?))
     }
 
-    fn presence(&self) -> impl Fn(BrokerId) -> Option<Presence> {
-        |broker| self.image.brokers.get(&broker).map(|broker| Presence::of(broker))
+    fn presence(&self, topic: TopicId, number: i32) -> impl Fn(BrokerId) -> Option<Presence> {
+        move |broker| Presence::of(self.image, broker, topic, number)
     }
 }
 

@@ -90,7 +90,7 @@ impl ClusterAdmin {
     ) -> Result<Vec<Op>, AdminError> {
         let refused = |code| AdminError::new(code, String::new());
         let (topic, partition) = find(image, name, number)?;
-        let presence = |id: BrokerId| image.brokers.get(&id).map(|broker| Presence::of(broker));
+        let presence = |id: BrokerId| Presence::of(image, id, topic.id, number);
         let election = PartitionElection::new(partition, image.controller_epoch.value, presence);
         let decision = match wanted {
             ElectionType::Preferred if partition.leader == partition.replicas.first().copied() => {

@@ -21,6 +21,7 @@ mod mirrors;
 use std::time::Duration;
 
 use ottla_common::mirror::requests::MirrorRequest;
+use ottla_diagnostics::report::HistoryReport;
 use ottla_protocol::messages::describe_cluster::response::DescribeClusterBroker;
 use ottla_protocol::messages::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
 use ottla_protocol::open_listeners;
@@ -56,17 +57,31 @@ pub(crate) fn handle(context: Context, request: DescribeClusterRequest) -> Serve
             context.reply(DescribeClusterResponse { unknown_tagged_fields, ..Default::default() })
         }));
     }
+    let query = ottla_diagnostics::wire::query(&request);
+    if query.as_ref().is_some_and(|query| query.coordinators) {
+        return Served::Later(Box::pin(async move {
+            let coordinators = history::coordinators(&context).await;
+            let report = query
+                .map(|query| HistoryReport { coordinators, ..history::report(&context, &query) });
+            context.reply(describe(&context, &request, report))
+        }));
+    }
     let Some(zxid) = peers::zxid(&request).filter(|_| is_peer) else {
-        return Served::Now(context.reply(describe(&context, &request)));
+        let report = query.map(|query| history::report(&context, &query));
+        return Served::Now(context.reply(describe(&context, &request, report)));
     };
     Served::Later(Box::pin(async move {
         context.parts.image.reached(zxid, CHANGE_TIMEOUT).await;
         let context = Context { image: context.parts.image.load(), ..context };
-        context.reply(describe(&context, &request))
+        context.reply(describe(&context, &request, None))
     }))
 }
 
-fn describe(context: &Context, request: &DescribeClusterRequest) -> DescribeClusterResponse {
+fn describe(
+    context: &Context,
+    request: &DescribeClusterRequest,
+    history: Option<HistoryReport>,
+) -> DescribeClusterResponse {
     let refused = |error: ErrorCode, message: String| DescribeClusterResponse {
         error_code: error.code(),
         error_message: Some(message.into()),
@@ -118,8 +133,8 @@ fn describe(context: &Context, request: &DescribeClusterRequest) -> DescribeClus
         });
         traffic::add(&mut response, &report);
     }
-    if let Some(query) = ottla_diagnostics::wire::query(request) {
-        ottla_diagnostics::wire::add(&mut response, &history::report(context, &query));
+    if let Some(history) = history {
+        ottla_diagnostics::wire::add(&mut response, &history);
     }
     response
 }

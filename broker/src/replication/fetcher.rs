@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_common::kafka_client::{ClientError, Connection, Pending};
+use ottla_common::log_throttle::LogThrottle;
 use ottla_common::shutdown::Shutdown;
 use ottla_common::tasks;
 use ottla_common::types::BrokerId;
@@ -41,6 +42,9 @@ use crate::peers::{PeerError, Peers};
 
 /// The pause before reconnecting to a leader.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
+
+/// How often a fetcher warns of partitions that it cannot store. Each is retried every second.
+const WARNED_EVERY: Duration = Duration::from_secs(30);
 
 /// The maximum number of requests in flight: one that the leader holds, and one that ends its wait.
 const IN_FLIGHT_MAX: usize = 2;
@@ -72,6 +76,7 @@ pub(crate) struct Fetcher {
     assignments: Mutex<Assignments>,
     /// Wakes the task when `assignments` may have something to tell the leader.
     news: Notify,
+    warnings: LogThrottle,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -105,7 +110,8 @@ struct Session {
 
 impl Fetcher {
     pub(crate) fn new(leader: BrokerId, fetching: Arc<Fetching>) -> Arc<Self> {
-        Arc::new(Self { leader, fetching, assignments: Mutex::default(), news: Notify::new() })
+        let (assignments, warnings) = (Mutex::default(), LogThrottle::new(WARNED_EVERY));
+        Arc::new(Self { leader, fetching, assignments, news: Notify::new(), warnings })
     }
 
     pub(crate) fn follow(self: &Arc<Self>, partition: &Arc<Partition>, leader_epoch: i32) {
@@ -301,6 +307,11 @@ impl Fetcher {
                 let key = (topic.topic_id, data.partition_index);
                 let followed = self.assignments.lock().answered(key, number);
                 let Some((partition, leader_epoch)) = followed else { continue };
+                if partition.is_stalled() {
+                    let backoff = self.fetching.rules.backoff;
+                    self.assignments.lock().failed(key, backoff, Instant::now());
+                    continue;
+                }
                 self.take_partition(&partition, leader_epoch, data);
                 if partition.log().has_unwritten_start() {
                     trimmed.push(partition);
@@ -363,7 +374,10 @@ impl Fetcher {
                 return;
             }
             Problem::Here(error) => {
-                warn!(partition = %name, leader = %self.leader, %error, "cannot be followed");
+                if let Some(failures) = self.warnings.count() {
+                    let leader = self.leader;
+                    warn!(partition = %name, %leader, failures, %error, "cannot be followed");
+                }
             }
         }
         assignments.failed(key, self.fetching.rules.backoff, Instant::now());

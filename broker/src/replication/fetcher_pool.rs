@@ -1,21 +1,22 @@
 //! The fetchers of a broker, and which of them follows which partition.
 //!
-//! Each leader has up to `num.replica.fetchers` fetchers, created on demand. A partition is always
-//! assigned to the same one of them, as long as their number does not change.
+//! Each leader has up to `num.replica.fetchers` fetchers for each log directory, created on demand:
+//! a fetcher that waits for one disk must not hold up the others. A partition is always assigned to
+//! the same one of them, as long as their number and its directory do not change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ottla_common::shutdown::Shutdown;
-use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_common::types::{BrokerId, TopicPartition, Uuid};
 use parking_lot::Mutex;
 
 use super::fetcher::{Fetcher, Fetching};
 use super::partition::Partition;
 
-/// A leader, and the index of one of its fetchers.
-type Place = (BrokerId, usize);
+/// A leader, a log directory, and the index of one of their fetchers.
+type Place = (BrokerId, Uuid, usize);
 
 pub struct FetcherPool {
     fetching: Arc<Fetching>,
@@ -48,10 +49,11 @@ impl FetcherPool {
         self.fetchers_per_leader.swap(fetchers, Ordering::AcqRel) != fetchers
     }
 
-    /// The number of fetchers that follow at least one partition.
+    /// The number of fetchers that follow at least one partition. Those that differ only in their
+    /// log directory count once.
     pub fn count(&self) -> usize {
         let state = self.state.lock();
-        let places: BTreeSet<Place> = state.places.values().copied().collect();
+        let places: BTreeSet<_> = state.places.values().map(|(id, _, index)| (id, index)).collect();
         places.len()
     }
 
@@ -62,7 +64,7 @@ impl FetcherPool {
             return;
         };
         let name = partition.topic_partition();
-        let place = (leader, self.number_of(name));
+        let place = (leader, partition.log().dir().id(), self.number_of(name));
         let mut state = self.state.lock();
         if let Some(before) = state.places.insert(name.clone(), place)
             && before != place

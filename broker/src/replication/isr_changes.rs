@@ -116,16 +116,17 @@ impl IsrKeeper {
     /// Collects the ISR changes that are due and marks them as in flight.
     fn due(&self, partitions: Vec<Arc<Partition>>) -> Vec<IsrChange> {
         let image = self.image.load();
-        let is_welcome = |id: BrokerId, broker_epoch: i64| {
-            let broker = image.brokers.get(&id).filter(|broker| !broker.shutting_down);
-            broker.is_some_and(|broker| broker.broker_epoch == broker_epoch)
-        };
-        let round = IsrRound {
-            now_ms: monotonic_ms(),
-            lag_time_max_ms: self.lag_time_max_ms,
-            is_welcome: &is_welcome,
-        };
+        let (now_ms, lag_time_max_ms) = (monotonic_ms(), self.lag_time_max_ms);
         let propose = |partition: Arc<Partition>| {
+            let number = partition.topic_partition().partition;
+            let disk = |id| image.disk_of(id, partition.topic_id(), number);
+            let is_needed = partition.isr()?.len() < partition.settings().min_insync;
+            let is_welcome = |id: BrokerId, broker_epoch: i64| {
+                let broker = image.brokers.get(&id).filter(|broker| !broker.shutting_down);
+                broker.is_some_and(|broker| broker.broker_epoch == broker_epoch)
+                    && disk(id).may_join(disk(self.broker_id), is_needed)
+            };
+            let round = IsrRound { now_ms, lag_time_max_ms, is_welcome: &is_welcome };
             let proposal = partition.propose_isr(&round)?;
             Some(IsrChange { partition, proposal })
         };

@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 
 use super::partition::Partition;
 
-/// Partitions with a replica that has caught up and may join the ISR.
+/// Partitions with a replica that has caught up and may join the ISR, or with an ELR to clear.
 #[derive(Default)]
 pub(crate) struct Candidates {
     partitions: Mutex<BTreeMap<TopicPartition, Arc<Partition>>>,

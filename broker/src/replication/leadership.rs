@@ -141,7 +141,7 @@ pub struct IsrRound<'a> {
     pub now_ms: u64,
     /// `replica.lag.time.max.ms`.
     pub lag_time_max_ms: u64,
-    /// Whether a broker is registered with this broker epoch and not shutting down.
+    /// Whether a broker is registered with this broker epoch, stays, and has a disk that works.
     pub is_welcome: &'a dyn Fn(BrokerId, i64) -> bool,
 }
 

@@ -2,8 +2,8 @@
 //! what it does as leader ([`leading`], [`leadership_status`]) and as follower ([`following`]), the
 //! reads ([`reader`], [`reading`]), where a produced batch goes ([`route`]), transactions
 //! ([`transactions`]), DeleteRecords ([`deleting`]), the tombstones that other replicas need
-//! ([`compaction`]), moves between log directories ([`moving`]) and what differs in a copy of
-//! another cluster's partition ([`mirroring`]).
+//! ([`compaction`]), moves between log directories ([`moving`]), disks that hang ([`stalls`])
+//! and what differs in a copy of another cluster's partition ([`mirroring`]).
 //!
 //! The log's own lock orders appends: when [`Partition::append`] returns, the records have their
 //! offsets. Appends, of leaders and followers alike, hold the role's lock for reading, so that a
@@ -21,6 +21,7 @@ mod moving;
 mod reader;
 mod reading;
 mod route;
+pub(super) mod stalls;
 mod transactions;
 
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicUsize, Ordering};
@@ -302,7 +303,7 @@ impl Partition {
         broker_epoch: Option<i64>,
         intake: Intake,
     ) -> Result<(), StorageError> {
-        let mut role = self.role.write();
+        let mut role = self.lock_role(state)?;
         // It belongs to the topic, so it holds even if the partition's state is outdated.
         let (Role::Leader { intake: known, .. } | Role::Follower { intake: known, .. }) =
             &mut *role;

@@ -18,6 +18,7 @@ use ottla_metadata::config::topic::TopicConfig;
 use ottla_metadata::image::{Delta, MetadataImage, Overrides, PartitionImage, TopicImage};
 use ottla_metadata::watcher::ImageHandle;
 use ottla_protocol::error_code::ErrorCode;
+use ottla_storage::disk::activity::CallsInProgress;
 use ottla_storage::disk::discard::Reason;
 use ottla_storage::error::StorageError;
 use ottla_storage::log::Log;
@@ -35,6 +36,7 @@ use super::leadership::succession::Successor;
 use super::log_dir_moves::{LogDirMoves, RateSource};
 use super::ownership::{Ownership, ownership};
 use super::partition::mirroring::Intake;
+use super::partition::stalls::is_stall;
 use super::partition::{Lease, Partition, PartitionParts, Shared};
 use super::settings::{PartitionSettings, log_config};
 use super::throttle::{self, Throttles};
@@ -91,6 +93,10 @@ pub struct ReplicaManager {
     topics: DashMap<Arc<str>, HeldTopic>,
     /// Topics with a log that could not be opened.
     unopened: Mutex<BTreeSet<Arc<str>>>,
+    /// Topics with a change that waits for a stalled disk. Each image retries them, and the disk's
+    /// recovery causes one.
+    deferred: Mutex<BTreeSet<Arc<str>>>,
+    applying: CallsInProgress,
     unserved: Mutex<UnservedTopics>,
     /// Whether logs without a topic have been searched for.
     has_sought_strays: AtomicBool,
@@ -169,6 +175,8 @@ impl ReplicaManager {
             dir_failed: Notify::new(),
             topics: DashMap::new(),
             unopened: Mutex::default(),
+            deferred: Mutex::default(),
+            applying: CallsInProgress::default(),
             unserved: Mutex::default(),
             has_sought_strays: AtomicBool::new(false),
             first_image_zxid: OnceLock::new(),
@@ -290,6 +298,11 @@ impl ReplicaManager {
         &self.candidates
     }
 
+    /// The call of [`Self::apply`] that is in progress.
+    pub(super) fn applying(&self) -> &CallsInProgress {
+        &self.applying
+    }
+
     /// Partitions whose disk has failed.
     pub fn failed(&self) -> &Failed {
         &self.failed
@@ -332,16 +345,17 @@ impl ReplicaManager {
     /// reminder, which repeats the last image, retries what failed: logs that could not be opened
     /// or deleted.
     pub fn apply(&self, image: &MetadataImage, delta: &Delta) {
+        let _call = self.applying.begin();
         self.first_image_zxid.get_or_init(|| image.zxid);
         // Deletions come first: a new topic may have the name of a deleted one.
         match delta.is_reminder {
             true => self.drop_deleted(image, image.deleted_topics.keys().copied()),
             false => self.drop_deleted(image, delta.deleted_topics.iter().copied()),
         }
-        let retried = match delta.is_reminder {
-            true => std::mem::take(&mut *self.unopened.lock()),
-            false => BTreeSet::new(),
-        };
+        let mut retried = std::mem::take(&mut *self.deferred.lock());
+        if delta.is_reminder {
+            retried.append(&mut self.unopened.lock());
+        }
         for name in delta.topics.union(&retried) {
             match image.topic(name) {
                 Some(topic) => self.apply_topic(image, topic),
@@ -486,7 +500,14 @@ impl ReplicaManager {
             let held_id = self.logs.any_log(&name).and_then(|log| log.topic_id());
             ownership(image, self.broker_id, &name, held_id) != Ownership::Unknown
         };
-        let partitions = missing.map(|(number, _)| number).filter(is_free).collect();
+        let mut partitions: BTreeSet<i32> =
+            missing.map(|(number, _)| number).filter(is_free).collect();
+        let are_all_stalled = self.logs.dirs().iter().all(|dir| dir.health().is_stalled());
+        // A restored topic is recognized only in the first attempt.
+        if are_all_stalled && !partitions.is_empty() && !self.logs.has_trashed(topic.id) {
+            self.deferred.lock().insert(topic.name.clone());
+            partitions.clear();
+        }
         let new_logs = NewLogs { name: &topic.name, id: topic.id, config: &log_config, partitions };
         let is_restored = known.is_none() && self.logs.has_trashed(topic.id);
         let mut opened = self.logs.get_or_create_all(&new_logs, wall_time_ms());
@@ -551,16 +572,26 @@ impl ReplicaManager {
         let has_won_election = placed.leader == Some(self.broker_id)
             && (0..placed.leader_epoch).contains(&partition.leader_epoch())
             && missing.iter().all(|range| range.first >= log.log_end_offset());
-        if (has_lost_election || has_won_election)
-            && !missing.is_empty()
-            && let Err(error) = refetch(&log, has_lost_election)
-        {
+        let needs_cut = (has_lost_election || has_won_election) && !missing.is_empty();
+        if needs_cut && partition.is_stalled() {
+            self.deferred.lock().insert(partition.topic_partition().topic.clone());
+            return false;
+        }
+        if needs_cut && let Err(error) = refetch(&log, has_lost_election) {
             let name = partition.topic_partition();
             error!(partition = %name, %error, "cannot cut a damaged log to fetch it again");
         }
         let taken = partition.take_role(placed, broker_epoch, intake);
         if let Err(error) = &taken {
+            if is_stall(error) {
+                self.deferred.lock().insert(partition.topic_partition().topic.clone());
+                return false;
+            }
             error!(partition = %partition.topic_partition(), %error, "cannot lead or follow");
+        }
+        // Nothing is committed until the leader has shown that it runs, by clearing the ELR.
+        if placed.leader == Some(self.broker_id) && !placed.elr.is_empty() {
+            self.candidates.add(partition);
         }
         if let Some(fetchers) = &self.fetchers
             && partition.log().dir().offline_reason().is_none()

@@ -3,6 +3,7 @@
 pub(crate) mod completed_moves;
 pub(crate) mod dir_checkpoints;
 pub(crate) mod generation;
+pub mod health;
 pub(crate) mod inventory;
 pub mod lock_files;
 pub mod log_dirs;

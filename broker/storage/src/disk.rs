@@ -1,10 +1,12 @@
 //! The file system as storage sees it. All access to the disk goes through [`files`], which tests
 //! can make fail or lose power.
 
+pub mod activity;
 pub mod discard;
 pub(crate) mod disk_space;
 pub mod files;
 pub(crate) mod folder_names;
+pub mod judge;
 pub(crate) mod open_files;
 pub mod page_cache;
 pub(crate) mod parallel;

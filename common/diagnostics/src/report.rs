@@ -18,6 +18,8 @@ pub struct HistoryQuery {
     pub troubled: bool,
     /// Omits everything but the replicas.
     pub replicas_only: bool,
+    /// Has the broker ask the coordinators how they are, which may take seconds.
+    pub coordinators: bool,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -41,6 +43,17 @@ pub struct HistoryReport {
     /// Negative if a listener's certificate has expired.
     pub certificate_left_ms: Option<i64>,
     pub warnings: Vec<String>,
+    /// The members that are silent or stalled; `None` if that was not asked, or none answers.
+    pub coordinators: Option<Vec<CoordinatorReport>>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CoordinatorReport {
+    pub id: u64,
+    pub address: String,
+    /// Why it does not answer; `None` if it answers that it is stalled.
+    pub failure: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -186,6 +199,10 @@ pub struct DirReport {
     pub offline_reason: Option<String>,
     /// Whether writes fail for lack of space.
     pub is_full: bool,
+    /// For how long a call has waited, if the disk hangs.
+    pub stalled_ms: Option<u64>,
+    /// How long syncs take, if they have been slow for a while.
+    pub slow_sync_ms: Option<u64>,
     pub trash_bytes: u64,
     /// The net growth of its logs, and for how long that was measured.
     pub growth_bytes_per_second: i64,

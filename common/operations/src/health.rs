@@ -10,7 +10,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use ottla_common::kafka_client::ClientError;
 use ottla_common::types::{BrokerId, TopicPartition};
-use ottla_protocol::messages::describe_cluster::DescribeClusterRequest;
+use ottla_diagnostics::report::{DirReport, HistoryQuery};
+use ottla_diagnostics::wire;
 use ottla_protocol::messages::metadata::{MetadataRequest, MetadataResponse};
 use ottla_protocol::metadata_age;
 use tokio::time::timeout;
@@ -29,6 +30,8 @@ pub enum HealthProblem {
     Down(BrokerId),
     Silent { broker: BrokerId, reason: String },
     CutOff(BrokerId),
+    DiskHung { broker: BrokerId, path: String },
+    DiskFull { broker: BrokerId, path: String },
     NoController,
     Offline(TopicPartition),
     UnderReplicated { partition: TopicPartition, missing: Vec<BrokerId> },
@@ -43,6 +46,8 @@ impl HealthProblem {
             Self::Down(_) => "broker_down",
             Self::Silent { .. } => "broker_silent",
             Self::CutOff(_) => "broker_without_coordinator",
+            Self::DiskHung { .. } => "disk_hung",
+            Self::DiskFull { .. } => "disk_full",
             Self::NoController => "no_controller",
             Self::Offline(_) => "offline",
             Self::UnderReplicated { .. } => "under_replicated",
@@ -62,6 +67,12 @@ impl fmt::Display for HealthProblem {
                 write!(f, "broker {broker} does not answer: {reason}")
             }
             Self::CutOff(broker) => write!(f, "broker {broker} cannot reach the coordinators"),
+            Self::DiskHung { broker, path } => {
+                write!(f, "the disk of {path} on broker {broker} hangs")
+            }
+            Self::DiskFull { broker, path } => {
+                write!(f, "the disk of {path} on broker {broker} is full")
+            }
             Self::NoController => f.write_str("there is no controller"),
             Self::Offline(partition) => write!(f, "{partition} has no leader"),
             Self::UnderReplicated { partition, missing } => {
@@ -84,6 +95,8 @@ pub struct HealthReport {
 struct View {
     metadata: MetadataResponse,
     is_cut_off: bool,
+    /// Empty if the broker does not say, or not to this client.
+    dirs: Vec<DirReport>,
 }
 
 impl HealthReport {
@@ -130,7 +143,8 @@ impl HealthReport {
         let (mut of_brokers, mut partitions) = (Vec::new(), 0);
         for (broker, view) in views {
             match view {
-                Ok(View { metadata, is_cut_off }) => {
+                Ok(View { metadata, is_cut_off, dirs }) => {
+                    of_brokers.extend(dirs.iter().filter_map(|dir| disk_problem(*broker, dir)));
                     of_brokers.extend(is_cut_off.then_some(HealthProblem::CutOff(*broker)));
                     partitions = partitions.max(findings.add(metadata));
                 }
@@ -157,8 +171,17 @@ async fn view_of(admin: &Admin, broker: BrokerId) -> Result<View, ClientError> {
     let connection = admin.cluster().connection(broker).await?;
     let all = MetadataRequest { topics: None, ..MetadataRequest::default() };
     let metadata = connection.send(&all).await?;
-    let cluster = connection.send(&DescribeClusterRequest::default()).await?;
-    Ok(View { metadata, is_cut_off: metadata_age::get(&cluster).is_some() })
+    let cluster = connection.send(&wire::request(&HistoryQuery::default())).await?;
+    let dirs = wire::report(&cluster).map(|report| report.dirs).unwrap_or_default();
+    Ok(View { metadata, is_cut_off: metadata_age::get(&cluster).is_some(), dirs })
+}
+
+fn disk_problem(broker: BrokerId, dir: &DirReport) -> Option<HealthProblem> {
+    let path = dir.path.clone();
+    match dir.stalled_ms {
+        Some(_) => Some(HealthProblem::DiskHung { broker, path }),
+        None => dir.is_full.then_some(HealthProblem::DiskFull { broker, path }),
+    }
 }
 
 /// The problems in all views together.
@@ -232,7 +255,7 @@ mod tests {
             topics: topics.iter().map(topic).collect(),
             ..Default::default()
         };
-        Ok(View { metadata, is_cut_off: false })
+        Ok(View { metadata, is_cut_off: false, dirs: Vec::new() })
     }
 
     fn problems(views: Vec<Result<View, String>>, moving: &[OngoingReassignment]) -> Vec<String> {

@@ -4,7 +4,7 @@
 //! | path | answer |
 //! |---|---|
 //! | `/metrics` | all metrics in Prometheus text format |
-//! | `/health` | 200 while the process serves, else 503; lists warnings for the operator |
+//! | `/health` | 200 while the process serves, else 503; lists faults and warnings |
 //! | `/ready` | 200 if it serves as part of its cluster, else 503 |
 //!
 //! Everyone gets the status codes of `/health` and `/ready`, so that probes need no secret. The
@@ -43,6 +43,17 @@ pub trait Pages: Send + Sync + 'static {
     fn metrics(&self) -> Result<String, fmt::Error>;
 
     fn health(&self) -> Result<(), String>;
+
+    /// Why writes fail although the process serves. `/health` then says `degraded` instead of `ok`,
+    /// but keeps its status: a restart by a liveness probe would not help.
+    fn faults(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Gets from other servers what [`Pages::warnings`] needs. Must end well within a second.
+    fn refresh(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
 
     /// Conditions that an operator should look at although the process serves, one sentence each.
     fn warnings(&self) -> Vec<String> {
@@ -149,6 +160,16 @@ impl Monitor {
             },
             ["health"] => {
                 let (status, mut body) = verdict(self.pages.health());
+                let faults = self.pages.faults();
+                if status == StatusCode::OK && !faults.is_empty() {
+                    body = match is_trusted {
+                        true => format!("degraded: {}\n", printable(&faults.join("; "))),
+                        false => "degraded\n".to_owned(),
+                    };
+                }
+                if is_trusted {
+                    self.pages.refresh().await;
+                }
                 for warning in if is_trusted { self.pages.warnings() } else { Vec::new() } {
                     body.push_str(&format!("warning: {}\n", printable(&warning)));
                 }

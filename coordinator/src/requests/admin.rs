@@ -215,6 +215,7 @@ impl Service {
         };
         MemberFigures {
             role: role.to_owned(),
+            is_stalled: false,
             term: log.term,
             first: zxid(log.first_index),
             committed: zxid(log.committed_index),

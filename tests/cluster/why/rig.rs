@@ -126,6 +126,8 @@ impl Rig {
             ("group.initial.rebalance.delay.ms", "0"),
             ("group.min.session.timeout.ms", "1"),
             ("group.consumer.assignment.interval.ms", "0"),
+            // A slow follower has to stay in sync, to be blamed.
+            ("log.dir.stall.timeout.ms", "600000"),
             ("offsets.topic.num.partitions", "1"),
             ("offsets.topic.replication.factor", &replicas),
             ("transaction.state.log.min.isr", "1"),

@@ -81,11 +81,19 @@ pub enum ReplicationBug {
     OvertakenIsRefused,
     /// A follower counts as behind since its last report, however long the partition was idle.
     IdleTimeIsLag,
+    /// The controller takes a registration for proof that a broker runs, and keeps no replica
+    /// eligible beside it.
+    RegistrationIsProof,
+    /// The controller elects without a look at the brokers' disks.
+    IgnoreDisks,
+    /// Brokers report a disk only when it is stalled, so the first to do so seems to be the only
+    /// one.
+    NoSlowReports,
 }
 
 impl ReplicationBug {
     /// Each with its label.
-    const ALL: [(&str, Self); 16] = [
+    const ALL: [(&str, Self); 19] = [
         ("S1", Self::IgnoreMinIsr),
         ("S2", Self::TruncateToHighWatermark),
         ("S3", Self::TruncateOnce),
@@ -102,6 +110,9 @@ impl ReplicationBug {
         ("S22", Self::KeepTornTail),
         ("own", Self::OvertakenIsRefused),
         ("own", Self::IdleTimeIsLag),
+        ("own", Self::RegistrationIsProof),
+        ("own", Self::IgnoreDisks),
+        ("own", Self::NoSlowReports),
     ];
 }
 

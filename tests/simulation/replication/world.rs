@@ -14,6 +14,8 @@
 
 mod brokers;
 mod coordinator;
+mod disks;
+mod ending;
 mod faults;
 mod invariants;
 mod mirror;
@@ -34,12 +36,13 @@ use ottla_broker::replication::leadership::{
     Beginning, Ends, FollowerFetch, IsrRound, Leadership, Outcome, Proposal,
 };
 use ottla_broker::replication::settings::{Durability, PartitionSettings};
-use ottla_common::cluster_tree::PartitionState;
+use ottla_common::cluster_tree::{DiskReport, PartitionState};
 use ottla_common::types::{BrokerId, Uuid, Zxid};
 use ottla_metadata::image::{BrokerImage, MetadataImage, PartitionImage, TopicImage};
 use ottla_storage::formats::leader_epochs::LeaderEpochs;
 
 use crate::{ReplicationBug, Simulation};
+use disks::Disk;
 use faults::FaultRates;
 pub(crate) use mirror::MirrorWorld;
 use mirror::{Copier, MirrorEvent, MirrorRun};
@@ -51,6 +54,8 @@ const SESSION: u64 = 400;
 /// `replica.lag.time.max.ms`.
 const LAG: u64 = 300;
 const RETRY: u64 = 150;
+/// `log.dir.stall.timeout.ms`.
+const STALL: u64 = 400;
 
 /// One seed in this many has no faults at all.
 const CALM_SEEDS: u64 = 10;
@@ -159,6 +164,9 @@ enum Role {
 struct Broker {
     id: BrokerId,
     runs: bool,
+    /// It never starts again.
+    is_gone: bool,
+    disk: Disk,
     /// Counts the processes, so that events for an earlier one can be told apart.
     process: u64,
     paused_until: u64,
@@ -264,6 +272,10 @@ enum Event {
         version: i32,
         leader_broker_epoch: Option<(BrokerId, i64)>,
     },
+    ReportDisk {
+        from: BrokerId,
+        report: DiskReport,
+    },
     Start(usize),
     Fault,
     MajorityIsBack,
@@ -307,6 +319,7 @@ struct Tree {
     registrations: BTreeMap<BrokerId, (i64, u64)>,
     /// The process that holds each broker's session. The next process waits until the session ends.
     processes: BTreeMap<BrokerId, u64>,
+    disks: BTreeMap<BrokerId, Arc<DiskReport>>,
     controller: Option<BrokerId>,
     controller_epoch: i32,
     /// Without a majority the coordinator answers and writes nothing, and no session expires.
@@ -329,6 +342,8 @@ pub(crate) struct ReplicationWorld {
     /// Nothing fails in this run.
     is_calm: bool,
     faults_until: u64,
+    /// Producers write until then.
+    writes_until: u64,
     rates: FaultRates,
     /// Links, from sender to receiver, that deliver nothing. -1 is the coordinator.
     cut: BTreeSet<(i32, i32)>,
@@ -362,6 +377,8 @@ impl Simulation for ReplicationWorld {
         let brokers = ids.iter().map(|id| Broker {
             id: *id,
             runs: false,
+            is_gone: false,
+            disk: Disk::default(),
             process: 0,
             paused_until: 0,
             log: Log::default(),
@@ -391,10 +408,12 @@ impl Simulation for ReplicationWorld {
             mzxid: 1,
             registrations: BTreeMap::new(),
             processes: BTreeMap::new(),
+            disks: BTreeMap::new(),
             controller: None,
             controller_epoch: 0,
             has_majority: true,
         };
+        let faults_until = rng.u64(3_000..8_000);
         let mut world = Self {
             now: 0,
             sequence: 0,
@@ -405,7 +424,8 @@ impl Simulation for ReplicationWorld {
             bug,
             mirror: None,
             is_calm: seed.is_multiple_of(CALM_SEEDS),
-            faults_until: rng.u64(3_000..8_000),
+            faults_until,
+            writes_until: faults_until + 1_500,
             rates: FaultRates::draw(&mut rng),
             cut: BTreeSet::new(),
             next_value: 0,
@@ -428,18 +448,9 @@ impl Simulation for ReplicationWorld {
     }
 
     fn run(&mut self) -> Result<(), BrokenInvariant> {
-        let end = self.faults_until + 3_000;
-        while let Some((at, event)) = self.events.pop_first() {
-            self.now = at.0;
-            if self.now > end {
-                break;
-            }
-            self.event_count += 1;
-            self.handle(event)?;
-            self.violation.take().map_or(Ok(()), Err)?;
-            self.check()?;
-        }
-        self.check_end()
+        self.run_until(self.faults_until + 3_000)?;
+        self.check_end()?;
+        if self.mirror.is_some() { Ok(()) } else { self.end_badly() }
     }
 
     fn trace_lines(&self) -> &[String] {
@@ -452,6 +463,18 @@ impl Simulation for ReplicationWorld {
 }
 
 impl ReplicationWorld {
+    fn run_until(&mut self, end: u64) -> Result<(), BrokenInvariant> {
+        while let Some(next) = self.events.first_entry().filter(|next| next.key().0 <= end) {
+            let ((at, _), event) = next.remove_entry();
+            self.now = at;
+            self.event_count += 1;
+            self.handle(event)?;
+            self.violation.take().map_or(Ok(()), Err)?;
+            self.check()?;
+        }
+        Ok(())
+    }
+
     fn trace(&mut self, line: impl FnOnce() -> String) {
         if self.trace.len() < 4_000 {
             let line = format!("{:>6} {}", self.now, line());
@@ -507,6 +530,7 @@ impl ReplicationWorld {
             Event::Heartbeat { .. }
             | Event::Propose { .. }
             | Event::Elect { .. }
+            | Event::ReportDisk { .. }
             | Event::Start(_)
             | Event::Fault
             | Event::Mirror(_)
@@ -557,6 +581,7 @@ impl ReplicationWorld {
             Event::Elect { epoch, state, version, leader_broker_epoch } => {
                 self.elect(epoch, state, version, leader_broker_epoch);
             }
+            Event::ReportDisk { from, report } => self.write_disk_report(from, report),
             Event::Start(at) => self.start(at),
             Event::Fault => self.inject_fault(),
             Event::MajorityIsBack => self.regain_majority(),

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use ottla_common::acl::ResourcePattern;
 use ottla_common::cluster_tree::{
     AdoptionPhase, BrokerRegistration, ClusterId, ConfigKind, ConfigOverrides, ControllerEpoch,
-    ControllerRegistration, DelegationToken, DeletedTopic, FinalizedFeatures, InterBrokerSecret,
-    InvalidValue, LogReport, PartitionState, ProducerIdBlock, ProducerIdRange, QuotaEntity,
-    RESTORED_PATH, ResourceAcls, TopicAssignment, TrashedTopic, TreeHistory, TreePath,
+    ControllerRegistration, DelegationToken, DeletedTopic, DiskReport, FinalizedFeatures,
+    InterBrokerSecret, InvalidValue, LogReport, PartitionState, ProducerIdBlock, ProducerIdRange,
+    QuotaEntity, RESTORED_PATH, ResourceAcls, TopicAssignment, TrashedTopic, TreeHistory, TreePath,
 };
 use ottla_common::coordination::protocol::{Change, ChangeKind, SnapshotNode, Stat};
 use ottla_common::types::{BrokerId, TopicId, Zxid};
@@ -124,6 +124,11 @@ impl ImageBuilder {
                 // Its broker replaces an unreadable page.
                 let report = Arc::new(LogReport::decode(data).unwrap_or_default());
                 self.image.log_reports.pages.insert((id, page), report);
+            }
+            TreePath::DiskReport(id) => {
+                // Its broker replaces an unreadable report.
+                let report = Arc::new(DiskReport::decode(data).unwrap_or_default());
+                self.image.log_reports.disks.insert(id, report);
             }
             TreePath::ConfigMarker { kind, name } => {
                 self.image.flaws.markers.insert((kind, name.clone()));
@@ -341,6 +346,9 @@ impl ImageBuilder {
                 self.image.mirrors.unaware_brokers.remove(&id);
                 self.image.features.broker_removed(id);
                 self.delta.brokers = true;
+            }
+            Some(TreePath::DiskReport(id)) => {
+                self.image.log_reports.disks.remove(&id);
             }
             Some(TreePath::LogReport(id, page)) => {
                 self.image.log_reports.pages.remove(&(id, page));

@@ -1,10 +1,12 @@
-//! What the brokers have reported about their logs, for the election of the most complete one and
-//! for the detection of topics that the tree has lost.
+//! What the brokers have reported about their logs and disks, for elections and for the detection
+//! of topics that the tree has lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ottla_common::cluster_tree::{LogReport, ReportedLog, TopicAssignment};
+use ottla_common::cluster_tree::{
+    DiskCondition, DiskReport, LogReport, ReportedLog, TopicAssignment,
+};
 use ottla_common::types::{BrokerId, TopicId};
 
 use super::MetadataImage;
@@ -15,6 +17,8 @@ pub struct LogReports {
     pub reporters: BTreeSet<BrokerId>,
     /// By broker and page number.
     pub pages: BTreeMap<(BrokerId, u32), Arc<LogReport>>,
+    /// Of the brokers that have a disk that is not healthy.
+    pub disks: BTreeMap<BrokerId, Arc<DiskReport>>,
 }
 
 impl LogReports {
@@ -36,6 +40,15 @@ impl MetadataImage {
         let broker_epoch = self.brokers.get(&broker)?.broker_epoch;
         let mut pages = self.log_reports.of(broker).filter(|(_, p)| p.broker_epoch == broker_epoch);
         pages.find_map(|(_, page)| page.logs.get(&topic)?.get(&partition).copied())
+    }
+
+    /// What a broker has reported, since it registered, about the disk that holds a replica.
+    pub fn disk_of(&self, broker: BrokerId, topic: TopicId, partition: i32) -> DiskCondition {
+        let is_current = |report: &&Arc<DiskReport>| {
+            self.brokers.get(&broker).is_some_and(|it| it.broker_epoch == report.broker_epoch)
+        };
+        let report = self.log_reports.disks.get(&broker).filter(is_current);
+        report.map(|report| report.condition_of(topic, partition)).unwrap_or_default()
     }
 
     /// Whether a topic's node is lost or wrong although nobody has deleted the topic. Its records

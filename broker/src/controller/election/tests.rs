@@ -48,6 +48,7 @@ fn brokers() -> impl Strategy<Value = BTreeMap<BrokerId, Presence>> {
     let presence = (any::<bool>(), any::<bool>()).prop_map(|(is_new, is_leaving)| Presence {
         broker_epoch: if is_new { 200 } else { 50 },
         is_leaving,
+        disk: DiskCondition::Healthy,
     });
     proptest::collection::btree_map((1..6).prop_map(BrokerId), presence, 0..=5)
 }

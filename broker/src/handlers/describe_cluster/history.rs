@@ -10,10 +10,11 @@ use ottla_common::clock::wall_time_ms;
 use ottla_diagnostics::age_ms;
 use ottla_diagnostics::limits::REPORTED_FLOWS_MAX;
 use ottla_diagnostics::report::{
-    ClientName, DirReport, GroupReport, HistoryQuery, HistoryReport, IncidentKind, IncidentReport,
-    Point, ReplicaReport,
+    ClientName, CoordinatorReport, DirReport, GroupReport, HistoryQuery, HistoryReport,
+    IncidentKind, IncidentReport, Point, ReplicaReport,
 };
 use ottla_diagnostics::series::Growth;
+use ottla_metadata::ensemble::{TroubledMember, survey};
 use ottla_storage::dir::log_dirs::LogDir;
 
 use crate::handlers::shared::authorization::{Operation, Resource};
@@ -76,6 +77,19 @@ pub(super) fn report(context: &Context, query: &HistoryQuery) -> HistoryReport {
             (syncs.count.points(now_ms), syncs.total_ms.points(now_ms));
     }
     report
+}
+
+/// The coordinators that are silent or stalled, for a client that may describe the cluster.
+pub(super) async fn coordinators(context: &Context) -> Option<Vec<CoordinatorReport>> {
+    if !context.is_authorized_unaudited(Operation::Describe, Resource::Cluster) {
+        return None;
+    }
+    let admin = &context.parts.admin;
+    let troubled =
+        survey(&context.parts.config.coordinator.addresses, admin.coordinator_login()).await?;
+    let report =
+        |TroubledMember { id, address, failure }| CoordinatorReport { id: id.0, address, failure };
+    Some(troubled.into_iter().map(report).collect())
 }
 
 impl Asker<'_> {
@@ -200,6 +214,8 @@ impl Asker<'_> {
             usable_bytes,
             offline_reason: dir.offline_reason(),
             is_full: dir.space().is_short(),
+            stalled_ms: dir.health().is_stalled().then(|| dir.waiting_ms()),
+            slow_sync_ms: dir.health().slow_sync_ms(),
             trash_bytes: dir.trash().size_bytes(),
             growth_bytes_per_second: rate(topics.values().sum()),
             growth_span_ms,

@@ -167,7 +167,8 @@ impl Partition {
     fn append_new(&self, records: Bytes, leader_epoch: i32) -> Result<(), AppendError> {
         let records = new_records(records, self.log().log_end_offset(), leader_epoch)?;
         if !records.is_empty() {
-            let info = self.log().append_as_follower(records, wall_time_ms())?;
+            let info =
+                self.append_watched(|log| log.append_as_follower(records, wall_time_ms()))?;
             if self.needs_disk() || info.flush_due {
                 self.request_flush();
             }

@@ -82,8 +82,7 @@ impl Partition {
         let (now_ms, verification) = (wall_time_ms(), request.verification);
         let append = LeaderAppend { leader_epoch, origin, now_ms, verification };
         let info = self
-            .log()
-            .append_as_leader(request.records, append)
+            .append_watched(|log| log.append_as_leader(request.records, append))
             .map_err(|error| AppendRefused::from_storage(error, self.log().log_start_offset()))?;
         drop(role);
         self.tell_followers(FollowerUpdate::MoreToSend);

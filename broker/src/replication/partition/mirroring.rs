@@ -159,7 +159,7 @@ impl Partition {
     ) -> Result<i64, CopyError> {
         let info = self.copying(leader_epoch, end_offset, |planned| {
             *planned = None;
-            Ok(self.log().append_as_follower(records, wall_time_ms())?)
+            Ok(self.append_watched(|log| log.append_as_follower(records, wall_time_ms()))?)
         })?;
         self.tell_followers(FollowerUpdate::MoreToSend);
         if self.needs_disk() || info.flush_due {

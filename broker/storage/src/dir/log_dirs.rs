@@ -16,6 +16,7 @@ use tracing::{error, warn};
 
 use super::dir_checkpoints::CheckpointFiles;
 use super::generation::Generation;
+use super::health::DirHealth;
 use super::inventory::Inventory;
 use super::open_options::OpenOptions;
 use crate::disk::disk_space::DiskSpace;
@@ -56,6 +57,7 @@ pub struct LogDir {
     /// Brings the new batches of many logs to disk with one sync.
     journal: Journal,
     space: DiskSpace,
+    health: DirHealth,
     reserve: Arc<SpaceReserve>,
     trash: Trash,
     read_slots: Arc<Semaphore>,
@@ -67,6 +69,7 @@ impl LogDir {
     /// # Errors
     /// If another process has it, or the disk fails.
     pub fn open(file_system: &FileSystem, path: &Path) -> Result<Self, StorageError> {
+        let file_system = &file_system.for_one_disk();
         file_system.create_folder(path).map_err(StorageError::io("create", path))?;
         let lock_path = path.join(LOCK_FILE);
         let lock = file_system.open(&lock_path).map_err(StorageError::io("open", &lock_path))?;
@@ -97,6 +100,7 @@ impl LogDir {
             journal: Journal::new(file_system, path, volume.clone()),
             volume,
             space: DiskSpace::default(),
+            health: DirHealth::default(),
             reserve,
             trash: Trash::open(file_system, path),
         })
@@ -205,6 +209,11 @@ impl LogDir {
     /// Whether the disk is full.
     pub fn space(&self) -> &DiskSpace {
         &self.space
+    }
+
+    /// Whether the disk makes progress.
+    pub fn health(&self) -> &DirHealth {
+        &self.health
     }
 
     pub(crate) fn reserve(&self) -> &SpaceReserve {

@@ -17,6 +17,7 @@ use ottla_common::platform::platform;
 use parking_lot::Mutex;
 use rustix::io::Errno;
 
+use super::activity::{BegunCall, DiskActivity};
 use super::folder_names::parse_folder;
 use super::open_files::{OpenFiles, Slot};
 use super::page_cache;
@@ -98,7 +99,9 @@ pub trait FaultHook: Send + Sync + fmt::Debug {
 pub struct FileSystem {
     hook: Option<Arc<dyn FaultHook>>,
     open_files: Arc<OpenFiles>,
+    /// Of all disks together.
     sync_times: Arc<SyncTimes>,
+    activity: Arc<DiskActivity>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -123,6 +126,19 @@ impl FileSystem {
         &self.sync_times
     }
 
+    /// A copy that counts its calls apart from those of other copies.
+    pub(crate) fn for_one_disk(&self) -> Self {
+        Self { activity: Arc::default(), ..self.clone() }
+    }
+
+    pub(crate) fn activity(&self) -> &DiskActivity {
+        &self.activity
+    }
+
+    fn begin_call(&self) -> BegunCall<'_> {
+        self.activity.calls.begin()
+    }
+
     fn before(&self, operation: FileOperation, path: &Path) -> io::Result<()> {
         match &self.hook {
             None => Ok(()),
@@ -135,6 +151,7 @@ impl FileSystem {
 
     /// Opens a file for reading and writing. Creates it if it is missing.
     pub fn open(&self, path: &Path) -> io::Result<DataFile> {
+        let _call = self.begin_call();
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false);
         let file = self.open_files.with_room(|| {
@@ -250,6 +267,7 @@ impl FileSystem {
 
     /// Creates a folder and its parents.
     pub fn create_folder(&self, path: &Path) -> io::Result<()> {
+        let _call = self.begin_call();
         self.before(FileOperation::CreateFolder, path)?;
         std::fs::create_dir_all(path)
     }
@@ -262,6 +280,7 @@ impl FileSystem {
     }
 
     pub(super) fn move_records(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let _call = self.begin_call();
         self.before(FileOperation::Rename, from)?;
         std::fs::rename(from, to)
     }
@@ -269,6 +288,7 @@ impl FileSystem {
     /// Removes a file, if it exists. Refuses to remove records.
     pub fn remove(&self, path: &Path) -> io::Result<()> {
         refuse_records(path)?;
+        let _call = self.begin_call();
         self.before(FileOperation::Remove, path)?;
         match std::fs::remove_file(path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -287,6 +307,7 @@ impl FileSystem {
 
     /// Syncs a folder's list of names, so that created and renamed files survive a power cut.
     pub fn sync_folder(&self, path: &Path) -> io::Result<()> {
+        let _call = self.begin_call();
         let folder = self.open_files.with_room(|| {
             self.before(FileOperation::SyncFolder, path)?;
             File::open(path)
@@ -296,6 +317,7 @@ impl FileSystem {
 
     /// Syncs everything on the volume of an open folder.
     pub(crate) fn sync_volume(&self, folder: &File, path: &Path) -> io::Result<()> {
+        let _call = self.begin_call();
         self.before(FileOperation::SyncVolume, path)?;
         platform().sync_volume(folder)?;
         folder.sync_all()
@@ -432,6 +454,7 @@ impl DataFile {
 
     /// Reads until `buffer` is full or the file ends. Returns the number of bytes.
     pub fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        let _call = self.file_system.begin_call();
         self.file_system.before(FileOperation::Read, &self.path)?;
         page_cache::read_at(&*self.handle()?, buffer, position)
     }
@@ -456,6 +479,7 @@ impl DataFile {
         buffers: &mut [IoSlice<'_>],
         position: u64,
     ) -> io::Result<()> {
+        let _call = self.file_system.begin_call();
         self.slot.note_write(|| self.write_buffers(buffers, position))
     }
 
@@ -501,6 +525,7 @@ impl DataFile {
     }
 
     pub(super) fn cut_records(&self, length: u64) -> io::Result<()> {
+        let _call = self.file_system.begin_call();
         self.file_system.before(FileOperation::SetLength, &self.path)?;
         let file = self.handle()?;
         // After a truncation to length 0, even of an empty file, ext4 starts writeback when the
@@ -533,6 +558,7 @@ impl DataFile {
     /// Reserves disk space for `length` bytes without changing the file's length. Returns false on
     /// systems that cannot do this.
     pub fn reserve(&self, length: u64) -> io::Result<bool> {
+        let _call = self.file_system.begin_call();
         self.file_system.before(FileOperation::Reserve, &self.path)?;
         platform().reserve(&*self.handle()?, length)
     }
@@ -546,7 +572,9 @@ impl DataFile {
     /// Syncs the file's data and length. After a failure the data may be lost although the kernel
     /// would report success the next time, so all later calls fail.
     pub(crate) fn sync_data(&self) -> io::Result<()> {
-        self.file_system.sync_times.time(|| self.sync_untimed())
+        let _call = self.file_system.begin_call();
+        let FileSystem { sync_times, activity, .. } = &self.file_system;
+        sync_times.time(|| activity.syncs.time(|| self.sync_untimed()))
     }
 
     fn sync_untimed(&self) -> io::Result<()> {

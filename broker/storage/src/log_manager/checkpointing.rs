@@ -21,7 +21,7 @@ use crate::log::sync::BegunCheckpoint;
 impl LogManager {
     /// Writes recovery points, high watermarks and log start offsets (each minute).
     pub fn checkpoint(&self) {
-        for dir in self.dirs.iter().filter(|dir| dir.check_online().is_ok()) {
+        for dir in self.dirs.iter().filter(|dir| dir.is_responsive()) {
             let directory = dir.path().display();
             let key = format!("checkpoint/{directory}");
             match self.checkpoint_dir(dir) {

@@ -35,7 +35,7 @@ impl LogManager {
         let expiry = is_clock_trusted && is_due(&self.last_expiry_ms, interval_ms);
         // Files with unsynced data cannot be closed, so when too many are open, flushes are due.
         let is_crowded = self.config.file_system.is_crowded();
-        for dir in self.dirs.iter().filter(|dir| dir.check_online().is_ok()) {
+        for dir in self.dirs.iter().filter(|dir| dir.is_responsive()) {
             let is_too_large = dir.journal().update_room();
             // The free space does not show a quota. And the journal keeps deleted segments open,
             // with their space, until it is emptied.
@@ -49,7 +49,7 @@ impl LogManager {
         // On a full disk nothing waits for its turn or its delay. Readers keep the files that they
         // have open.
         let removed_until = |dir: &LogDir| if dir.space().is_short() { i64::MAX } else { now_ms };
-        for log in &logs {
+        for log in logs.iter().filter(|log| !log.dir().health().is_stalled()) {
             let retention = retention || log.dir().reserve().is_released();
             let delete = match is_clock_trusted {
                 true => Log::delete_old_segments,
@@ -91,7 +91,7 @@ impl LogManager {
     }
 
     fn tend_trash(&self, now_ms: i64, is_clock_trusted: bool) {
-        for dir in self.dirs.iter().filter(|dir| dir.check_online().is_ok()) {
+        for dir in self.dirs.iter().filter(|dir| dir.is_responsive()) {
             dir.trash().set_time(now_ms);
             if let Some(_changing) = self.changing.try_lock() {
                 dir.settle_trash();
@@ -104,7 +104,7 @@ impl LogManager {
     }
 
     pub(super) fn keep_reserves(&self, logs: &[Arc<Log>]) {
-        for dir in self.dirs.iter().filter(|dir| dir.check_online().is_ok()) {
+        for dir in self.dirs.iter().filter(|dir| dir.is_responsive()) {
             dir.keep_reserve(logs.iter().filter(|log| Arc::ptr_eq(log.dir(), dir)).count());
         }
     }
@@ -120,7 +120,7 @@ impl LogManager {
                 due.push(folder.path.clone());
             }
         }
-        for dir in self.dirs.iter().filter(|dir| dir.check_online().is_ok()) {
+        for dir in self.dirs.iter().filter(|dir| dir.is_responsive()) {
             // First drop the logs from the checkpoint files: after a crash, a log that they name
             // and that has no folder would seem to be lost.
             if let Err(error) = dir.checkpoints().write_deletions(&due) {

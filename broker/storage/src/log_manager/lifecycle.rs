@@ -165,7 +165,7 @@ impl LogManager {
     }
 
     /// The directory for a new log: the one that has its folder, or else the one that was chosen
-    /// for it, or else the one with the fewest logs.
+    /// for it, or else the one with the fewest logs among those that are not stalled or full.
     fn choose_dir(&self, topic_partition: &TopicPartition) -> Result<Arc<LogDir>, StorageError> {
         let name = topic_partition.to_string();
         let logs = self.logs.read();
@@ -177,7 +177,8 @@ impl LogManager {
         let best = online.into_iter().min_by_key(|dir| {
             let is_there = self.config.file_system.exists(&dir.path().join(&name));
             let count = logs.online.count_in(dir);
-            (!is_there, preferred.is_none_or(|preferred| preferred != dir.path()), count)
+            let is_other = preferred.is_none_or(|preferred| preferred != dir.path());
+            (!is_there, is_other, dir.health().condition().is_failing(), count)
         });
         best.cloned().ok_or(StorageError::NoDirectory { what: name })
     }

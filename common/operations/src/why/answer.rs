@@ -101,13 +101,15 @@ pub enum Cause {
     Unavailable,
     SlowReplica,
     DiskFull,
+    DiskHung,
+    Coordinator,
     Refused,
     PositionLost,
     Mirror,
 }
 
 impl Cause {
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 20] = [
         Self::NobodyConsumes,
         Self::TooSlow,
         Self::PollInterval,
@@ -123,6 +125,8 @@ impl Cause {
         Self::Unavailable,
         Self::SlowReplica,
         Self::DiskFull,
+        Self::DiskHung,
+        Self::Coordinator,
         Self::Refused,
         Self::PositionLost,
         Self::Mirror,
@@ -155,6 +159,8 @@ impl Cause {
             Self::Unavailable => ("unavailable", "No leader, or too few in sync"),
             Self::SlowReplica => ("slow_replica", "Slow disk or follower"),
             Self::DiskFull => ("disk_full", "Disk full or failed"),
+            Self::DiskHung => ("disk_hung", "Disk hangs"),
+            Self::Coordinator => ("coordinator", "Coordinator down or stalled"),
             Self::Refused => ("refused", "Client refused or cannot get in"),
             Self::PositionLost => ("position_lost", "Position lost"),
             Self::Mirror => ("mirror", "Held up by a mirror"),

@@ -4,6 +4,7 @@
 //! application's pace is blamed only if nothing else explains the lag.
 
 mod clients;
+mod coordinators;
 mod disks;
 mod members;
 mod mirrors;
@@ -59,6 +60,7 @@ pub(super) fn diagnose(evidence: &Evidence) -> Answer {
 fn problems(evidence: &Evidence) -> Vec<Finding> {
     let in_cluster = [
         disks::failed,
+        disks::hung,
         replicas::unavailable,
         clients::unreachable,
         mirrors::halted,
@@ -92,6 +94,7 @@ fn problems(evidence: &Evidence) -> Vec<Finding> {
     let warnings = [
         position::at_risk,
         replicas::degraded,
+        coordinators::troubled,
         disks::filling,
         clients::storm,
         clients::stranded,

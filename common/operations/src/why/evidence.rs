@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use ottla_common::mirror::status::LinkStatus;
 use ottla_common::types::TopicPartition;
 use ottla_diagnostics::report::{
-    ClientName, ClusterEvent, DirReport, FlowReport, GroupReport, HistoryReport, IncidentReport,
-    Point, ReplicaReport,
+    ClientName, ClusterEvent, CoordinatorReport, DirReport, FlowReport, GroupReport, HistoryReport,
+    IncidentReport, Point, ReplicaReport,
 };
 use ottla_diagnostics::series::Growth;
 
@@ -36,6 +36,8 @@ pub(super) struct Evidence {
     /// From the broker with the longest uptime, the oldest first.
     pub events: Vec<ClusterEvent>,
     pub mirrors: Vec<LinkStatus>,
+    /// Those that are silent or stalled.
+    pub coordinators: Vec<CoordinatorReport>,
     pub blind_spots: Vec<String>,
 }
 

@@ -104,6 +104,9 @@ impl Gathering<'_> {
         self.read_dirs().await;
         self.read_transactions().await;
         self.read_mirrors().await;
+        if subject == Subject::Cluster {
+            self.read_coordinators().await;
+        }
         samples::take(self.admin.cluster(), &mut self.evidence, self.time_limit).await;
         Ok(())
     }
@@ -276,6 +279,24 @@ impl Gathering<'_> {
         }
         self.evidence.incidents = merged(std::mem::take(&mut self.evidence.incidents));
         Ok(())
+    }
+
+    /// Believes the broker that reaches the most members: another may be cut off itself.
+    async fn read_coordinators(&mut self) {
+        let mut reports = self.evidence.brokers.values().filter_map(|it| it.history.as_ref());
+        if !reports.any(|report| report.is_privileged) {
+            return;
+        }
+        let query = HistoryQuery { coordinators: true, replicas_only: true, ..Default::default() };
+        let answers = history::ask_all(self.admin.cluster(), &query, self.time_limit).await;
+        let surveys = answers.into_values().filter_map(|answer| answer.ok()?.history?.coordinators);
+        match surveys.min_by_key(Vec::len) {
+            Some(troubled) => self.evidence.coordinators = troubled,
+            None => {
+                let text = "No broker could say whether all coordinators work.";
+                self.evidence.blind_spots.push(text.to_owned());
+            }
+        }
     }
 
     /// Moves the parts of a broker's report to their places in the evidence.

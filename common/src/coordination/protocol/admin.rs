@@ -146,6 +146,8 @@ pub struct MemberStatus {
 pub struct MemberFigures {
     /// `leader`, `follower`, `candidate` or `learner`.
     pub role: String,
+    /// Whether it is too far behind to serve clients.
+    pub is_stalled: bool,
     pub term: u64,
     /// The first entry of its log.
     pub first: Zxid,

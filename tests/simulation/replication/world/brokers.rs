@@ -9,7 +9,7 @@ use super::*;
 
 impl ReplicationWorld {
     pub(super) fn start(&mut self, at: usize) {
-        if self.brokers[at].runs {
+        if self.brokers[at].runs || self.brokers[at].is_gone {
             return;
         }
         if !self.tree.has_majority {
@@ -41,6 +41,7 @@ impl ReplicationWorld {
         (broker.broker_epoch, broker.lease_until) = (None, 0);
         broker.waiting.clear();
         (broker.fetch, broker.flushing, broker.proposing) = (None, false, false);
+        broker.disk.restart();
         broker.last_answer = None;
         broker.proofs.clear();
         broker.controls = None;
@@ -96,6 +97,7 @@ impl ReplicationWorld {
         }
         self.control(at);
         self.flush(at);
+        self.watch_disk(at)?;
         if self.rng.u8(..) < 20 {
             let log = &mut self.brokers[at].log;
             log.checkpoint = log.high_watermark;
@@ -111,7 +113,8 @@ impl ReplicationWorld {
         image: Arc<MetadataImage>,
     ) -> Result<(), BrokenInvariant> {
         let partition = image.topics.values().next().and_then(|topic| topic.partition(0).cloned());
-        if let Some(state) = &partition {
+        let is_stalled = self.brokers[at].disk.is_stalled();
+        if let Some(state) = partition.as_ref().filter(|_| !is_stalled) {
             // A follower tells its old leader if the leader epoch has changed.
             self.leave(at, state);
         }
@@ -130,6 +133,15 @@ impl ReplicationWorld {
         };
         broker.controls.take_if(has_ended);
         let Some(state) = partition else { return Ok(()) };
+        if is_stalled {
+            // It keeps its role until its disk answers, but a replaced leader serves no more.
+            if let Role::Leader { leadership, .. } = &mut broker.role {
+                let successor =
+                    Successor { leader_epoch: state.leader_epoch, leader: state.leader };
+                leadership.step_aside(broker.id, successor);
+            }
+            return Ok(());
+        }
         let known = match &broker.role {
             Role::Leader { leadership, .. } => leadership.leader_epoch(),
             Role::Follower { epoch, .. } => *epoch,
@@ -206,7 +218,7 @@ impl ReplicationWorld {
         if status == LeadershipStatus::Replaced
             || self.brokers[at].is_copy()
             || leadership.in_sync_count() < min_insync
-            || self.now > self.faults_until + 1_500
+            || self.now > self.writes_until
             || (self.is_calm && self.now / BURST % 2 == 1)
         {
             return;
@@ -230,7 +242,8 @@ impl ReplicationWorld {
         }
         broker.flushing = true;
         let (end, cuts, process) = (broker.log.records.len(), broker.log.cuts, broker.process);
-        let delay = self.rng.u64(1..if self.is_calm { 40 } else { 60 });
+        let delay =
+            broker.disk.delay(self.now) + self.rng.u64(1..if self.is_calm { 40 } else { 60 });
         self.after(delay, Event::Flushed { at, process, end, cuts });
     }
 
@@ -246,6 +259,7 @@ impl ReplicationWorld {
             return Ok(());
         }
         broker.flushing = false;
+        broker.disk.end_flush();
         if broker.log.cuts == cuts {
             broker.log.flushed = broker.log.flushed.max(end);
         }

@@ -22,9 +22,11 @@ impl ReplicationWorld {
             return Ok(());
         };
         let Role::Leader { leadership, .. } = &mut broker.role else { return Ok(()) };
+        let (own_id, is_needed) = (broker.id, leadership.isr().len() < settings.min_insync);
+        let disk = |id| image.disk_of(id, Uuid([1; 16]), 0);
         let is_welcome = |id: BrokerId, epoch: i64| {
             let known = image.brokers.get(&id).is_some_and(|other| other.broker_epoch == epoch);
-            known || has_bug
+            (known || has_bug) && disk(id).may_join(disk(own_id), is_needed)
         };
         let round = IsrRound { now_ms: now, lag_time_max_ms: LAG, is_welcome: &is_welcome };
         let Some(proposal) = leadership.propose(&round, own, settings) else {
@@ -180,6 +182,9 @@ impl ReplicationWorld {
             // No registration is newer than such a state, so no broker seems to have restarted.
             Arc::make_mut(topic).partitions[0].state_mzxid = Zxid(i64::MAX);
         }
+        if self.has_bug(ReplicationBug::IgnoreDisks) {
+            image.log_reports.disks.clear();
+        }
         let rules = |_: &str| ElectionRules {
             min_insync_replicas: self.settings.min_insync,
             unclean_allowed: false,
@@ -200,7 +205,13 @@ impl ReplicationWorld {
             |leader: BrokerId| Some((leader, image.brokers.get(&leader)?.broker_epoch));
         let leader_broker_epoch = election.state.leader.and_then(broker_epoch);
         let version = election.state_version;
-        let state = election.state;
+        let mut state = election.state;
+        if self.has_bug(ReplicationBug::RegistrationIsProof)
+            && state.leader.is_some()
+            && state.isr.len() >= self.settings.min_insync
+        {
+            state.elr.clear();
+        }
         let event = Event::Elect { epoch, state, version, leader_broker_epoch };
         self.send(id.0, -1, event);
     }
@@ -278,6 +289,7 @@ impl ReplicationWorld {
     pub(super) fn end_registration(&mut self, id: BrokerId) {
         self.tree.registrations.remove(&id);
         self.tree.processes.remove(&id);
+        self.tree.disks.remove(&id);
         if self.tree.controller == Some(id) {
             self.tree.controller = None;
         }
@@ -297,6 +309,7 @@ impl ReplicationWorld {
     pub(super) fn image(&self) -> Arc<MetadataImage> {
         let mut image = MetadataImage { zxid: Zxid(self.tree.zxid), ..MetadataImage::default() };
         image.controller = self.tree.controller;
+        image.log_reports.disks.clone_from(&self.tree.disks);
         for (id, (broker_epoch, _)) in &self.tree.registrations {
             let broker = BrokerImage {
                 id: *id,

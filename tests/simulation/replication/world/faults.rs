@@ -1,4 +1,4 @@
-//! Injects the faults of a run: crashes, power cuts, lost disks, cut links.
+//! Injects the faults of a run: crashes, power cuts, lost and stalled disks, cut links.
 
 use super::*;
 
@@ -13,9 +13,10 @@ pub(super) enum Fault {
     Partition,
     LostMajority,
     StaleMetadata,
+    StalledDisk,
 }
 
-const FAULTS: [Fault; 9] = [
+const FAULTS: [Fault; 10] = [
     Fault::Crash,
     Fault::PowerCut,
     Fault::PowerCutOfAll,
@@ -25,6 +26,7 @@ const FAULTS: [Fault; 9] = [
     Fault::Partition,
     Fault::LostMajority,
     Fault::StaleMetadata,
+    Fault::StalledDisk,
 ];
 
 /// The faults of a run and their rates. Each seed omits many kinds of faults, since some bugs show
@@ -112,6 +114,10 @@ impl ReplicationWorld {
             Fault::Partition => self.split(at),
             Fault::LostMajority => self.lose_majority(),
             Fault::StaleMetadata => self.delay_metadata(at),
+            Fault::StalledDisk => {
+                let until = self.now + self.rng.u64(100..5 * STALL);
+                self.stall_disk(at, until.min(self.faults_until));
+            }
         }
     }
 

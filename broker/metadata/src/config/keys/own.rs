@@ -17,6 +17,8 @@ config_keys! {
         "A broker that its coordinators do not hear of for this long is gone.";
     String "http.listen" = null, Any, ReadOnly, Works:
         "Address, host:port, where monitoring asks /metrics, /health and /ready. Off if not set.";
+    Long "log.dir.stall.timeout.ms" = "6000", AtLeast(240), ReadOnly, Works:
+        "A disk that does not answer for this long loses its leaders to replicas on healthy disks.";
     Long "log.journal.bytes" = "1073741824", AtLeast(0), ReadOnly, Works:
         "Most disk space for the journal of each log directory, at least 2 MiB; 0 for none.";
     Long "log.trash.retention.ms" = "86400000", AtLeast(0), ClusterWide, Works:

@@ -1,4 +1,4 @@
-//! Disks that have failed, are full, or will be soon.
+//! Disks that have failed, hang, are full, or will be soon.
 
 use ottla_diagnostics::report::{DirReport, IncidentKind};
 use ottla_protocol::ErrorCode;
@@ -18,7 +18,7 @@ const LITTLE_PERCENT: u64 = 2;
 const FREE_SPACE: &str = "Make room: lower the retention of the largest topics, purge deleted \
                           topics, move partitions away, or enlarge the disk.";
 
-fn dirs(evidence: &Evidence) -> impl Iterator<Item = (i32, &DirReport)> {
+pub(super) fn dirs(evidence: &Evidence) -> impl Iterator<Item = (i32, &DirReport)> {
     let brokers = evidence.brokers.iter().filter(|(id, _)| evidence.depends_on(**id));
     brokers.flat_map(|(id, broker)| broker.dirs.iter().map(|dir| (*id, dir)))
 }
@@ -58,6 +58,24 @@ pub(super) fn failed(evidence: &Evidence) -> Option<Finding> {
         finding.evidence.push(evidence.fact(incident.last_ago_ms, text));
     }
     Some(finding.advise(next_step, command("cluster log-dirs", &[])))
+}
+
+pub(super) fn hung(evidence: &Evidence) -> Option<Finding> {
+    let mut stalled = dirs(evidence).filter_map(|(id, dir)| Some((id, dir, dir.stalled_ms?)));
+    let (id, dir, stalled_ms) = stalled.next()?;
+    let sentence = format!(
+        "The disk of log directory {} of broker {id} hangs, so it stores no records.",
+        dir.path
+    );
+    let mut finding = Finding::of(Cause::DiskHung, sentence);
+    let text = format!("Broker {id} began a call to the disk that has not returned.");
+    finding.evidence.push(evidence.fact(stalled_ms, text));
+    for (id, dir, _) in stalled.take(FACTS_MAX) {
+        finding.now(format!("The disk of log directory {} of broker {id} hangs too.", dir.path));
+    }
+    let next_step = "Check the device, its file system and the kernel's log on that machine. The \
+                     broker takes its partitions back when the disk works again.";
+    Some(finding.advise(next_step, command("cluster status", &[])))
 }
 
 pub(super) fn filling(evidence: &Evidence) -> Option<Finding> {

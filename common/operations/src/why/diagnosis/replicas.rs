@@ -6,7 +6,7 @@ use ottla_diagnostics::report::{ClusterChange, ClusterEvent, IncidentKind};
 use ottla_diagnostics::series::Growth;
 use ottla_protocol::ErrorCode;
 
-use super::{FACTS_MAX, OFTEN, RECENT_MS, RECURRING_MS};
+use super::{FACTS_MAX, OFTEN, RECENT_MS, RECURRING_MS, disks};
 use crate::why::answer::{Cause, Finding};
 use crate::why::evidence::{BrokerEvidence, Evidence, PartitionEvidence, names};
 use crate::why::words::{self, brokers, capital, command, count, duration, times};
@@ -90,15 +90,21 @@ pub(super) fn slow(evidence: &Evidence) -> Option<Finding> {
         add_sync_times(evidence, &ids, &mut finding);
         return Some(finding.advise(CHECK_BROKER, command("cluster status", &[])));
     }
-    let (id, sync_ms) = evidence.brokers.iter().find_map(|(id, broker)| {
+    // The average hides a disk that has just become slow, and one of several.
+    let lately = disks::dirs(evidence).find_map(|(id, dir)| Some((id, dir, dir.slow_sync_ms?)));
+    let on_average = evidence.brokers.iter().find_map(|(id, broker)| {
         let sync_ms = sync_ms(broker).filter(|ms| *ms >= SLOW_SYNC_MS && evidence.depends_on(*id));
         Some((*id, sync_ms?))
-    })?;
+    });
+    let (id, sync_ms) = lately.map(|(id, _, sync_ms)| (id, sync_ms as f64)).or(on_average)?;
     let sentence = format!(
         "The disks of broker {id} take {:.1} s for a sync, and every commit waits for one.",
         sync_ms / 1000.0
     );
     let mut finding = Finding::of(Cause::SlowReplica, sentence);
+    if let Some((_, dir, _)) = lately {
+        finding.now(format!("All recent syncs of log directory {} were that slow.", dir.path));
+    }
     add_sync_times(evidence, &Vec::from_iter(evidence.brokers.keys().copied()), &mut finding);
     Some(finding.advise(CHECK_BROKER, command("cluster log-dirs", &[])))
 }

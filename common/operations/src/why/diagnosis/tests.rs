@@ -1,8 +1,8 @@
 //! The cases that are hard to make with real brokers, and those that must not be blamed.
 
 use ottla_diagnostics::report::{
-    ClientName, ClusterChange, ClusterEvent, DirReport, GroupChange, GroupEvent, HistoryReport,
-    IncidentReport, Point, ReplicaReport,
+    ClientName, ClusterChange, ClusterEvent, CoordinatorReport, DirReport, GroupChange, GroupEvent,
+    HistoryReport, IncidentReport, Point, ReplicaReport,
 };
 
 use super::*;
@@ -292,4 +292,26 @@ fn a_topology_that_is_not_ready_is_explained_by_its_topics() {
     assert!(sentence(&[("orders", 4)]).contains("has not created app-changelog"));
     let grown = sentence(&[("orders", 4), ("app-changelog", 2)]);
     assert!(grown.contains("app-changelog has 2 and orders has 4"), "{grown}");
+}
+
+#[test]
+fn syncs_that_have_just_become_slow_are_named() {
+    let mut evidence = healthy();
+    history(&mut evidence).syncs = points(&[(MINUTE_MS, 0), (0, 5000)]);
+    history(&mut evidence).sync_ms = points(&[(MINUTE_MS, 0), (0, 15_000)]);
+    assert_eq!(causes(&evidence), []);
+    let dir = DirReport { slow_sync_ms: Some(2000), ..DirReport::default() };
+    evidence.brokers.get_mut(&1).unwrap().dirs = vec![dir];
+    assert_eq!(causes(&evidence), [Cause::SlowReplica]);
+    assert!(diagnose(&evidence).finding.sentence.contains("take 2.0 s for a sync"));
+}
+
+#[test]
+fn a_coordinator_that_is_down_or_stalled_is_named() {
+    for (failure, words) in [(Some("refused".to_owned()), "2 is down"), (None, "2 is stalled")] {
+        let coordinators = vec![CoordinatorReport { id: 2, address: "c:2181".into(), failure }];
+        let evidence = Evidence { subject: Subject::Cluster, coordinators, ..healthy() };
+        assert_eq!(causes(&evidence), [Cause::Coordinator]);
+        assert!(diagnose(&evidence).finding.sentence.contains(words));
+    }
 }

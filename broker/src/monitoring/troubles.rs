@@ -1,0 +1,93 @@
+//! What `/health` says about disks, partitions and coordinators that do not work.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_common::tasks;
+use ottla_metadata::ensemble::survey;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::handlers::shared::context::Parts;
+
+/// How many partitions a fault names.
+const EXAMPLES_MAX: usize = 3;
+
+/// The coordinators are asked at most this often, and only when somebody asks for `/health`.
+const SURVEY_INTERVAL: Duration = Duration::from_secs(3);
+
+/// How long a request waits for the survey. Liveness probes give up after a second, so a member
+/// that is silent for longer shows in the next request.
+const SURVEY_WAIT: Duration = Duration::from_millis(300);
+
+/// Why writes fail.
+pub(super) fn faults(parts: &Parts) -> Vec<String> {
+    let mut faults = Vec::new();
+    for dir in parts.replicas.logs().dirs() {
+        let path = dir.path().display();
+        if dir.health().is_stalled() {
+            let seconds = dir.waiting_ms() / 1000;
+            faults.push(format!("the disk of log directory {path} hangs (for {seconds} s)"));
+        } else if dir.space().is_short() {
+            faults.push(format!("the disk of log directory {path} is full"));
+        }
+    }
+    let (image, mut offline) = (parts.image.load(), Vec::new());
+    for topic in image.topics.values() {
+        let leaderless = topic.partitions.iter().enumerate().filter(|(_, it)| it.leader.is_none());
+        offline.extend(leaderless.map(|(number, _)| format!("{}-{number}", topic.name)));
+    }
+    faults.extend(listed("partitions are offline, without a leader", &offline));
+    let mut short = parts.replicas.all();
+    short.retain(|it| it.isr().is_some_and(|isr| isr.len() < it.settings().min_insync));
+    let short: Vec<String> = short.iter().map(|it| it.topic_partition().to_string()).collect();
+    faults.extend(listed("partitions have too few replicas in sync for acks=all", &short));
+    faults
+}
+
+fn listed(what: &str, names: &[String]) -> Option<String> {
+    let shown = names.get(..EXAMPLES_MAX).unwrap_or(names).join(", ");
+    match names.len().saturating_sub(EXAMPLES_MAX) {
+        _ if names.is_empty() => None,
+        0 => Some(format!("{what} ({shown})")),
+        more => Some(format!("{what} ({shown} and {more} more)")),
+    }
+}
+
+pub(super) fn slow_disks(parts: &Parts) -> impl Iterator<Item = String> {
+    parts.replicas.logs().dirs().iter().filter_map(|dir| {
+        let (path, seconds) = (dir.path().display(), dir.health().slow_sync_ms()? as f64 / 1000.0);
+        Some(format!("the disk of log directory {path} is slow: syncs take {seconds:.1} s"))
+    })
+}
+
+/// The last survey of the coordinators.
+#[derive(Default)]
+pub(crate) struct CoordinatorSurvey {
+    begun_at: Mutex<Option<Instant>>,
+    warnings: Arc<Mutex<Vec<String>>>,
+}
+
+impl CoordinatorSurvey {
+    pub(super) async fn refresh(&self, parts: &Arc<Parts>) {
+        {
+            let mut begun_at = self.begun_at.lock();
+            if begun_at.is_some_and(|at| at.elapsed() < SURVEY_INTERVAL) {
+                return;
+            }
+            *begun_at = Some(Instant::now());
+        }
+        let (admin, warnings) = (parts.admin.clone(), self.warnings.clone());
+        let addresses = parts.config.coordinator.addresses.clone();
+        let asking = tasks::spawn(async move {
+            // If no member answers, the age of the metadata says so.
+            let troubled = survey(&addresses, admin.coordinator_login()).await.unwrap_or_default();
+            *warnings.lock() = troubled.iter().map(ToString::to_string).collect();
+        });
+        let _ = tokio::time::timeout(SURVEY_WAIT, asking).await;
+    }
+
+    pub(super) fn warnings(&self) -> Vec<String> {
+        self.warnings.lock().clone()
+    }
+}

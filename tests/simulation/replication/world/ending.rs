@@ -1,0 +1,58 @@
+//! The last part of a run. The partition has recovered from the faults that pass; now comes one
+//! that stays. A majority of the brokers is healthy, so writes have to go on.
+
+use super::*;
+
+/// By then writes must be acknowledged again: the longest restart, sessions that expire, and the
+/// timeout of a disk.
+const PAUSE_MAX: u64 = 2_000;
+
+/// For how long the writes are then watched.
+const WATCHED: u64 = 300;
+
+impl ReplicationWorld {
+    pub(super) fn end_badly(&mut self) -> Result<(), BrokenInvariant> {
+        let leader = self.brokers.iter().position(|it| Some(it.id) == self.tree.state.leader);
+        // Without one, every in-sync replica has lost its disk.
+        let Some(leader) = leader else { return Ok(()) };
+        let any = self.rng.usize(..self.brokers.len());
+        let at = if self.rng.bool() { leader } else { any };
+        (self.is_calm, self.writes_until) = (false, u64::MAX);
+        match self.rng.u8(..5) {
+            0 => return self.slow_down_all_disks(),
+            1 => self.stall_disk(at, self.now + 100 * PAUSE_MAX),
+            2 => self.lose_for_good(at),
+            _ => {
+                self.lose_for_good(at);
+                (0..self.brokers.len()).for_each(|at| self.crash(at, true));
+            }
+        }
+        self.run_until(self.now + PAUSE_MAX)?;
+        let before = self.acknowledged.len();
+        self.run_until(self.now + WATCHED)?;
+        if self.acknowledged.len() == before {
+            let what = format!("nothing is acknowledged: {}", self.summary());
+            return Err(BrokenInvariant { invariant: "a healthy majority makes progress", what });
+        }
+        Ok(())
+    }
+
+    fn lose_for_good(&mut self, at: usize) {
+        let id = self.brokers[at].id;
+        self.brokers[at].is_gone = true;
+        self.crash(at, true);
+        self.trace(|| format!("{id} never returns"));
+    }
+
+    fn slow_down_all_disks(&mut self) -> Result<(), BrokenInvariant> {
+        let (slowness, epoch) = (self.rng.u64(STALL / 2..4 * STALL), self.tree.state.leader_epoch);
+        self.trace(|| format!("all syncs take {slowness} ms longer"));
+        self.brokers.iter_mut().for_each(|broker| broker.disk.slowness = slowness);
+        self.run_until(self.now + PAUSE_MAX)?;
+        if self.tree.state.leader_epoch != epoch {
+            let what = format!("epoch {epoch} has ended: {}", self.summary());
+            return Err(BrokenInvariant { invariant: "equally slow disks move no leader", what });
+        }
+        Ok(())
+    }
+}
