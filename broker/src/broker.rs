@@ -12,6 +12,7 @@
 mod adoption;
 mod coordination;
 mod deletions;
+mod ensemble_members;
 mod joining;
 mod listeners;
 mod live;
@@ -152,6 +153,7 @@ impl Broker {
         }
         let logs = logs::open_logs(&cluster.stored_config, cluster.cluster_id, disks).await?;
         coordination::end_previous_registration(&config, &coordinator).await?;
+        ensemble_members::follow(&config, &client, &background);
         // The next phase creates an empty log for each replica that has none.
         let kept = KeptLogs::of(&logs);
         commit_driver::start(logs.flusher(), &background);

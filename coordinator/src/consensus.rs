@@ -30,6 +30,7 @@ pub mod raft;
 mod shared_worker;
 mod snapshot_files;
 mod snapshotter;
+mod stall;
 mod start;
 mod status;
 pub mod stepped;
@@ -323,6 +324,11 @@ impl Ensemble {
 
     pub fn is_leader(&self) -> bool {
         self.leader_id() == Some(self.member_id)
+    }
+
+    /// Whether this member is far behind what the others have committed. See `stall.rs`.
+    pub fn is_stalled(&self) -> bool {
+        self.status.is_stalled()
     }
 
     /// Completes with the reason when this member has failed. The member then stops by itself.

@@ -115,6 +115,18 @@ pub(crate) const HISTORY_SIZE_MAX: usize = 12 * 1024 * 1024;
 /// an election takes.
 pub(crate) const LEADERLESS_TIMEOUT_MS: u64 = 2_000;
 
+/// How long a committed entry may stay unapplied before a member gives up its clients, in
+/// milliseconds. Their view of the tree is that old, so a failover may take that much longer.
+pub(crate) const STALL_AFTER_MS: u64 = 3_000;
+
+/// The ensemble's slowest recent commit is added to that this many times. On equally slow disks a
+/// member is at most two flushes behind, and flushes vary.
+pub(crate) const STALL_COMMITS: u64 = 4;
+
+/// The lag at which a stalled member takes clients again, in milliseconds. Well below
+/// [`STALL_AFTER_MS`], so that it does not flap.
+pub(crate) const STALL_ENDS_MS: u64 = 500;
+
 /// Maximum size of a request in ZooKeeper's protocol, in bytes: ZooKeeper's default for
 /// `jute.maxbuffer`.
 pub(crate) const ZOOKEEPER_MESSAGE_SIZE_MAX: usize = 0xfffff;

@@ -19,6 +19,7 @@ mod reconfig;
 pub(crate) mod sasl;
 pub mod secrets;
 mod session_queue;
+mod stalled;
 pub mod tasks;
 mod upkeep;
 mod writes;

@@ -31,6 +31,7 @@ use crate::requests::secrets::Secrets;
 use crate::requests::tasks::Tasks;
 use crate::requests::{Service, ServiceOptions};
 use crate::sessions::tracker::SessionTracker;
+use crate::storage::files::Files;
 use crate::watches::LiveState;
 
 /// Connections from localhost that are accepted beyond the limit.
@@ -89,10 +90,20 @@ impl Server {
         config: Config,
         shutdown: Shutdown,
     ) -> BoxFuture<'static, Result<RunningServer, Error>> {
-        Box::pin(Self::start_parts(config, shutdown))
+        Self::start_on(config, Files::default(), shutdown)
     }
 
-    async fn start_parts(config: Config, shutdown: Shutdown) -> Result<RunningServer, Error> {
+    /// Like [`Server::start`], for tests that make the member's disk hang.
+    #[inline(never)]
+    pub fn start_on(
+        config: Config,
+        files: Files,
+        shutdown: Shutdown,
+    ) -> BoxFuture<'static, Result<RunningServer, Error>> {
+        Box::pin(Self::start_parts(config, files, shutdown))
+    }
+
+    async fn start_parts(config: Config, files: Files, shutdown: Shutdown) -> Result<RunningServer, Error> {
         check_peer_key(&config)?;
         let audit = config.access.audit.as_ref().map(AuditLog::start).transpose()?;
         let login_log = LoginLog::new(config.member_id, audit);
@@ -116,6 +127,7 @@ impl Server {
         let options = EnsembleOptions {
             metrics: Arc::clone(&metrics),
             session_tracker: Arc::new(session_tracker),
+            files,
             ..ensemble_options(&config)
         };
         let stop = shutdown.clone();

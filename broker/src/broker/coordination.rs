@@ -13,7 +13,7 @@ use ottla_metadata::previous_registration::{IdHolder, PreviousRegistration};
 use ottla_storage::dir::lock_files;
 
 use super::waiting::CoordinatorWait;
-use super::{adoption, live};
+use super::{adoption, ensemble_members, live};
 use crate::error::Error;
 
 /// What a broker learns from the coordinator before it opens its logs.
@@ -55,12 +55,14 @@ pub(crate) fn client(config: &BrokerConfig) -> Result<Client, Error> {
     let sets_acls = login.has_identity() && config.access.coordinator_set_acl;
     let addresses = config.coordinator.addresses.clone();
     let name = format!("broker {}", config.broker_id);
-    Ok(Client::start(ClientConfig {
+    let client = Client::start(ClientConfig {
         login,
         node_acl: sets_acls.then_some(access::node_acl),
         session_timeout_ms: config.coordinator.session_timeout_ms,
         ..ClientConfig::new(addresses, &name)
-    }))
+    });
+    client.set_members(ensemble_members::remembered(config));
+    Ok(client)
 }
 
 pub(crate) fn previous_registration(

@@ -92,6 +92,11 @@ impl ClusterAdmin {
         self.client.login()
     }
 
+    /// Includes members that have joined since `coordinator.connect` was written.
+    pub fn coordinator_addresses(&self) -> Vec<String> {
+        self.client.known_addresses()
+    }
+
     /// Creates a topic and elects its first leaders.
     pub async fn create_topic(
         &self,

@@ -63,7 +63,7 @@ pub(crate) async fn handle(
         return unknown(&asked);
     }
     let login = context.parts.admin.coordinator_login();
-    match ask(&context.parts.config.coordinator.addresses, login, COORDINATOR_TIMEOUT).await {
+    match ask(&context.parts.admin.coordinator_addresses(), login, COORDINATOR_TIMEOUT).await {
         Ok(ensemble) => describe(&context, &ensemble),
         Err(error) => {
             tracing::warn!(%error, "cannot get the state of the coordinators");

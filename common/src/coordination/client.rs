@@ -23,6 +23,7 @@
 //!   machine's monotonic clock, counted from *sending* the last answered heartbeat. Check it before
 //!   any action that requires that no other client can have taken over.
 
+mod addresses;
 mod connection;
 mod driver;
 mod heartbeat;
@@ -34,9 +35,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
+use self::addresses::Addresses;
+pub use self::addresses::member_addresses;
 use super::login::CoordinatorLogin;
 use super::protocol::{Acl, CoordinationError, Op, Request, Response, ServerFrame};
 use crate::clock::monotonic_ms;
@@ -175,6 +179,7 @@ struct Shared {
     rewinds: Arc<AtomicU64>,
     request_timeout: Duration,
     addresses: String,
+    known_addresses: Arc<Mutex<Addresses>>,
     login: CoordinatorLogin,
     node_acl: Option<NodeAcl>,
     connect_errors: watch::Receiver<Option<Arc<str>>>,
@@ -221,6 +226,7 @@ impl Client {
         let lease_until_ms = Arc::new(AtomicU64::new(0));
         let renewed_at_ms = Arc::new(AtomicU64::new(0));
         let rewinds = Arc::new(AtomicU64::new(0));
+        let known_addresses = Arc::new(Mutex::new(Addresses::new(config.addresses.clone())));
         let shared = Shared {
             commands,
             state,
@@ -230,6 +236,7 @@ impl Client {
             rewinds: rewinds.clone(),
             request_timeout: config.request_timeout,
             addresses: config.addresses.join(", "),
+            known_addresses: known_addresses.clone(),
             login: config.login.clone(),
             node_acl: config.node_acl,
             connect_errors,
@@ -242,6 +249,7 @@ impl Client {
             lease_until_ms,
             renewed_at_ms,
             rewinds,
+            addresses: known_addresses,
         };
         let closing = shared.closing.clone();
         tasks::spawn(driver::Driver::new(config, status).run(receiver, closing));
@@ -267,6 +275,17 @@ impl Client {
 
     pub fn addresses(&self) -> &str {
         &self.shared.addresses
+    }
+
+    /// Tells the client the addresses of the ensemble's members. It tries them besides the
+    /// configured ones when it next connects.
+    pub fn set_members(&self, members: Vec<String>) {
+        self.shared.known_addresses.lock().set_members(members);
+    }
+
+    /// The configured addresses and those of the members, the likely ones first.
+    pub fn known_addresses(&self) -> Vec<String> {
+        self.shared.known_addresses.lock().in_order(0)
     }
 
     pub fn login(&self) -> &CoordinatorLogin {

@@ -179,6 +179,9 @@ impl Driver {
             }
         }
         self.status.update(&self.node, is_tick);
+        if is_tick {
+            self.status.check_stall(&self.node, now.monotonic_ms);
+        }
         false
     }
 

@@ -207,6 +207,8 @@ pub struct RaftNode {
     to_send: BTreeMap<u64, Vec<(MemberId, PeerMessage)>>,
     /// The persists in flight, and when each began.
     under_way: BTreeMap<u64, u64>,
+    /// On the leader: since when another member has more on disk.
+    outrun_since_ms: Option<u64>,
     /// Whether a completely received snapshot is about to replace the log.
     is_installing: bool,
     /// As last announced by `NodeEffect::Members`.
@@ -246,6 +248,7 @@ impl RaftNode {
             orders: BTreeMap::new(),
             to_send: BTreeMap::new(),
             under_way: BTreeMap::new(),
+            outrun_since_ms: None,
             is_installing: false,
             effects: vec![NodeEffect::Members(membership.clone())],
             membership,
@@ -260,6 +263,10 @@ impl RaftNode {
     /// The newest entry that is committed and durable.
     pub fn settled(&self) -> Option<EntryId> {
         self.raft.settled()
+    }
+
+    pub(crate) fn ensemble_commit_index(&self) -> u64 {
+        self.raft.ensemble_commit_index()
     }
 
     /// The voters that a new ensemble is still waiting for before it begins.
@@ -331,8 +338,10 @@ impl RaftNode {
         self.raft.tick(now_ms);
         let election_timeout_ms = self.config.raft.election_timeout_ms;
         let oldest = self.under_way.first_key_value().map(|(_, since_ms)| *since_ms);
-        if self.leads().is_some() && oldest.is_some_and(|at| now_ms > at + election_timeout_ms) {
-            // Hands leadership to another member.
+        self.outrun_since_ms = self.raft.is_outrun().then(|| self.outrun_since_ms.unwrap_or(now_ms));
+        let is_long_ago = |at: Option<u64>| at.is_some_and(|at| now_ms > at + election_timeout_ms);
+        // Hands leadership to another member, unless their disks are just as slow.
+        if is_long_ago(oldest) && is_long_ago(self.outrun_since_ms) {
             self.raft.disk_stalled(now_ms);
         }
         self.own.expire(now_ms);

@@ -120,6 +120,8 @@ pub struct Raft {
     persistence: Persistence,
     /// The log matches that of this term's leader up to this index.
     verified: u64,
+    /// The highest commit index that a leader has announced. It may be beyond this member's log.
+    announced_commit: u64,
     /// The snapshot that is being received or installed.
     receiving: Option<Receiving>,
     /// The latest time that the caller passed.
@@ -193,6 +195,7 @@ impl Raft {
             now_ms,
             random: fastrand::Rng::with_seed(seed),
             disk_is_stalled: false,
+            announced_commit: 0,
             out: Ready::default(),
             reported_role: None,
         };
@@ -489,6 +492,11 @@ impl Raft {
     /// The newest entry that is committed and durable.
     pub fn settled(&self) -> Option<EntryId> {
         self.log.entry_id(self.log.settled())
+    }
+
+    /// The highest index that this member knows to be committed, whether it has the entry or not.
+    pub(crate) fn ensemble_commit_index(&self) -> u64 {
+        self.announced_commit.max(self.log.commit())
     }
 
     pub fn status(&self) -> RaftStatus {

@@ -1,7 +1,7 @@
 //! The member's status: leadership, log positions and flush times. The member's threads update it;
 //! admin requests and ZooKeeper's four-letter words report it.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use super::jobs::ApplyQueue;
 use super::node::RaftNode;
 use super::raft::{Membership, ProgressStatus, RaftStatus, Role, Standing};
+use super::stall::{Positions, StallDetector};
 use crate::metrics::Metrics;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -33,6 +34,8 @@ pub struct SharedStatus {
     leadership: watch::Sender<Leadership>,
     since: Mutex<Since>,
     raft: Mutex<Option<RaftStatus>>,
+    stall_detector: Mutex<StallDetector>,
+    is_stalled: AtomicBool,
     /// The reason why the member failed, once it has.
     pub(super) failure: watch::Sender<Option<Arc<str>>>,
     pub(super) first_index: AtomicU64,
@@ -105,6 +108,22 @@ impl SharedStatus {
         if thoroughly || has_changed {
             *self.raft.lock() = Some(node.status());
         }
+    }
+
+    /// Must be called every tick, after a thorough update.
+    pub(super) fn check_stall(&self, node: &RaftNode, now_ms: u64) {
+        let positions = self.raft.lock().as_ref().map(|raft| Positions {
+            last_index: raft.last_index,
+            ensemble_commit_index: node.ensemble_commit_index(),
+            applied_index: raft.applied_index,
+            is_leader: raft.role == Role::Leader,
+        });
+        let is_stalled = positions.is_some_and(|at| self.stall_detector.lock().observe(at, now_ms));
+        self.is_stalled.store(is_stalled, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_stalled(&self) -> bool {
+        self.is_stalled.load(Ordering::Relaxed)
     }
 
     fn leader_changed(&self, leader_id: Option<MemberId>, own_id: MemberId) {

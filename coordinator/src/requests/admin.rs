@@ -155,6 +155,9 @@ impl Service {
     /// it cannot find out.
     pub(crate) async fn readiness(&self) -> Result<(), String> {
         self.health()?;
+        if self.ensemble.is_stalled() {
+            return Err("this member is stalled: it does not keep up with the ensemble".to_owned());
+        }
         self.ensemble.read_barrier().await.map_err(|error| error.to_string())
     }
 

@@ -45,6 +45,9 @@ impl Service {
         opening: Opening,
         outbox: Outbox,
     ) -> Result<Granted, CoordinationError> {
+        if self.ensemble.is_stalled() {
+            return Err(CoordinationError::Unavailable);
+        }
         self.catch_up_for(&opening).await?;
         let (command, password) = self.session_command(&opening.session)?;
         let applied = self.ensemble.propose(command).await;

@@ -43,12 +43,13 @@ impl Service {
         }
     }
 
-    /// Checks whether this member was suspended, and whether there is a leader. Must be called
-    /// every tick with the previous return value, the time of that call.
+    /// Checks whether this member was suspended or is stalled, and whether there is a leader. Must
+    /// be called every tick with the previous return value, the time of that call.
     pub fn check_clock(&self, last_tick_ms: u64) -> u64 {
         let now_ms = self.ensemble.clock().monotonic_ms();
         self.restart_timeouts_after_pause(now_ms.saturating_sub(last_tick_ms), now_ms);
         self.check_leadership(now_ms);
+        self.check_stall();
         now_ms
     }
 

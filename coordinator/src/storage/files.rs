@@ -12,7 +12,7 @@ use super::file_system::{FileSystem, OpenFile, SystemFiles};
 
 /// An operation that a hook can intercept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum FileOperation {
+pub enum FileOperation {
     Create,
     /// Write this many bytes.
     Write(usize),
@@ -74,8 +74,7 @@ impl Files {
     }
 
     /// The operating system's file system, with a hook that decides about each operation.
-    #[cfg(test)]
-    pub(crate) fn hooked(
+    pub fn hooked(
         hook: impl Fn(FileOperation, &Path) -> Verdict + Send + Sync + 'static,
     ) -> Self {
         Self { hook: Some(Arc::new(hook)), ..Self::default() }

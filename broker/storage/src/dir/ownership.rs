@@ -14,8 +14,11 @@ use crate::formats::meta_properties;
 /// Hands a directory over. `ottla adopt` writes a note into it; an operator may create it empty.
 pub const ADOPTION_FILE: &str = "adopted-from-kafka";
 
+/// Where the broker notes the coordinators' addresses. A log's folder ends with a number.
+pub const COORDINATORS_FILE: &str = "coordinator-members";
+
 /// What a broker leaves in a directory that would be outdated once Kafka has used it.
-pub const OWN_FILES: [&str; 3] = [ADOPTION_FILE, INVENTORY_FILE, GENERATION_FILE];
+pub const OWN_FILES: [&str; 4] = [ADOPTION_FILE, INVENTORY_FILE, GENERATION_FILE, COORDINATORS_FILE];
 
 /// Whether a broker has run on this directory.
 pub fn was_used(file_system: &FileSystem, dir: &Path) -> bool {

@@ -10,11 +10,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::{SinkExt, StreamExt};
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
+use super::addresses::Addresses;
 use super::connection::{ConnectError, MemberConnection, connect};
 use super::heartbeat::{HeartbeatAction, HeartbeatTimer, TICKS_PER_INTERVAL};
 use super::{
@@ -61,6 +63,7 @@ pub(crate) struct SharedStatus {
     pub renewed_at_ms: Arc<AtomicU64>,
     /// How often the tree has lost changes that this client had seen.
     pub rewinds: Arc<AtomicU64>,
+    pub(super) addresses: Arc<Mutex<Addresses>>,
 }
 
 #[derive(Debug)]
@@ -162,14 +165,15 @@ impl Driver {
         let mut pause = PAUSE_MIN;
         loop {
             let mut failures = Vec::new();
-            for _ in 0..self.config.addresses.len() {
-                let place = self.next_address % self.config.addresses.len();
-                let Some(address) = self.config.addresses.get(place).cloned() else { break };
+            let addresses = self.status.addresses.lock().in_order(self.next_address);
+            for _ in 0..addresses.len() {
+                let Some(address) = addresses.get(failures.len()).cloned() else { break };
                 let sent_at_ms = monotonic_ms();
                 let timeout = self.heartbeat_interval().clamp(HELLO_TIMEOUT_MIN, HELLO_TIMEOUT_MAX);
                 match connect(&address, &self.config.login, &self.hello(), timeout).await {
                     Ok(connection) => {
                         debug!(address, session_id = %connection.grant.session_id, "connected");
+                        self.status.addresses.lock().connected(&address);
                         self.session_granted(&connection.grant, sent_at_ms);
                         return connection;
                     }

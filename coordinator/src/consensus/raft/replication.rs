@@ -131,6 +131,7 @@ impl Raft {
     /// On a follower: advances the commit index, but only as far as its log is known to match the
     /// leader's.
     pub(super) fn follow_commit(&mut self, commit_index: u64) {
+        self.announced_commit = self.announced_commit.max(commit_index);
         self.log.commit_to(commit_index.min(self.verified));
     }
 

@@ -100,6 +100,12 @@ impl Raft {
         }
     }
 
+    /// On the leader: whether a possible successor has entries on disk that this member has not.
+    pub(crate) fn is_outrun(&self) -> bool {
+        let mut others = self.leading.iter().flat_map(|leading| &leading.progress);
+        others.any(|(id, other)| other.matched > self.log.durable() && self.may_succeed(*id))
+    }
+
     /// A flush takes too long: transfers leadership to another member. This member starts no
     /// election until a flush has finished.
     pub fn disk_stalled(&mut self, now_ms: u64) {

@@ -24,6 +24,7 @@ use crate::metrics::RequestKind;
 pub(crate) struct Exposition {
     status: MemberStatus,
     members: Members,
+    is_stalled: bool,
     flushes: Durations,
     snapshots: Durations,
     leader_changes: u64,
@@ -44,6 +45,7 @@ impl Exposition {
         Self {
             status: service.status(&service.live().view()),
             members: service.members(),
+            is_stalled: service.ensemble().is_stalled(),
             flushes: metrics.flushes.get(),
             snapshots: metrics.snapshots.get(),
             leader_changes: metrics.leader_changes.get(),
@@ -69,7 +71,7 @@ impl Exposition {
         Ok(text)
     }
 
-    fn gauges(&self) -> [(&'static str, &'static str, f64); 20] {
+    fn gauges(&self) -> [(&'static str, &'static str, f64); 21] {
         let (status, figures) = (&self.status, &self.status.figures);
         let zxid = |zxid: ottla_common::types::Zxid| zxid.0 as f64;
         let lag = figures.committed.0.saturating_sub(status.zxid.0).max(0);
@@ -103,6 +105,9 @@ impl Exposition {
             ("digest", "A digest of the state", (status.tree_digest >> 12) as f64),
             ("failed", "Whether the log takes nothing more", {
                 f64::from(figures.failure.is_some())
+            }),
+            ("stalled", "Whether this member is too far behind to serve clients", {
+                f64::from(self.is_stalled)
             }),
             ("uptime_seconds", "Since the start", figures.uptime_ms as f64 / 1_000.0),
         ]

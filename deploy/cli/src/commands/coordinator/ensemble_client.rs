@@ -35,6 +35,8 @@ pub(crate) struct EnsembleClient {
     pub missing: Vec<(String, String)>,
     /// The members of the ensemble, according to one of them.
     pub known: Members,
+    /// The address at which each member has answered. The ensemble may list none.
+    answered_at: BTreeMap<MemberId, String>,
     login: CoordinatorLogin,
 }
 
@@ -52,7 +54,7 @@ impl EnsembleClient {
         let mut login = super::login(context)?;
         login.digest = credentials.map(|text| DigestCredential(text.to_owned())).or(login.digest);
         let (members, missing, known) = (BTreeMap::new(), Vec::new(), Members::default());
-        let mut ensemble = Self { members, missing, known, login: login.clone() };
+        let mut ensemble = Self { members, missing, known, answered_at: BTreeMap::new(), login: login.clone() };
         ensemble.connect(&context.coordinators, &login).await;
         let Some(first) = ensemble.members.values_mut().next() else {
             let reasons: Vec<String> =
@@ -78,6 +80,7 @@ impl EnsembleClient {
         for (address, connected) in addresses.iter().zip(join_all(connecting).await) {
             match connected {
                 Ok(client) => {
+                    self.answered_at.insert(client.member_id, address.clone());
                     self.members.insert(client.member_id, client);
                 }
                 Err(error) => self.missing.push((address.clone(), error.to_string())),
@@ -89,10 +92,14 @@ impl EnsembleClient {
     async fn reconnect(&mut self) {
         let lost = self.known.members.iter().filter(|(id, _)| !self.members.contains_key(id));
         let mut addresses = Vec::new();
-        for (id, member) in lost.filter(|(_, member)| !member.client_address.is_empty()) {
-            let names = [&member.client_address, &format!("member {id}")];
+        for (id, member) in lost {
+            let address = self.answered_at.get(id).unwrap_or(&member.client_address);
+            if address.is_empty() {
+                continue;
+            }
+            let names = [address, &format!("member {id}")];
             self.missing.retain(|(name, _)| !names.contains(&name));
-            addresses.push(member.client_address.clone());
+            addresses.push(address.clone());
         }
         self.connect(&addresses, &self.login.clone()).await;
     }
@@ -159,6 +166,8 @@ impl EnsembleClient {
                 None => anyhow!(
                     "the ensemble has no leader (\"ottla coordinator status\" shows its members)"
                 ),
+                // The others name a dead leader until they have elected its successor.
+                Some(leader_id) if !self.reaches(leader_id) => unreachable_member(leader_id),
                 Some(leader_id) => {
                     let Err(error) = self.send(leader_id, request.clone()).await else {
                         return Ok(leader_id);
@@ -209,13 +218,18 @@ impl EnsembleClient {
     /// Sends a request to a member.
     pub(crate) async fn send(&mut self, id: MemberId, request: AdminRequest) -> anyhow::Result<()> {
         let Some(client) = self.members.get_mut(&id) else {
-            bail!("member {id} does not answer; name its address with --coordinators")
+            return Err(unreachable_member(id));
         };
         match client.execute(request).await {
             Err(AdminError::Refused(CoordinationError::NoAuth { .. })) => bail!(
                 "member {id} refused: authenticate with --auth (super.digest); without credentials \
                  changes are allowed from the member's own machine only"
             ),
+            Err(error) if is_broken(&error) => {
+                self.members.remove(&id);
+                self.missing.push((format!("member {id}"), error.to_string()));
+                Err(error.into())
+            }
             result => Ok(result?),
         }
     }
@@ -230,6 +244,15 @@ impl EnsembleClient {
     }
 }
 
+fn unreachable_member(id: MemberId) -> anyhow::Error {
+    anyhow!("member {id} does not answer; name its address with --coordinators")
+}
+
+/// Whether the connection is unusable after this error.
+fn is_broken(error: &AdminError) -> bool {
+    !matches!(error, AdminError::Refused(_))
+}
+
 /// Whether the request was refused only for now.
 fn is_temporary(error: &anyhow::Error) -> bool {
     use CoordinationError::{NewConfigNoQuorum, ReconfigInProgress};
@@ -237,10 +260,11 @@ fn is_temporary(error: &anyhow::Error) -> bool {
     matches!(refusal, Some(AdminError::Refused(ReconfigInProgress | NewConfigNoQuorum)))
 }
 
-/// Whether the outcome is unknown, because the leader changed meanwhile.
+/// Whether the outcome is unknown, because the leader changed or died meanwhile.
 fn is_unknown(error: &anyhow::Error) -> bool {
     let refusal = error.downcast_ref::<AdminError>();
-    matches!(refusal, Some(AdminError::Refused(CoordinationError::Unavailable)))
+    refusal.is_some_and(is_broken)
+        || matches!(refusal, Some(AdminError::Refused(CoordinationError::Unavailable)))
 }
 
 #[cfg(test)]
@@ -261,7 +285,7 @@ mod tests {
         known.members.insert(MemberId(1), MemberInfo { client_address, ..MemberInfo::default() });
         let missing = vec![("member 1".to_owned(), "connection reset".to_owned())];
         let (members, login) = (BTreeMap::new(), CoordinatorLogin::default());
-        let mut ensemble = EnsembleClient { members, missing, known, login };
+        let mut ensemble = EnsembleClient { members, missing, known, answered_at: BTreeMap::new(), login };
         ensemble.leader().await;
         assert!(ensemble.reaches(MemberId(1)), "{:?}", ensemble.missing);
         assert_eq!(ensemble.missing, []);
