@@ -121,6 +121,35 @@ async fn an_idempotent_producer_appends_each_batch_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_new_producers_batch_does_not_overtake_a_refused_one() {
+    let node = Node::start(&[("auto.create.topics.enable", "false")]).await.unwrap();
+    let (mut client, mut admin) = (node.client().await.unwrap(), node.client().await.unwrap());
+    let mut send = async |value: &str, producer_id, sequence| {
+        let request = produce(-1, vec![("t", 0, sequenced(&[value], producer_id, sequence))]);
+        ErrorCode::from_code(only_partition(&client.call(9, &request).await.unwrap()).error_code)
+    };
+    // The topic appears between the batches that a client has in flight.
+    assert_eq!(send("a", 7, 0).await, ErrorCode::UnknownTopicOrPartition);
+    assert_eq!(send("x", 8, 0).await, ErrorCode::UnknownTopicOrPartition);
+    create(&mut admin, "t", 1).await;
+    assert_eq!(send("b", 7, 1).await, ErrorCode::UnknownTopicOrPartition);
+    assert_eq!(send("c", 7, 2).await, ErrorCode::UnknownTopicOrPartition);
+    for (sequence, value) in (0..).zip(["a", "b", "c"]) {
+        assert_eq!(send(value, 7, sequence).await, ErrorCode::None);
+    }
+    // A client that does not repeat the refused batch is held back only once.
+    assert_eq!(send("y", 8, 1).await, ErrorCode::UnknownTopicOrPartition);
+    assert_eq!(send("y", 8, 1).await, ErrorCode::None);
+    // The same holds if the log refuses the first batch.
+    assert_eq!(send(&"z".repeat(1_100_000), 9, 0).await, ErrorCode::MessageTooLarge);
+    assert_eq!(send("z", 9, 1).await, ErrorCode::OutOfOrderSequenceNumber);
+
+    let response = admin.call(12, &fetch(&[("t", 0, 0)])).await.unwrap();
+    assert_eq!(values(&response.responses[0].partitions[0]), ["a", "b", "c", "y"]);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn invalid_batches_are_refused_for_each_partition() {
     let node = Node::start(&[("message.max.bytes", "2000")]).await.unwrap();
     let mut client = node.client().await.unwrap();

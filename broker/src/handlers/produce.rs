@@ -12,6 +12,7 @@
 //! - Verifies the first batches of a transaction with its coordinator, before anything is appended
 //!   (`first_writes`).
 //! - Refuses a batch whose records fail their topic's schema validation (`schema_checks`).
+//! - Refuses a new producer's batch that would overtake a refused one (`overtaking`).
 //! - Passes the batches for a mirrored topic on to its source (`forwarding`).
 //!
 //! A request goes through three steps. `admit` checks what needs no other party. Then each batch
@@ -26,6 +27,7 @@
 
 mod first_writes;
 mod forwarding;
+mod overtaking;
 mod schema_checks;
 
 use std::sync::Arc;
@@ -46,6 +48,7 @@ use ottla_protocol::traffic::Traffic;
 use ottla_protocol::wire::Records;
 use tokio::time::Instant;
 
+use self::overtaking::Sequenced;
 use super::Served;
 use super::shared::authorization::Operation;
 use super::shared::context::Context;
@@ -78,6 +81,7 @@ struct Batch {
     partition: Arc<Partition>,
     records: Bytes,
     header: BatchHeader,
+    sequenced: Option<Sequenced>,
     route: Route,
     verification: Verification,
 }
@@ -129,13 +133,17 @@ fn admit(context: &Context, request: &mut ProduceRequest) -> (Vec<Batch>, Produc
         batches.reserve(asked.partition_data.len());
         for data in asked.partition_data {
             let index = data.index;
+            let sequenced = Sequenced::of(&asked.name, asked.topic_id, &data);
             let place = BatchPlace { topic: response.responses.len(), partition: entries.len() };
             let mut entry =
                 PartitionProduceResponse { index, base_offset: -1, ..Default::default() };
             match found.map(|topic| (topic, admit_batch(context, request, topic, place, data))) {
-                Ok((_, Ok(batch))) => batches.push(batch),
+                Ok((_, Ok(batch))) => batches.push(Batch { sequenced, ..batch }),
                 Ok((topic, Err(refused))) => entry = refusal(context, &topic.name, index, refused),
                 Err(error) => entry.error_code = error.code(),
+            }
+            if let Some(sequenced) = sequenced.filter(|_| entry.error_code != 0) {
+                sequenced.note_refused(context, ErrorCode::from_code(entry.error_code));
             }
             entries.push(entry);
         }
@@ -190,7 +198,7 @@ fn admit_batch(
         return Err(ErrorCode::UnknownTopicOrPartition.into());
     }
     let route = first_writes::initial_route(request, &header);
-    Ok(Batch { place, partition, records, header, route, verification: Verification::NotNeeded })
+    Ok(Batch { place, partition, records, header, sequenced: None, route, verification: Verification::NotNeeded })
 }
 
 /// Appends or refuses the batches that were not forwarded, and replies when `acks` is met.
@@ -203,11 +211,12 @@ fn act(
 ) -> Result<Reply, Close> {
     let acks = request.acks;
     let mut uncommitted = Vec::new();
-    for Batch { place, partition, records, route, verification, .. } in batches {
+    for Batch { place, partition, records, sequenced, route, verification, .. } in batches {
         let appended = match route {
-            Route::Append => {
-                append(&context, &partition, AppendRequest { records, acks, verification })
-            }
+            Route::Append => match sequenced.and_then(|it| it.overtakes(&context, &partition)) {
+                Some(error) => Err(error.into()),
+                None => append(&context, &partition, AppendRequest { records, acks, verification }),
+            },
             Route::Forward(_) => continue,
             Route::Refuse(refused) => Err(refused),
         };
@@ -224,6 +233,9 @@ fn act(
                 }
             }
             Err(refused) => {
+                if let Some(sequenced) = sequenced {
+                    sequenced.note_refused(&context, refused.code);
+                }
                 let topic = &partition.topic_partition().topic;
                 *entry = refusal(&context, topic, entry.index, refused);
             }

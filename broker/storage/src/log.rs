@@ -87,6 +87,10 @@ pub(super) struct LoadedLog {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerFigures {
+    pub fn knows_producer(&self, producer_id: i64) -> bool {
+        self.writer.lock().producers().knows(producer_id)
+    }
+
     /// How many producers the log remembers.
     pub producers: usize,
     pub open_transactions: usize,

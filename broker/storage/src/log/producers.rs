@@ -131,6 +131,10 @@ impl ProducerStateManager {
         self.state.expire(now_ms, producer_id_expiration_ms);
     }
 
+    pub(crate) fn knows(&self, producer_id: i64) -> bool {
+        self.state.producers().entries().contains_key(&producer_id)
+    }
+
     pub(crate) fn describe(&self) -> Vec<ProducerDescription> {
         let entries = self.entries();
         entries.map(|(producer_id, entry)| ProducerDescription::of(producer_id, entry)).collect()
