@@ -40,14 +40,14 @@ def repeat(call, *arguments):
             time.sleep(0.05)
 
 
-def start(bootstrap, transactional_id):
+def start(bootstrap, transactional_id, more_config=None):
     """A producer that has taken over its transactional id."""
     # After a group's coordinator was down, librdkafka 2.16 may wait for its discarded handle of that broker, and
     # looks again only when a connection changes its state. Closing idle connections makes sure that one does.
     producer = Producer({
         "connections.max.idle.ms": 5000,
         **CLIENT, "bootstrap.servers": bootstrap, "transactional.id": transactional_id, "linger.ms": 0,
-        "transaction.timeout.ms": TRANSACTION_TIMEOUT_MS, "message.timeout.ms": TRANSACTION_TIMEOUT_MS})
+        "transaction.timeout.ms": TRANSACTION_TIMEOUT_MS, "message.timeout.ms": TRANSACTION_TIMEOUT_MS, **(more_config or {})})
     repeat(producer.init_transactions)
     return producer
 
@@ -55,8 +55,8 @@ def start(bootstrap, transactional_id):
 class Transactions:
     """One transaction after the other under one transactional id."""
 
-    def __init__(self, bootstrap, transactional_id):
-        self.bootstrap, self.transactional_id = bootstrap, transactional_id
+    def __init__(self, bootstrap, transactional_id, more_config=None):
+        self.bootstrap, self.transactional_id, self.more_config = bootstrap, transactional_id, more_config
         self.counts = {COMMITTED: 0, ABORTED: 0, UNKNOWN: 0}
         self.fenced, self.errors = 0, []
         self.start()
@@ -65,7 +65,7 @@ class Transactions:
         deadline = time.monotonic() + RETRY_TIMEOUT_S
         while True:
             try:
-                self.producer = start(self.bootstrap, self.transactional_id)
+                self.producer = start(self.bootstrap, self.transactional_id, self.more_config)
                 return
             except KafkaException as exception:
                 self.errors.append(exception.args[0])

@@ -10,6 +10,7 @@ package on its path.
     load        the load generator of the fault tests
     registry    a client of the schema registry
     power_cut   disks that lose what was not synced
+    isolation   a private loopback interface on which servers can be cut off, and folders in memory
     ports       free ports
 """
 

@@ -1,0 +1,11 @@
+"""The parts of bad_week.py.
+
+    site        a running cluster, whose servers come and go
+    clients     the applications that work on it all the time
+    watch       checks progress, health and memory meanwhile
+    faults      what goes wrong
+    operations  what operators do
+    commands    which commands of `ottla` the operations cover
+    episode     one fault with some operations; as a program, a worker that runs episodes on one cluster
+    workers     runs episodes on several clusters side by side
+"""

@@ -1,0 +1,86 @@
+"""Runs episodes on several clusters side by side. Each cluster belongs to a worker process, and lives until an episode
+fails on it."""
+
+import contextlib
+import glob
+import json
+import os
+import queue
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+
+from servers import isolation
+
+FOLDER = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
+
+
+class Worker:
+    def __init__(self, arguments):
+        self.base = tempfile.mkdtemp(prefix="week-")
+        options = {"binaries": arguments.binaries, "base": self.base, "is_isolated": isolation.is_possible(),
+                   "limit_s": arguments.resume_within}
+        path = os.pathsep.join([FOLDER, os.path.join(os.path.dirname(FOLDER), "harness")])
+        with open(os.path.join(self.base, "worker.log"), "w") as log:
+            # In a process group of its own, so that its servers can be ended whatever becomes of it.
+            self.process = subprocess.Popen(
+                [*(isolation.UNSHARE if options["is_isolated"] else []), sys.executable, "-m", "week.episode", json.dumps(options)],
+                stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True, env={**os.environ, "PYTHONPATH": path},
+                start_new_session=True)
+
+    def run(self, episode):
+        with contextlib.suppress(BrokenPipeError):
+            print(json.dumps(episode), file=self.process.stdin, flush=True)
+        line = self.process.stdout.readline()
+        return json.loads(line) if line else {"error": "the process of the clients has died; see worker.log"}
+
+    def end(self, keep=None):
+        """`keep` is a folder for the logs."""
+        if self.process.returncode is None:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(self.process.pid, signal.SIGKILL)
+            self.process.wait()
+        if keep:
+            shutil.rmtree(keep, ignore_errors=True)
+            os.makedirs(keep)
+            for log in glob.glob(os.path.join(self.base, "*.log")):
+                shutil.copy(log, keep)
+        shutil.rmtree(self.base, ignore_errors=True)
+
+
+def run(arguments, episodes):
+    """Yields each episode with its outcome, as they end."""
+    waiting, outcomes, workers = list(reversed(episodes)), queue.Queue(), []
+
+    def work():
+        worker = None
+        with contextlib.suppress(IndexError):
+            while episode := waiting.pop():
+                began = time.monotonic()
+                try:
+                    if worker is None:
+                        workers.append(worker := Worker(arguments))
+                    outcome = worker.run(episode)
+                    if "error" in outcome:
+                        outcome["logs"] = os.path.join(arguments.keep, f"{arguments.seed}-{episode['number']}-{episode['fault']}")
+                        worker.end(outcome["logs"])
+                except (OSError, ValueError) as error:
+                    outcome = {"error": repr(error), "logs": None}
+                worker = None if "error" in outcome else worker
+                outcomes.put((episode, {**outcome, "seconds": round(time.monotonic() - began)}))
+        if worker:
+            worker.end()
+
+    for _ in range(arguments.jobs):
+        threading.Thread(target=work, daemon=True).start()
+    try:
+        for _ in episodes:
+            yield outcomes.get()
+    finally:
+        waiting.clear()
+        for worker in workers:
+            worker.end()
