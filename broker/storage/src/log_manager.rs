@@ -54,6 +54,8 @@ struct Logs {
     /// Folders of logs that no topic owns. They are kept and not served.
     stray: Vec<PathBuf>,
     deleted: Vec<DeletedFolder>,
+    /// Closed logs that could not be discarded for lack of file descriptors.
+    postponed: Vec<discarding::PostponedDiscard>,
 }
 
 /// A renamed folder that waits for its removal.

@@ -18,7 +18,7 @@ use tracing::{info, warn};
 use super::files::{DataFile, FileSystem, copy};
 use super::folder_names::{DELETE_SUFFIX, DELETED_SUFFIX, FUTURE_SUFFIX, unique_folder};
 use super::trash::{Trash, TrashedLog};
-use crate::error::StorageError;
+use crate::error::{StorageError, is_too_many_open};
 pub use reason::Reason;
 
 /// In the trash: bytes that recovery found invalid, with what followed them.
@@ -164,9 +164,15 @@ impl<'a> Discard<'a> {
             put(&to)?;
             trash.add_bytes(&entry, bytes);
             if !self.reason.is_urgent() {
-                file_system.sync_folder(&folder)?;
-                file_system.sync_folder(&entry)?;
-                trash.sync_entries()?;
+                let synced = file_system.sync_folder(&folder);
+                let synced = synced.and_then(|()| file_system.sync_folder(&entry));
+                // The file may have left its log already, so a shortage must not fail the discard.
+                match synced.and_then(|()| trash.sync_entries()) {
+                    Err(error) if is_too_many_open(&error) => {
+                        warn!(%error, "cannot sync the trash")
+                    }
+                    synced => synced?,
+                }
             }
             Ok(to)
         };
@@ -314,10 +320,10 @@ fn copy_out(
     copied.inspect_err(|_| drop(file_system.remove(to)))
 }
 
-/// Turns a shortage into `None`.
+/// Turns a full disk into `None`. A lack of file descriptors passes by itself, so it is an error.
 fn without_room<T>(result: Result<T, StorageError>) -> Result<Option<T>, StorageError> {
     match result {
-        Err(error) if error.is_shortage() => {
+        Err(error) if error.is_disk_full() => {
             warn!(%error, "the trash has no room: discarding records for good");
             Ok(None)
         }

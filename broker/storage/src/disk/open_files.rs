@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use ottla_common::process::open_files::files_allowed;
@@ -31,6 +31,8 @@ pub(crate) struct OpenFiles {
     idle_max: usize,
     /// More files should not be open, even if they have unsynced data.
     open_max: usize,
+    /// The process ran out of descriptors, and more than `idle_max` files have been open since.
+    has_run_out: AtomicBool,
     queue: Mutex<Queue>,
 }
 
@@ -86,7 +88,7 @@ impl Default for OpenFiles {
 
 impl OpenFiles {
     pub(crate) fn new(idle_max: usize, open_max: usize) -> Self {
-        Self { idle_max, open_max, queue: Mutex::default() }
+        Self { idle_max, open_max, has_run_out: AtomicBool::new(false), queue: Mutex::default() }
     }
 
     /// How many files are open.
@@ -94,9 +96,14 @@ impl OpenFiles {
         self.queue.lock().files.len()
     }
 
-    /// Whether too many files are open because they have unsynced data.
+    /// Whether too many files are open because they have unsynced data. Connections may leave
+    /// fewer descriptors than `open_max`.
     pub(crate) fn is_crowded(&self) -> bool {
-        self.count() > self.open_max
+        let count = self.count();
+        if count <= self.idle_max {
+            self.has_run_out.store(false, Ordering::Relaxed);
+        }
+        count > self.open_max || self.has_run_out.load(Ordering::Relaxed)
     }
 
     /// Takes over a file that was just opened.
@@ -128,6 +135,7 @@ impl OpenFiles {
     pub(crate) fn with_room<T>(&self, open: impl Fn() -> io::Result<T>) -> io::Result<T> {
         match open() {
             Err(error) if is_too_many_open(&error) => {
+                self.has_run_out.store(true, Ordering::Relaxed);
                 // Each file is considered twice: recently used ones are spared the first time.
                 self.close_idle(0, self.count().saturating_mul(2));
                 open()
@@ -302,5 +310,17 @@ mod tests {
         assert!(file.is_ok());
         let nothing_helps = files.with_room(|| Err::<File, _>(too_many.into()));
         assert!(is_too_many_open(&nothing_helps.unwrap_err()));
+    }
+
+    #[test]
+    fn unsynced_files_are_a_crowd_once_the_process_has_run_out_of_descriptors() {
+        let files = OpenFiles::new(2, 100);
+        let written = |_| opened(&files, 1).into_iter().inspect(|slot| slot.note_write(|| ()));
+        let slots: Vec<_> = (0..10).flat_map(written).collect();
+        assert!(!files.is_crowded());
+        assert!(files.with_room(|| Err::<File, _>(rustix::io::Errno::MFILE.into())).is_err());
+        assert!(files.is_crowded());
+        slots.iter().for_each(|slot| files.remove(slot));
+        assert!(!files.is_crowded());
     }
 }

@@ -15,12 +15,20 @@ use crate::disk::trash::{RestorableLog, TrashedLog};
 use crate::error::StorageError;
 use crate::log::Log;
 
+/// Logs of one directory that are out of service, and whose folders are still in their places.
+pub(super) struct PostponedDiscard {
+    dir: Arc<LogDir>,
+    logs: Vec<Arc<Log>>,
+    reason: Reason,
+}
+
 impl LogManager {
     /// Takes logs of one topic out of service at once. Their files go to the trash, or are removed
     /// by a later [`LogManager::housekeeping`]. Skips names that have no log.
     ///
     /// # Errors
-    /// If the reason does not hold for one of them; then all stay. If a disk fails.
+    /// If the reason does not hold for one of them; then all stay. If a disk fails. If no file can
+    /// be opened; then housekeeping finishes the work.
     pub fn discard(&self, names: &[TopicPartition], reason: &Reason) -> Result<(), StorageError> {
         let _changing = self.changing.lock();
         let logs: Vec<Arc<Log>> = names.iter().filter_map(|name| self.any_log(name)).collect();
@@ -57,9 +65,49 @@ impl LogManager {
         }
         let results = self.dirs.iter().map(|dir| {
             let own = logs.iter().filter(|log| Arc::ptr_eq(log.dir(), dir));
-            self.discard_in(dir, &own.map(Arc::as_ref).collect::<Vec<_>>(), reason)
+            let (dir, logs, reason) = (dir.clone(), own.cloned().collect(), reason.clone());
+            self.discard_or_postpone(PostponedDiscard { dir, logs, reason })
         });
         // A directory that fails does not keep the logs in the others.
+        results.collect::<Vec<_>>().into_iter().collect()
+    }
+
+    fn discard_or_postpone(&self, mut discard: PostponedDiscard) -> Result<(), StorageError> {
+        let logs: Vec<&Log> = discard.logs.iter().map(Arc::as_ref).collect();
+        let result = self.discard_in(&discard.dir, &logs, &discard.reason);
+        if result.as_ref().is_err_and(StorageError::is_too_many_open) {
+            discard.logs.retain(|log| self.config.file_system.exists(log.folder()));
+            self.logs.write().postponed.push(discard);
+        }
+        result
+    }
+
+    /// Tries the postponed discards again. Fails if one of `topic` is left, because its folders are
+    /// in the way of new logs. The caller holds `changing`.
+    pub(super) fn finish_discards(&self, topic: Option<&str>) -> Result<(), StorageError> {
+        let is_of_topic = |log: &Arc<Log>| Some(&*log.topic_partition().topic) == topic;
+        let is_meant =
+            |it: &mut PostponedDiscard| topic.is_none() || it.logs.iter().any(is_of_topic);
+        let due: Vec<_> = self.logs.write().postponed.extract_if(.., is_meant).collect();
+        let results = due.into_iter().map(|discard| {
+            // Each attempt that fails leaves an empty folder in the trash, so look first.
+            let path = discard.dir.path().to_owned();
+            match self
+                .config
+                .file_system
+                .sync_folder(&path)
+                .map_err(StorageError::io("open", &path))
+            {
+                Err(error) if error.is_too_many_open() => {
+                    self.logs.write().postponed.push(discard);
+                    Err(error)
+                }
+                Err(error) => {
+                    Err(error).inspect_err(|error| discard.dir.fail_unless_shortage(error))
+                }
+                Ok(()) => self.discard_or_postpone(discard),
+            }
+        });
         results.collect::<Vec<_>>().into_iter().collect()
     }
 
@@ -108,6 +156,11 @@ impl LogManager {
     /// Removes everything of a topic from the trash.
     pub fn purge(&self, topic_id: TopicId) {
         let _changing = self.changing.lock();
+        for postponed in &mut self.logs.write().postponed {
+            if postponed.reason == (Reason::TopicDeleted { topic_id, purge: false }) {
+                postponed.reason = Reason::TopicDeleted { topic_id, purge: true };
+            }
+        }
         for dir in self.dirs.iter().filter(|dir| dir.check_online().is_ok()) {
             dir.settle_trash();
             dir.trash().purge(topic_id);
@@ -147,6 +200,7 @@ impl LogManager {
     /// Moves the folders of these partitions back from the trash, if it has them. The caller holds
     /// `changing`, and opens them next.
     pub(super) fn bring_back(&self, topic: &NewLogs<'_>, now_ms: i64) -> Result<(), StorageError> {
+        self.finish_discards(Some(topic.name))?;
         let mut wanted = Vec::new();
         for (number, (dir, found)) in self.restorable(topic.id, true) {
             let is_needed = topic.partitions.contains(&number)

@@ -85,6 +85,11 @@ impl LogManager {
         for log in self.futures() {
             log.remove_deleted_files(now_ms);
         }
+        if let Some(_changing) = self.changing.try_lock()
+            && let Err(error) = self.finish_discards(None)
+        {
+            warn!(%error, "cannot discard deleted logs yet");
+        }
         self.remove_deleted_folders(now_ms);
         self.tend_trash(now_ms, is_clock_trusted);
         self.keep_reserves(&logs);

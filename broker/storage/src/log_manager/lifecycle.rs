@@ -78,6 +78,7 @@ impl LogManager {
         now_ms: i64,
     ) -> Result<Arc<Log>, StorageError> {
         let _changing = self.changing.lock();
+        self.finish_discards(Some(&topic_partition.topic))?;
         self.open_or_create(topic_partition, topic_id, config, now_ms)
     }
 

@@ -224,3 +224,42 @@ fn a_truncation_does_not_wait_for_the_trash_to_be_on_disk() {
     assert_eq!(faults.count(FileOperation::SyncData, ".log.kept"), 0);
     assert_eq!(faults.count(FileOperation::SyncFolder, "-delete"), 0);
 }
+
+/// A process that has no file descriptor left, while it is set.
+#[derive(Debug, Default)]
+struct NoDescriptors(std::sync::atomic::AtomicBool);
+
+impl FaultHook for NoDescriptors {
+    fn before(&self, operation: FileOperation, _: &Path, _: usize) -> Verdict {
+        let opens = matches!(operation, FileOperation::Open | FileOperation::SyncFolder);
+        match opens && self.0.load(std::sync::atomic::Ordering::Relaxed) {
+            true => Verdict::Fail(rustix::io::Errno::MFILE.into()),
+            false => Verdict::Proceed,
+        }
+    }
+}
+
+#[test]
+fn a_deletion_without_file_descriptors_reaches_the_trash_later() {
+    for is_restored_first in [false, true] {
+        let (dir, hook) = (folder(), Arc::new(NoDescriptors::default()));
+        let set = |is_short| hook.0.store(is_short, std::sync::atomic::Ordering::Relaxed);
+        let manager = open_on(dir.path(), FileSystem::with_hook(hook.clone()));
+        let name = filled(&manager, 0, ID).topic_partition().clone();
+        set(true);
+        let reason = Reason::TopicDeleted { topic_id: ID, purge: false };
+        let error = manager.discard(std::slice::from_ref(&name), &reason).unwrap_err();
+        assert!(error.is_too_many_open(), "{error}");
+        manager.housekeeping(NOW_MS);
+        assert!(manager.get_or_create(&name, Uuid([2; 16]), Arc::default(), NOW_MS).is_err());
+        set(false);
+        if !is_restored_first {
+            manager.housekeeping(NOW_MS);
+            assert_eq!(manager.trashed(ID, false).len(), 1);
+        }
+        let log = assigned(&manager, ID);
+        manager.housekeeping(NOW_MS);
+        assert_eq!(offsets_of(&log).len(), 10);
+        assert!(log.folder().exists() && manager.trashed(ID, false).is_empty());
+    }
+}
