@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::json::{Json, JsonError};
-use super::limits::{DECODED_BYTES_MAX, NAME_BYTES_MAX, PAYLOAD_NESTING_MAX};
+use super::limits::{NAME_BYTES_MAX, PAYLOAD_NESTING_MAX};
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SchemaError {
@@ -72,8 +72,8 @@ impl PayloadError {
     }
 
     #[cold]
-    pub(super) fn too_large_to_decode() -> PayloadError {
-        PayloadError::new(format!("as JSON, the payload has more than {DECODED_BYTES_MAX} bytes"))
+    pub(super) fn too_large_to_decode(bytes_max: usize) -> PayloadError {
+        PayloadError::new(format!("as JSON, the payload has more than {bytes_max} bytes"))
     }
 
     /// Prepends a field or a key to the path, while the error travels upwards.

@@ -167,6 +167,19 @@ fn break_line(out: &mut String, indent: Option<usize>) {
     }
 }
 
+/// Whether `text` fits into `room` bytes as a JSON string, where an escape takes up to six. With
+/// `is_binary`, all bytes outside of ASCII are escaped too.
+pub(super) fn fits_as_string(text: &[u8], is_binary: bool, room: usize) -> bool {
+    let size = |byte: &u8| match byte {
+        b'"' | b'\\' => 2,
+        b'\n' | b'\r' | b'\t' if !is_binary => 2,
+        ..b' ' => 6,
+        0x7f.. if is_binary => 6,
+        _ => 1,
+    };
+    text.len() <= room / 6 || text.iter().map(size).sum::<usize>() <= room
+}
+
 /// Escapes exactly what Jackson does, since the text of a schema decides its guid.
 pub(super) fn write_string(out: &mut String, text: &str) {
     out.push('"');

@@ -28,7 +28,8 @@ pub use self::framing::{
 pub use self::json::{Json, JsonError, tree_bytes};
 use self::json_schema::JsonSchema;
 use self::limits::{
-    IMPORT_BYTES_MAX, IMPORT_DEPTH_MAX, IMPORTS_MAX, PAYLOAD_TREE_BYTES_MAX, SCHEMA_BYTES_MAX,
+    DECODED_BYTES_MAX, DECODING_MEMORY_FACTOR, IMPORT_BYTES_MAX, IMPORT_DEPTH_MAX, IMPORTS_MAX,
+    SCHEMA_BYTES_MAX,
 };
 use self::protobuf::Protobuf;
 
@@ -227,7 +228,7 @@ impl Schema {
             Model::Protobuf(protobuf) => protobuf.validate(path, payload),
             #[cfg(feature = "json-payloads")]
             Model::Json(schema) => {
-                check_json_size(payload)?;
+                check_json_size(payload, limits::PAYLOAD_TREE_BYTES_MAX)?;
                 let imports = &self.0.source.imports;
                 schema.validate(payload, self.text(), &|| texts(&transitive(imports)))
             }
@@ -241,11 +242,25 @@ impl Schema {
 
     /// Turns a payload into one line of JSON. A JSON payload is not checked against the schema.
     pub fn decode(&self, path: &[u32], payload: &[u8]) -> Result<String, PayloadError> {
+        self.decode_within(path, payload, DECODED_BYTES_MAX)
+    }
+
+    /// [`Schema::decode`] that gives up beyond about `bytes_max` of JSON, or beyond
+    /// [`DECODING_MEMORY_FACTOR`] times as much working memory.
+    pub fn decode_within(
+        &self,
+        path: &[u32],
+        payload: &[u8],
+        bytes_max: usize,
+    ) -> Result<String, PayloadError> {
         match &self.0.model {
-            Model::Avro(avro) => avro::decode(avro, payload),
-            Model::Protobuf(protobuf) => protobuf.decode(path, payload),
+            Model::Avro(avro) => avro::decode(avro, payload, bytes_max),
+            Model::Protobuf(protobuf) => protobuf.decode(path, payload, bytes_max),
+            Model::Json(_) if payload.len() > bytes_max => {
+                Err(PayloadError::too_large_to_decode(bytes_max))
+            }
             Model::Json(_) => {
-                check_json_size(payload)?;
+                check_json_size(payload, bytes_max.saturating_mul(DECODING_MEMORY_FACTOR))?;
                 Ok(Json::parse(binary::utf8(payload)?)?.to_string())
             }
         }
@@ -328,11 +343,9 @@ fn check_size(text: &str, strictness: Strictness) -> Result<(), SchemaError> {
     Ok(())
 }
 
-fn check_json_size(payload: &[u8]) -> Result<(), PayloadError> {
+fn check_json_size(payload: &[u8], tree_bytes_max: usize) -> Result<(), PayloadError> {
     // No byte takes a kilobyte, so most payloads need no count.
-    if payload.len() <= PAYLOAD_TREE_BYTES_MAX >> 10
-        || tree_bytes(payload) <= PAYLOAD_TREE_BYTES_MAX
-    {
+    if payload.len() <= tree_bytes_max >> 10 || tree_bytes(payload) <= tree_bytes_max {
         return Ok(());
     }
     Err(PayloadError::new("the payload has too many JSON values to be read"))

@@ -76,9 +76,14 @@ impl Protobuf {
         wire::validate(&self.model, self.model.message_at(path)?, payload, 0)
     }
 
-    pub(super) fn decode(&self, path: &[u32], payload: &[u8]) -> Result<String, PayloadError> {
+    pub(super) fn decode(
+        &self,
+        path: &[u32],
+        payload: &[u8],
+        bytes_max: usize,
+    ) -> Result<String, PayloadError> {
         self.validate(path, payload)?;
-        decoder::decode(&self.model, self.model.message_at(path)?, payload)
+        decoder::decode(&self.model, self.model.message_at(path)?, payload, bytes_max)
     }
 
     pub(super) fn encode(&self, path: &[u32], value: &Json) -> Result<Vec<u8>, PayloadError> {

@@ -187,3 +187,22 @@ fn a_json_payload_that_would_fill_the_memory_is_not_parsed() {
     let text = br#""{[\":,\\""#;
     assert_eq!(tree_bytes(text), text.len());
 }
+
+#[test]
+fn decoding_gives_up_before_it_takes_far_more_memory_than_its_limit() {
+    let parse = |format, text| Schema::parse(format, text, &[], Strictness::New).unwrap();
+    let protobuf = parse(Format::Protobuf, "message M { optional string s = 1; }");
+    let (avro, json) = (parse(Format::Avro, r#""string""#), parse(Format::Json, "{}"));
+    let zeros = |head: &[u8]| [head, &[0; 1024]].concat();
+    for (schema, payload, reason) in [
+        // Only the last value is printed, but all are held.
+        (&protobuf, [10, 0].repeat(1000), "too many values"),
+        (&protobuf, zeros(&[10, 0x80, 0x08]), "more than 4096 bytes"),
+        (&avro, zeros(&[0x80, 0x10]), "more than 4096 bytes"),
+        (&json, format!("[{}{{}}]", "{},".repeat(500)).into_bytes(), "too many JSON values"),
+    ] {
+        assert!(schema.decode(&[], &payload).is_ok());
+        let error = schema.decode_within(&[], &payload, 4096).unwrap_err().to_string();
+        assert!(error.contains(reason), "{error}");
+    }
+}

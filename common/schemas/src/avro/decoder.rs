@@ -8,22 +8,32 @@ use std::fmt;
 use super::{Avro, Kind, Record, Type};
 use crate::binary::{Input, utf8};
 use crate::errors::PayloadError;
-use crate::json::{write_display, write_float, write_string};
-use crate::limits::{DECODED_BYTES_MAX, PAYLOAD_NESTING_MAX, payload_values_max};
+use crate::json::{fits_as_string, write_display, write_float, write_string};
+use crate::limits::{PAYLOAD_NESTING_MAX, payload_values_max};
 
 pub(crate) fn validate(avro: &Avro, payload: &[u8]) -> Result<(), PayloadError> {
-    walk(avro, payload, None)
+    walk(avro, payload, None, 0)
 }
 
-pub(crate) fn decode(avro: &Avro, payload: &[u8]) -> Result<String, PayloadError> {
+pub(crate) fn decode(
+    avro: &Avro,
+    payload: &[u8],
+    bytes_max: usize,
+) -> Result<String, PayloadError> {
     let mut out = String::new();
-    walk(avro, payload, Some(&mut out))?;
+    walk(avro, payload, Some(&mut out), bytes_max)?;
     Ok(out)
 }
 
-fn walk(avro: &Avro, payload: &[u8], out: Option<&mut String>) -> Result<(), PayloadError> {
+fn walk(
+    avro: &Avro,
+    payload: &[u8],
+    out: Option<&mut String>,
+    bytes_max: usize,
+) -> Result<(), PayloadError> {
     let values_left = payload_values_max(payload.len());
-    let mut decoder = Decoder { types: &avro.types, input: Input(payload), out, values_left };
+    let mut decoder =
+        Decoder { types: &avro.types, input: Input(payload), out, bytes_max, values_left };
     decoder.value(avro.root, 0)?;
     match decoder.input.0.len() {
         0 => Ok(()),
@@ -35,6 +45,8 @@ struct Decoder<'a> {
     types: &'a [Type],
     input: Input<'a>,
     out: Option<&'a mut String>,
+    /// The limit of `out`.
+    bytes_max: usize,
     values_left: usize,
 }
 
@@ -44,8 +56,8 @@ impl<'a> Decoder<'a> {
             return Err(PayloadError::new("the payload has too many values for its size"));
         }
         self.values_left -= 1;
-        if self.out.as_ref().is_some_and(|out| out.len() > DECODED_BYTES_MAX) {
-            return Err(PayloadError::too_large_to_decode());
+        if self.out.as_ref().is_some_and(|out| out.len() > self.bytes_max) {
+            return Err(PayloadError::too_large_to_decode(self.bytes_max));
         }
         let ty = &self.types[index];
         match &ty.kind {
@@ -77,7 +89,7 @@ impl<'a> Decoder<'a> {
                 }
             }
             Kind::String => {
-                let text = utf8(self.bytes()?)?;
+                let text = self.text()?;
                 self.print_string(text);
             }
             Kind::Bytes => {
@@ -127,7 +139,7 @@ impl<'a> Decoder<'a> {
             let size = if count < 0 { Some(self.input.zigzag()?) } else { None };
             let before = self.input.0.len();
             for _ in 0..count.unsigned_abs() {
-                let key = if is_map { Some(utf8(self.bytes()?)?) } else { None };
+                let key = if is_map { Some(self.text()?) } else { None };
                 self.print_start(index, key);
                 self.value(ty, depth).map_err(|error| match key {
                     Some(key) => error.in_field(key),
@@ -145,6 +157,21 @@ impl<'a> Decoder<'a> {
         match self.input.zigzag()? {
             length @ 0.. => self.input.take(length as u64),
             length => Err(problem(format_args!("the length {length} is negative"))),
+        }
+    }
+
+    fn text(&mut self) -> Result<&'a str, PayloadError> {
+        let bytes = self.bytes()?;
+        self.check_room(bytes, false)?;
+        utf8(bytes)
+    }
+
+    /// A single string can be six times as large in JSON, so it is measured before it is printed.
+    fn check_room(&self, text: &[u8], is_binary: bool) -> Result<(), PayloadError> {
+        let room = self.out.as_ref().map(|out| self.bytes_max.saturating_sub(out.len()));
+        match room.is_none_or(|room| fits_as_string(text, is_binary, room)) {
+            true => Ok(()),
+            false => Err(PayloadError::too_large_to_decode(self.bytes_max)),
         }
     }
 
@@ -182,6 +209,7 @@ impl<'a> Decoder<'a> {
     }
 
     fn print_bytes(&mut self, ty: &Type, bytes: &[u8]) -> Result<(), PayloadError> {
+        self.check_room(bytes, true)?;
         let Some(out) = &mut self.out else { return Ok(()) };
         if let Some(decimal) = ty.decimal {
             return decimal.write(out, bytes);

@@ -10,8 +10,8 @@ use super::model::{Field, FieldType, Form, Label, Message, Model};
 use super::wire::Item;
 use crate::binary::{Input, from_zigzag, utf8};
 use crate::errors::PayloadError;
-use crate::json::{write_display, write_float, write_string};
-use crate::limits::DECODED_BYTES_MAX;
+use crate::json::{fits_as_string, write_display, write_float, write_string};
+use crate::limits::DECODING_MEMORY_FACTOR;
 
 /// The years 1 to 9999.
 const TIMESTAMP_SECONDS: std::ops::RangeInclusive<i64> = -62_135_596_800..=253_402_300_799;
@@ -23,8 +23,12 @@ pub(super) fn decode(
     model: &Model,
     message: usize,
     payload: &[u8],
+    bytes_max: usize,
 ) -> Result<String, PayloadError> {
-    let mut decoder = Decoder { model, out: String::new(), fields_visited: 0 };
+    // Sorting the items takes up to as much again.
+    let items_left = bytes_max.saturating_mul(DECODING_MEMORY_FACTOR) / 2 / size_of::<Item<'_>>();
+    let mut decoder =
+        Decoder { model, out: String::new(), bytes_max, items_left, fields_visited: 0 };
     decoder.message(&model.messages[message], &[Item { bytes: payload, ..Item::default() }])?;
     Ok(decoder.out)
 }
@@ -32,6 +36,11 @@ pub(super) fn decode(
 struct Decoder<'a> {
     model: &'a Model,
     out: String,
+    /// The limit of `out`.
+    bytes_max: usize,
+    /// How many more items the open messages may hold. An item takes two bytes of a payload, and
+    /// sixteen times as much memory.
+    items_left: usize,
     /// Fields that are not set print nothing, but take time.
     fields_visited: usize,
 }
@@ -41,7 +50,11 @@ struct Items<'a>(Vec<Item<'a>>);
 
 impl<'a> Items<'a> {
     /// A message may come in several parts, which are merged. Of a oneof, the last field counts.
-    fn read(message: &Message, parts: &[Item<'a>]) -> Result<Items<'a>, PayloadError> {
+    fn read(
+        message: &Message,
+        parts: &[Item<'a>],
+        count_max: usize,
+    ) -> Result<Items<'a>, PayloadError> {
         let mut items = Vec::new();
         let mut chosen = vec![0; message.oneofs.len()];
         let field_of = |item: &Item<'_>| message.index_of(item.number).map(|i| &message.fields[i]);
@@ -53,13 +66,22 @@ impl<'a> Items<'a> {
                 if let Some(oneof) = field.oneof {
                     chosen[oneof] = item.number;
                 }
+                if items.len() == count_max {
+                    return Err(PayloadError::new("the payload has too many values to be read"));
+                }
                 items.push(item);
             }
         }
         items.retain(|item| {
             field_of(item).and_then(|f| f.oneof).is_none_or(|oneof| chosen[oneof] == item.number)
         });
-        items.sort_by_key(|item| item.number);
+        if items.capacity() > 2 * items.len() + 8 {
+            // The fields of a oneof that were dropped must not keep their memory.
+            items.shrink_to_fit();
+        }
+        if !items.is_sorted_by_key(|item| item.number) {
+            items.sort_by_key(|item| item.number);
+        }
         Ok(Items(items))
     }
 
@@ -76,7 +98,25 @@ impl<'a> Items<'a> {
 impl Decoder<'_> {
     fn message(&mut self, message: &Message, parts: &[Item<'_>]) -> Result<(), PayloadError> {
         self.fields_visited += message.fields.len();
-        let items = Items::read(message, parts)?;
+        self.with_items(message, parts, Self::fields)
+    }
+
+    /// Reads the items of a message, which count as held while `print` runs.
+    fn with_items(
+        &mut self,
+        message: &Message,
+        parts: &[Item<'_>],
+        print: fn(&mut Self, &Message, &Items<'_>) -> Result<(), PayloadError>,
+    ) -> Result<(), PayloadError> {
+        let items = Items::read(message, parts, self.items_left)?;
+        let (before, held) = (self.items_left, items.0.len());
+        self.items_left = before.saturating_sub(held);
+        let printed = print(self, message, &items);
+        self.items_left = before;
+        printed
+    }
+
+    fn fields(&mut self, message: &Message, items: &Items<'_>) -> Result<(), PayloadError> {
         if let Some(text) = time(message.form, items.bits(1) as i64, items.bits(2) as i32) {
             write_string(&mut self.out, &text);
             return Ok(());
@@ -117,7 +157,7 @@ impl Decoder<'_> {
             } else {
                 self.separate();
                 match entry {
-                    Some(entry) => self.entry(entry, item)?,
+                    Some(entry) => self.with_items(entry, &[*item], Self::entry)?,
                     None => self.value(field.ty, &[*item])?,
                 }
             }
@@ -126,8 +166,7 @@ impl Decoder<'_> {
         Ok(())
     }
 
-    fn entry(&mut self, entry: &Message, item: &Item<'_>) -> Result<(), PayloadError> {
-        let items = Items::read(entry, &[*item])?;
+    fn entry(&mut self, entry: &Message, items: &Items<'_>) -> Result<(), PayloadError> {
         let (key, value) = (entry.fields[0].ty, entry.fields[1].ty);
         let quote = if key == FieldType::String { "" } else { "\"" };
         self.out.push_str(quote);
@@ -138,13 +177,19 @@ impl Decoder<'_> {
 
     /// The last item counts, except for messages.
     fn value(&mut self, ty: FieldType, items: &[Item<'_>]) -> Result<(), PayloadError> {
-        if self.out.len() + self.fields_visited > DECODED_BYTES_MAX {
-            return Err(PayloadError::too_large_to_decode());
+        let item = items.last().copied().unwrap_or_default();
+        let fits = |room| match ty {
+            FieldType::String => fits_as_string(item.bytes, false, room),
+            FieldType::Bytes => item.bytes.len() / 3 * 4 <= room,
+            _ => true,
+        };
+        if !self.bytes_max.checked_sub(self.out.len() + self.fields_visited).is_some_and(fits) {
+            return Err(PayloadError::too_large_to_decode(self.bytes_max));
         }
         if let FieldType::Message(index) | FieldType::Group(index) = ty {
             return self.message(&self.model.messages[index], items);
         }
-        self.scalar(ty, &items.last().copied().unwrap_or_default())
+        self.scalar(ty, &item)
     }
 
     fn scalar(&mut self, ty: FieldType, item: &Item<'_>) -> Result<(), PayloadError> {

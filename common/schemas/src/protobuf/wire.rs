@@ -129,6 +129,11 @@ pub(super) fn validate(
         validate_item(model, field, &item, depth).map_err(|error| error.in_field(&field.name))?;
         if field.label == Label::Required {
             required.push(index);
+            // A payload can repeat a field millions of times.
+            if required.len() > 2 * message.required_count {
+                required.sort_unstable();
+                required.dedup();
+            }
         }
     }
     if message.required_count > 0 { check_required(message, required) } else { Ok(()) }
