@@ -17,6 +17,7 @@ mod tests;
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use ottla_common::kafka_client::{ClientError, Connection};
 use ottla_common::types::BrokerId;
 use ottla_protocol::records::Record;
@@ -29,8 +30,12 @@ pub use filter::Filter;
 use lane::{Capacity, Lane};
 use ottla_client::cluster::{Cluster, Isolation};
 
-/// The hits that wait for their turn, in all partitions. Each partition may hold one in any case.
+/// The hits that wait for their turn, in all partitions. As much again may be taken by hits that
+/// exceed their partition's part. Of further ones only the offset is kept, and they are read again.
 const HELD_BYTES_MAX: usize = 16 << 20;
+
+/// Each partition may hold a hit of this size in any case: reading it again would cost too much.
+const KEPT_HIT_BYTES_MAX: usize = 64 << 10;
 
 /// The pause after a round that found nothing new, and the longest one within [`Search::next`].
 const PAUSE: Duration = Duration::from_millis(200);
@@ -154,7 +159,7 @@ impl Search {
         if self.options.limit.is_some_and(|limit| self.progress.hits >= limit) {
             return Ok(None);
         }
-        if let Some(hit) = self.take_hit() {
+        if let Some(hit) = self.take_hit().await? {
             self.progress.hits += 1;
             return Ok(Some(SearchEvent::Hit(hit)));
         }
@@ -168,7 +173,7 @@ impl Search {
         Ok(Some(SearchEvent::Progress(self.progress())))
     }
 
-    /// Whether another hit is at hand without a request.
+    /// Whether another hit is known without searching further.
     pub fn has_hit(&self) -> bool {
         self.ready_lane().is_some()
     }
@@ -179,6 +184,11 @@ impl Search {
         let is_complete =
             !self.has_gaps && self.lanes.iter().all(|lane| lane.resumption().is_none());
         Progress { offsets_searched, offsets_total, is_complete, ..self.progress }
+    }
+
+    /// About the memory of the hits that wait for their turn.
+    pub fn held_bytes(&self) -> usize {
+        self.lanes.iter().map(Lane::held_bytes).sum()
     }
 
     /// Where another search continues after the last hit that this one has returned. `None` if
@@ -203,10 +213,23 @@ impl Search {
         (!self.lanes.iter().any(|lane| lane.may_precede(timestamp))).then_some(index)
     }
 
-    fn take_hit(&mut self) -> Option<Hit> {
-        let index = self.ready_lane()?;
-        let lane = self.lanes.get_mut(index)?;
-        Some(Hit { partition: lane.partition, record: lane.take_hit()? })
+    async fn take_hit(&mut self) -> Result<Option<Hit>, ClientError> {
+        while let Some(lane) = self.ready_lane().and_then(|index| self.lanes.get_mut(index))
+            && let Some(held) = lane.take_hit()
+        {
+            let partition = lane.partition;
+            let record = match lane.forget_stub(held.offset) {
+                true => {
+                    read_again(&self.cluster, &self.options.topic, partition, held.offset).await?
+                }
+                false => Some(held),
+            };
+            // Retention or compaction may have removed it meanwhile.
+            if let Some(record) = record {
+                return Ok(Some(Hit { partition, record }));
+            }
+        }
+        Ok(None)
     }
 
     fn add_partitions(&mut self, count: i32) {
@@ -243,6 +266,16 @@ impl Search {
             self.events.push_back(SearchEvent::Warning(warning));
         }
     }
+}
+
+/// [`record`] for a search. It ends the recursion: a search of one partition keeps all its hits.
+fn read_again<'a>(
+    cluster: &'a Cluster,
+    topic: &'a str,
+    partition: i32,
+    offset: i64,
+) -> BoxFuture<'a, Result<Option<Record>, ClientError>> {
+    Box::pin(record(cluster, topic, partition, offset))
 }
 
 /// The record at an offset, if it exists.

@@ -261,3 +261,31 @@ async fn a_partition_without_a_leader_is_reported_and_the_others_are_searched() 
     assert!(!search.progress().is_complete && search.cursor().is_some());
     brokers.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn large_hits_of_many_partitions_do_not_all_wait_in_memory() {
+    let (_node, cluster) = cluster().await;
+    let topic = Topic::create(&cluster, 48, &[]).await;
+    let (producer, value) = (topic.producer(Compression::Zstd), vec![b'x'; 900_000]);
+    for partition in 0..48 {
+        let record = ProducerRecord {
+            topic: &topic.name,
+            partition: Some(partition),
+            value: Some(&value),
+            timestamp_ms: Some(topic.first_ms + i64::from(partition)),
+            ..ProducerRecord::default()
+        };
+        producer.send(record).await.unwrap().await.unwrap();
+    }
+    let mut search = Search::start(&cluster, topic.options("", Order::NewestFirst)).await.unwrap();
+    let mut partitions = Vec::new();
+    while let Some(event) = search.next().await.unwrap() {
+        assert!(search.held_bytes() <= 32 << 20, "{} bytes", search.held_bytes());
+        if let SearchEvent::Hit(Hit { partition, record }) = event {
+            assert!(record.value.unwrap() == value);
+            partitions.push(partition);
+        }
+    }
+    assert_eq!(partitions, (0..48).rev().collect::<Vec<_>>());
+    assert!(search.progress().is_complete);
+}

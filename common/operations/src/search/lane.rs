@@ -4,7 +4,7 @@
 //! what is left, and releases its hits in reverse when the window is done. Windows grow while they
 //! are quick.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -63,6 +63,8 @@ pub(super) struct Lane {
     /// Oldest first. While there is a window they are its hits, and not released yet.
     hits: VecDeque<Record>,
     held_bytes: usize,
+    /// The offsets of those hits that lack their content.
+    stubs: BTreeSet<i64>,
     window: Option<Window>,
     window_length: i64,
     /// Hits that are still to be found probably come after this timestamp, in the search's order.
@@ -83,6 +85,7 @@ impl Lane {
             searched: 0,
             hits: VecDeque::new(),
             held_bytes: 0,
+            stubs: BTreeSet::new(),
             window: None,
             window_length: i64::try_from(capacity.hits.min(FIRST_WINDOW_MAX)).unwrap_or(1),
             frontier: if order == Order::NewestFirst { i64::MAX } else { i64::MIN },
@@ -113,6 +116,7 @@ impl Lane {
         self.end = None;
         if self.window.take().is_some() {
             self.hits.clear();
+            self.stubs.clear();
             self.held_bytes = 0;
         }
     }
@@ -163,10 +167,26 @@ impl Lane {
             && let Some(oldest) = self.hits.pop_front()
         {
             self.held_bytes -= size_of_record(&oldest);
+            self.stubs.remove(&oldest.offset);
             (window.start, window.timestamp) = (oldest.offset + 1, oldest.timestamp);
             window.has_dropped = true;
         }
         true
+    }
+
+    /// [`Lane::add_hit`] for a hit that is too large to be kept until its turn.
+    pub(super) fn add_stub(&mut self, offset: i64, timestamp: i64) -> bool {
+        self.stubs.insert(offset);
+        self.add_hit(Record { offset, timestamp, key: None, value: None, headers: Vec::new() })
+    }
+
+    /// Whether the hit that was taken at this offset lacks its content.
+    pub(super) fn forget_stub(&mut self, offset: i64) -> bool {
+        self.stubs.remove(&offset)
+    }
+
+    pub(super) fn held_bytes(&self) -> usize {
+        self.held_bytes
     }
 
     /// All hits before `searched.next_offset` were added. The partition ends at `end`.

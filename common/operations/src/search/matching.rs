@@ -15,18 +15,27 @@ use super::SearchOptions;
 use super::lane::Lane;
 use ottla_client::consumer::visible;
 
+/// A header can take two bytes in a batch, and takes 64 in a hit.
+const HEADERS_MAX: usize = 500_000;
+
 pub(super) struct Matching<'a> {
     options: &'a SearchOptions,
     lane: &'a mut Lane,
     matcher: Matcher<'a>,
+    /// A hit that exceeds both this and the lane's capacity is kept as a stub.
+    hit_bytes_max: usize,
     /// Sentences about records that could not be searched.
     pub gaps: Vec<String>,
 }
 
 impl<'a> Matching<'a> {
-    pub(super) fn new(options: &'a SearchOptions, lane: &'a mut Lane) -> Self {
+    pub(super) fn new(
+        options: &'a SearchOptions,
+        lane: &'a mut Lane,
+        hit_bytes_max: usize,
+    ) -> Self {
         let matcher = Matcher::new(&options.filter.0, lane.partition);
-        Self { options, lane, matcher, gaps: Vec::new() }
+        Self { options, lane, matcher, hit_bytes_max, gaps: Vec::new() }
     }
 
     /// Adds the hits among `wanted` to the lane, and tells how far that got.
@@ -84,14 +93,34 @@ impl<'a> Matching<'a> {
         let buffer = batch.record_buffer(RECORD_LIMITS)?;
         for record in buffer.views() {
             let record = record?;
-            if offsets.contains(&record.offset)
-                && self.matches(&record).await
-                && !self.lane.add_hit(copy(&record))
+            if offsets.contains(&record.offset) && self.matches(&record).await && !self.add(&record)
             {
                 return Ok(Some((record.offset, record.timestamp)));
             }
         }
         Ok(None)
+    }
+
+    /// Returns false if the lane has no room for another hit.
+    fn add(&mut self, record: &RecordView<'_>) -> bool {
+        let length = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
+        let (mut headers, mut size) = (0, length(record.key) + length(record.value));
+        for (key, value) in record.headers.iter() {
+            headers += 1;
+            size += size_of::<RecordHeader>() + key.len() + length(value);
+        }
+        if headers > HEADERS_MAX {
+            let (offset, partition) = (record.offset, self.lane.partition);
+            self.gaps.push(format!(
+                "cannot read offset {offset} of partition {partition}: it has {headers} headers, \
+                 and the limit is {HEADERS_MAX}"
+            ));
+            return true;
+        }
+        match size > self.hit_bytes_max.max(self.lane.capacity.bytes) {
+            true => self.lane.add_stub(record.offset, record.timestamp),
+            false => self.lane.add_hit(copy(record)),
+        }
     }
 
     async fn matches(&mut self, record: &RecordView<'_>) -> bool {

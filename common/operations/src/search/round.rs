@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use super::lane::Lane;
 use super::locate::locate;
 use super::matching::Matching;
-use super::{Order, PAUSE, REFRESH_INTERVAL, Search};
+use super::{HELD_BYTES_MAX, KEPT_HIT_BYTES_MAX, Order, PAUSE, REFRESH_INTERVAL, Search};
 use ottla_client::cluster::Isolation;
 
 /// The responses of one round together, and a partition's part. A large batch may exceed both.
@@ -195,12 +195,21 @@ impl Search {
         let answers: BTreeMap<_, _> = answers.map(|data| (data.partition_index, data)).collect();
         // The first partition that has records gets some, unless the client is throttled.
         let mut is_owed = throttle.is_zero() && self.options.order != Order::Live;
+        let mut held = self.held_bytes();
+        let held_by =
+            |search: &Self, lane| search.lanes.get::<usize>(lane).map_or(0, Lane::held_bytes);
         for asked in asked {
             let Some(data) = answers.get(&asked.partition) else { continue };
-            match self.take_partition(asked, data, is_owed).await {
+            let others = held - held_by(self, asked.lane);
+            let hit_bytes_max = match self.lanes.len() {
+                1 => usize::MAX,
+                _ => HELD_BYTES_MAX.saturating_sub(others).max(KEPT_HIT_BYTES_MAX),
+            };
+            match self.take_partition(asked, data, is_owed, hit_bytes_max).await {
                 Ok(()) => is_owed = false,
                 Err(error) => self.fail(asked.lane, error)?,
             }
+            held = others + held_by(self, asked.lane);
         }
         Ok(())
     }
@@ -210,6 +219,7 @@ impl Search {
         asked: &Asked,
         data: &PartitionData,
         is_owed: bool,
+        hit_bytes_max: usize,
     ) -> Result<(), ClientError> {
         let Some(lane) = self.lanes.get_mut(asked.lane) else { return Ok(()) };
         let (topic, partition) = (&self.options.topic, asked.partition);
@@ -220,7 +230,7 @@ impl Search {
             return Ok(());
         }
         ClientError::check(subject, code, None::<&str>)?;
-        let mut matching = Matching::new(&self.options, lane);
+        let mut matching = Matching::new(&self.options, lane, hit_bytes_max);
         let searched = matching.run(data, &asked.offsets).await;
         let gaps = matching.gaps;
         let searched =
