@@ -37,6 +37,10 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// All bodies in memory together may be as large as this many of the largest.
 const LARGEST_BODIES_MAX: usize = 16;
 
+/// A body of up to this fraction of the largest takes nothing from that memory, as a divisor. Slow
+/// senders of large bodies then cannot stop ordinary requests.
+const SMALL_BODY_DIVISOR: usize = 128;
+
 /// The limit on a request's line and headers.
 const HEAD_SIZE_MAX: usize = 64 << 10;
 
@@ -205,7 +209,10 @@ impl Server {
             if whole.len() + piece.len() > size_max {
                 return Err(too_large());
             }
-            memory.merge(reserve(piece.len())?);
+            let size = whole.len() + piece.len();
+            if size > size_max / SMALL_BODY_DIVISOR {
+                memory.merge(reserve(size - memory.num_permits())?);
+            }
             whole.extend_from_slice(&piece);
         }
         Ok((whole.into(), memory))

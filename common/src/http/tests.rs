@@ -39,11 +39,15 @@ impl Handler for Echo {
 }
 
 async fn start(echo: Arc<Echo>) -> SocketAddr {
+    start_with_limit(echo, 10).await
+}
+
+async fn start_with_limit(echo: Arc<Echo>, body_size_max: usize) -> SocketAddr {
     let bound = crate::net::bind("127.0.0.1:0").await.unwrap();
     let listener = Listener::new(bound, ConnectionLimits::NONE, LimitKeys::NONE);
     let address = listener.local_addr().unwrap();
     let hosts = Hosts::named(&["Own.example:8081".to_owned()]);
-    let options = ServerOptions { hosts, body_size_max: 10, ..ServerOptions::default() };
+    let options = ServerOptions { hosts, body_size_max, ..ServerOptions::default() };
     tokio::spawn(serve(listener, echo, options, Shutdown::new()));
     address
 }
@@ -101,6 +105,23 @@ async fn a_body_over_the_limit_is_refused_whether_it_is_announced_or_not() {
     for _ in 0..20 {
         assert_eq!(status(address, "content-length: 10", "0123456789").await, "200");
     }
+}
+
+#[tokio::test]
+async fn a_small_body_is_served_while_idle_senders_hold_all_memory() {
+    let address = start_with_limit(Arc::default(), 1280).await;
+    let unfinished = format!("POST / HTTP/1.1\r\ncontent-length: 1280\r\n\r\n{:1279}", "");
+    // Sixteen of them leave 16 bytes, and the last one takes these.
+    let mut idle = Vec::new();
+    for unsent in [0; 16].into_iter().chain([1279 - 16]) {
+        let mut socket = TcpStream::connect(address).await.unwrap();
+        socket.write_all(&unfinished.as_bytes()[..unfinished.len() - unsent]).await.unwrap();
+        // The server runs on this thread, and has read that when it answers this.
+        assert_eq!(status(address, "content-length: 0", "").await, "200");
+        idle.push(socket);
+    }
+    while status(address, "content-length: 11", "0123456789a").await != "503" {}
+    assert_eq!(status(address, "content-length: 10", "0123456789").await, "200");
 }
 
 #[tokio::test]
