@@ -173,7 +173,7 @@ impl Broker {
             parts: parts.clone(),
             broker_epoch: broker_epoch.clone(),
             connections: limits.connections.clone(),
-            unread: limits.unread.clone(),
+            requests: limits.requests.clone(),
             protected_mode: protected_mode.clone(),
             has_joined: AtomicBool::default(),
             coordinators: CoordinatorSurvey::default(),

@@ -36,6 +36,10 @@ pub struct Metrics {
     pub throttled_ms: Counter,
     /// Connections closed because their addresses exceeded a quota.
     pub throttled_connections: Counter,
+    /// Requests for a producer ID beyond a client's allowance.
+    pub refused_producer_ids: Counter,
+    /// Additions to the schema registry beyond a principal's allowance.
+    pub refused_schemas: Counter,
     /// Operations on resources that the authorizer has denied.
     pub authorization_denials: Counter,
     /// Failed SASL logins, TLS handshakes and inter-broker handshakes.
@@ -113,6 +117,8 @@ impl Default for Metrics {
             throttled_requests: Counter::default(),
             throttled_ms: Counter::default(),
             throttled_connections: Counter::default(),
+            refused_producer_ids: Counter::default(),
+            refused_schemas: Counter::default(),
             authorization_denials: Counter::default(),
             failed_logins: Counter::default(),
             failed_schema_validations: Counter::default(),

@@ -39,7 +39,7 @@ use tokio::sync::watch;
 
 use crate::handlers::APIS;
 use crate::handlers::shared::context::Parts;
-use crate::network::unread_replies::UnreadReplies;
+use crate::network::memory::MemoryBudget;
 use crate::telemetry::clients::TelemetryFigures;
 use groups::GroupFigures;
 pub(crate) use server::start;
@@ -52,7 +52,7 @@ pub(crate) struct BrokerPages {
     /// The broker epoch; `None` while this broker is not registered.
     pub broker_epoch: watch::Receiver<Option<i64>>,
     pub connections: SharedLimits,
-    pub unread: UnreadReplies,
+    pub requests: MemoryBudget,
     pub protected_mode: Arc<ProtectedMode>,
     /// Whether this broker has joined a cluster with a controller since it started.
     pub has_joined: AtomicBool,
@@ -237,11 +237,11 @@ impl Figures {
                 ("throttled_connections", "Connections rejected by IP quotas", {
                     metrics.throttled_connections.get()
                 }),
-                ("refused_connections", "Connections rejected by max.connections limits", {
-                    pages.connections.counts().refused
+                ("refused_connections", "Connections beyond max.connections or the open files", {
+                    pages.connections.counts().refused + parts.descriptors.clients.counts().refused
                 }),
                 ("stalled_connections", "Connections closed because clients did not read", {
-                    pages.unread.closed()
+                    parts.unread.closed()
                 }),
                 ("authorization_denials", "Operations denied by the authorizer", {
                     metrics.authorization_denials.get()
@@ -280,8 +280,18 @@ impl Figures {
             telemetry: parts.telemetry.figures(),
         };
         figures.counters.extend(share::counters(parts));
+        figures.counters.extend(refusals(parts));
         figures
     }
+}
+
+/// What the limits for each principal have refused.
+fn refusals(parts: &Parts) -> [(&'static str, &'static str, u64); 2] {
+    let (ids, schemas) = (&parts.metrics.refused_producer_ids, &parts.metrics.refused_schemas);
+    [
+        ("refused_producer_ids", "Producer IDs beyond producer.ids.per.hour.max", ids.get()),
+        ("refused_schemas", "Additions beyond schema.registry.user.bytes.max", schemas.get()),
+    ]
 }
 
 fn gauges(pages: &BrokerPages) -> Vec<GaugeFigure> {
@@ -351,8 +361,10 @@ fn gauges(pages: &BrokerPages) -> Vec<GaugeFigure> {
         }),
         ("connections", "Open client connections", pages.connections.counts().open as f64),
         ("unread_reply_bytes", "Memory held by replies that clients have not read", {
-            pages.unread.size() as f64
+            parts.unread.size() as f64
         }),
+        ("request_bytes", "Memory held by requests in flight", pages.requests.used() as f64),
+        ("requests_without_memory", "Requests waiting for memory", pages.requests.waiting() as f64),
     ]
 }
 

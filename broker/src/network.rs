@@ -1,7 +1,7 @@
 //! The Kafka protocol's transport: accepts connections, reads requests, passes them to a
 //! [`Dispatch`] in order, and sends the responses in order.
 //!
-//! - [`listener`] accepts connections within the configured limits;
+//! - [`listener`] accepts connections within the configured limits and those of [`descriptors`];
 //! - [`transport`] is the socket, with or without TLS;
 //! - [`connection`] runs one connection as one task, with [`frame_reader`] for requests and
 //!   [`frame_writer`] for responses;
@@ -26,14 +26,15 @@
 //! A connection stops reading while its client is muted for exceeding a quota, and while it has as
 //! many requests in flight or as many bytes of unsent responses as
 //! [`limits`](ottla_metadata::limits) allow. Its reader holds at most one incomplete request, and
-//! the bytes of all requests come out of one budget, taken as they arrive. Responses share a budget
-//! as well: the fuller it is, the less a connection may request before its client has read, and the
-//! sooner a client that does not read is disconnected.
+//! the bytes of all requests come out of one budget. Responses share a budget as well: the fuller
+//! it is, the less a connection may request before its client has read, and the sooner a client
+//! that does not read is disconnected.
 
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
 pub(crate) mod accept_rate;
 pub(crate) mod connection;
+pub(crate) mod descriptors;
 pub(crate) mod frame_reader;
 pub(crate) mod frame_writer;
 pub(crate) mod listener;

@@ -8,11 +8,12 @@
 //! These are pure; [`Quotas`] combines them behind short locks. The handler of a request records
 //! its usage, tells the client the throttle time and stops reading from it for that long (KIP-219).
 //! Only two quotas reject instead: that for creating and deleting partitions, and that for new
-//! connections.
+//! connections. So does the limit on new [`producer_ids`], which is always on.
 
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
 pub(crate) mod limits;
+mod producer_ids;
 pub(crate) mod rate;
 pub(crate) mod sensors;
 
@@ -26,6 +27,7 @@ use ottla_metadata::limits::{QUOTA_SENSOR_IDLE_MS, QUOTA_SENSORS_MAX};
 use parking_lot::Mutex;
 
 use limits::{ClientLimits, QuotaScope};
+use producer_ids::ProducerIdQuota;
 use rate::{SampledRate, TokenBucket, Windows};
 use sensors::Sensors;
 
@@ -70,6 +72,7 @@ pub struct Quotas {
     requests: Rates<QuotaScope>,
     mutations: Mutex<Sensors<QuotaScope, TokenBucket>>,
     connections: Rates<IpAddr>,
+    pub(crate) producer_ids: ProducerIdQuota,
 }
 
 fn sensors<K: Eq + std::hash::Hash, T: Default>() -> Mutex<Sensors<K, T>> {
@@ -91,6 +94,7 @@ impl Quotas {
             requests: sensors(),
             mutations: sensors(),
             connections: sensors(),
+            producer_ids: ProducerIdQuota::new(config.producer_ids_per_hour_max),
         }
     }
 

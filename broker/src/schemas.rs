@@ -89,6 +89,8 @@ pub struct Schemas {
     pub(crate) checks: Arc<Semaphore>,
     /// For the log lines about records that fail validation, by topic.
     pub(crate) misfits: KeyedLogThrottle<Arc<str>>,
+    /// For those about principals near their allowance, by name and by whether they are refused.
+    pub(crate) shortages: KeyedLogThrottle<(String, bool)>,
     /// Set once this broker serves the registry.
     pub(crate) address: OnceLock<SocketAddr>,
     topic: String,
@@ -151,6 +153,7 @@ impl Schemas {
             parsed: ParsedSchemas::default(),
             checks: Arc::new(Semaphore::new(processors + 1)),
             misfits: KeyedLogThrottle::new(MISFIT_LOG_INTERVAL),
+            shortages: KeyedLogThrottle::new(MISFIT_LOG_INTERVAL),
             address: OnceLock::new(),
             requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
             topic,

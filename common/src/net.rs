@@ -122,7 +122,7 @@ impl Listener {
         Self { listener, limits, own_limits: None, backoff: BACKOFF_MIN }
     }
 
-    /// Adds limits for this listener alone.
+    /// Adds a second set of limits, such as those of this listener alone.
     pub fn within(self, own_limits: SharedLimits) -> Self {
         Self { own_limits: Some(own_limits), ..self }
     }
@@ -162,14 +162,10 @@ impl Listener {
     }
 
     fn admit(&self, peer: SocketAddr) -> Option<ConnectionPermit> {
-        let place_in = |limits: &SharedLimits| {
-            let refused = |refusal| limits.log_refusal(peer, refusal);
-            limits.admit(peer.ip()).map_err(refused).ok()
-        };
         // If the listener's own limits refuse, dropping this permit frees the shared slot.
-        let permit = place_in(&self.limits)?;
+        let permit = self.limits.place_for(peer)?;
         match &self.own_limits {
-            Some(own_limits) => Some(permit.with(place_in(own_limits)?)),
+            Some(own_limits) => Some(permit.with(own_limits.place_for(peer)?)),
             None => Some(permit),
         }
     }

@@ -8,6 +8,7 @@ use futures_util::future::BoxFuture;
 use ottla_common::audit::AuditLog;
 use ottla_common::http::monitoring::HttpAccess;
 use ottla_common::net::{self, ConnectionLimits, LimitKeys, Listener};
+use ottla_common::process::open_files::files_allowed;
 use ottla_common::protected_mode::{GuardedListener, HTTP, PeerGuard, ProtectedMode};
 use ottla_common::shutdown::Shutdown;
 use ottla_common::tasks;
@@ -253,7 +254,8 @@ struct Ports {
 impl Ports {
     async fn open(config: &Config, mode: &ProtectedMode) -> Result<Self, Error> {
         let limits = ConnectionLimits {
-            connections_max: config.connections_max,
+            // The log, snapshots, other members and monitoring need file descriptors too.
+            connections_max: config.connections_max.min(files_allowed() / 4 * 3),
             connections_per_ip_max: config.connections_per_ip_max,
             loopback_reserve: LOOPBACK_RESERVE,
         };

@@ -7,6 +7,7 @@ use ottla_protocol::compression::Compression;
 use ottla_protocol::messages::init_producer_id::InitProducerIdRequest;
 use ottla_protocol::messages::produce::ProduceRequest;
 use ottla_protocol::records::BatchOptions;
+use ottla_tests::brokers::Brokers;
 use ottla_tests::node::Node;
 
 use crate::helpers::{
@@ -210,4 +211,17 @@ async fn acknowledged_records_survive_a_restart() {
     let response = client.call(12, &fetch(&[("t", 0, 0)])).await.unwrap();
     assert_eq!(values(&response.responses[0].partitions[0]), ["a", "b", "c"]);
     node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_gets_no_more_producer_ids_than_its_allowance() {
+    let brokers = Brokers::start(1, &[("producer.ids.per.hour.max", "2")]).await.unwrap();
+    let request =
+        InitProducerIdRequest { transactional_id: None, ..InitProducerIdRequest::default() };
+    for expected in [ErrorCode::None, ErrorCode::None, ErrorCode::ThrottlingQuotaExceeded] {
+        let response = brokers.client(1).await.unwrap().call(4, &request).await.unwrap();
+        assert_eq!(ErrorCode::from_code(response.error_code), expected);
+    }
+    assert_eq!(brokers.broker(1).parts().metrics.refused_producer_ids.get(), 1);
+    brokers.stop().await;
 }

@@ -21,6 +21,15 @@ pub const LOGIN_DECODED_SIZE_MAX: usize = 1024;
 /// granted for bytes that have arrived, never for announced ones.
 pub const FRAME_RATE_MIN: u64 = 64 * 1024;
 
+/// What a client must have sent of a large request before memory is reserved for all of it, unless
+/// its connection has completed a request of half the size. An announced size alone takes nothing.
+pub const FRAME_HEAD_SIZE: usize = 8 * 1024;
+
+/// While requests wait for memory, one that has it must arrive in this many equal steps, each
+/// within [`FRAME_STEP_TIMEOUT`]. A slower one would miss the 30 s that clients wait by default.
+pub const FRAME_STEPS: usize = 10;
+pub const FRAME_STEP_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// How long a client with unread responses in memory may accept no byte before it is disconnected.
 pub const WRITE_STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -44,6 +53,14 @@ pub const UNREAD_MEMORY_DIVISOR: u64 = 8;
 
 /// The minimum memory for unread responses.
 pub const UNREAD_MEMORY_MIN: usize = 16 * 1024 * 1024;
+
+/// Records are read into the memory for responses only up to this share of it, so that they do not
+/// stop other requests.
+pub const RECORDS_MEMORY_PERCENT: usize = 75;
+
+/// One response takes at most this fraction of what is left of that share, as a divisor. In a crowd
+/// the responses get smaller, and all members are served.
+pub const RECORDS_ALLOWANCE_DIVISOR: usize = 4;
 
 /// Bytes of responses in memory, excluding log files, that a client may leave unread for as long as
 /// it may be idle: as much as an idle connection may keep for reading. Consumers without a network
@@ -108,6 +125,17 @@ pub use ottla_common::topic_name::TOPIC_NAME_SIZE_MAX;
 
 /// Connections from this machine that are accepted beyond the other limits.
 pub const CONNECTIONS_LOOPBACK_RESERVE: usize = 16;
+
+/// The shares of the process's file descriptors for the connections of clients, for those of other
+/// brokers once clients have taken theirs, and for `http.listen`. Idle log files take a quarter.
+/// The rest is for logs that are being written, and for the connections that the broker opens.
+pub const CLIENT_FILES_PERCENT: usize = 60;
+pub const SPARE_FILES_PERCENT: usize = 6;
+pub const HTTP_FILES_PERCENT: usize = 2;
+const _: () = assert!(CLIENT_FILES_PERCENT + SPARE_FILES_PERCENT + HTTP_FILES_PERCENT <= 70);
+
+/// How long a connection with a spare descriptor has to authenticate as a broker.
+pub const SPARE_CONNECTION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Host names in `max.connections.per.ip.overrides` that are resolved.
 pub const LIMITED_HOSTS_MAX: usize = 100;
@@ -273,6 +301,10 @@ pub const SEARCH_RESULT_BYTES_MAX: usize = 8 << 20;
 /// a decompressed batch of up to 64 MiB.
 pub const CORES_PER_SEARCH: usize = 4;
 pub const SEARCHES_MIN: usize = 2;
+
+/// The JSON that a search decodes one key or value to. Decoding takes a few times as much. A larger
+/// record goes to the client undecoded.
+pub const SEARCH_DECODED_BYTES_MAX: usize = 8 << 20;
 
 /// How often topics with `key.index.enable` are checked for new records.
 pub const KEY_INDEX_INTERVAL: Duration = Duration::from_secs(5);

@@ -47,6 +47,13 @@ pub enum Right {
     Configure,
 }
 
+/// How much of the registry a principal may own.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Allowance {
+    pub owner: String,
+    pub bytes_max: usize,
+}
+
 /// The rights and the deadline of a request.
 pub trait Caller {
     /// Whether the caller has a right on a subject, or with `None` on the whole registry. Reports a
@@ -58,6 +65,12 @@ pub trait Caller {
 
     /// Asked between the steps of parsing and comparing schemas, each of which is bounded itself.
     fn is_out_of_time(&self) -> bool;
+
+    /// `None` without a login: such callers cannot be told apart, so they share the registry.
+    fn allowance(&self) -> Option<Allowance>;
+
+    /// Reports that the caller wants to add more, and owns at least half of its allowance already.
+    fn note_shortage(&self, _owned_bytes: usize, _is_refused: bool) {}
 }
 
 /// A successful response.

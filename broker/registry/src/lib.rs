@@ -13,6 +13,7 @@ mod contract;
 mod definition;
 mod error;
 mod names;
+mod owners;
 mod records;
 mod resolver;
 mod settings;

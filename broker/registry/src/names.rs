@@ -12,6 +12,9 @@ pub(crate) const ALL_CONTEXTS: &str = ":.__GLOBAL:";
 /// As a prefix of a listing, selects all contexts.
 pub(crate) const ANY_CONTEXT: &str = ":*:";
 
+/// Our addition to the value of a record: the principal that has written it.
+pub(crate) const OWNER_FIELD: &str = "ottlaOwner";
+
 /// The context and the name.
 pub(crate) fn split(subject: &str) -> (&str, &str) {
     match subject.strip_prefix(':').filter(|rest| rest.starts_with('.')) {

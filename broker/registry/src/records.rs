@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use crate::definition::{Definition, Stored, number, text};
 use crate::error::ApiError;
+use crate::names::OWNER_FIELD;
 use crate::settings::{Config, Mode};
 
 /// Equal to Confluent's NOOP as JSON but not as bytes, so that theirs do not compact it away.
@@ -26,6 +27,18 @@ pub struct SchemaRecord {
     pub key: String,
     /// `None` is a tombstone.
     pub value: Option<String>,
+}
+
+impl SchemaRecord {
+    pub(crate) fn owned_by(mut self, owner: Option<&str>) -> Self {
+        if let Some((owner, text)) = owner.zip(self.value.as_deref())
+            && let Ok(mut value @ Value::Object(_)) = serde_json::from_str::<Value>(text)
+        {
+            value[OWNER_FIELD] = owner.into();
+            self.value = Some(value.to_string());
+        }
+        self
+    }
 }
 
 /// What a record is about. A scope is a subject or a context; the default context's is empty.

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use crate::contract::Contract;
 use crate::definition::text;
 use crate::error::ApiError;
+use crate::names::OWNER_FIELD;
 use ottla_schemas::{Policy, tree_bytes};
 
 const LEVEL: &str = "compatibilityLevel";
@@ -64,7 +65,7 @@ impl Config {
     pub(crate) fn from_record(value: &Value) -> Self {
         let mut fields = value.as_object().cloned().unwrap_or_default();
         fields.retain(|key, field| {
-            !field.is_null() && !["subject", "offset", "ts"].contains(&&**key)
+            !field.is_null() && !["subject", "offset", "ts", OWNER_FIELD].contains(&&**key)
         });
         Self(Value::Object(fields))
     }

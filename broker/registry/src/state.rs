@@ -11,6 +11,7 @@ use serde_json::Value;
 use crate::definition::{Definition, Guid, Stored, number, text};
 use crate::error::ApiError;
 use crate::names::{self, ALL_CONTEXTS, DEFAULT_CONTEXT};
+use crate::owners::Owners;
 use crate::records::{self, Key, LastIds, SchemaRecord};
 use crate::settings::{Config, Mode};
 
@@ -31,6 +32,7 @@ pub struct Registry {
     /// Whether the last record is a seal; `None` before the first.
     is_sealed: Option<bool>,
     size_bytes: usize,
+    owners: Owners,
 }
 
 #[derive(Clone, Debug)]
@@ -89,7 +91,25 @@ impl Registry {
             return Err(ApiError::new(409, "The 'seq' in its key is not its offset."));
         }
         self.note_spelling(&meant, key, value.is_some());
-        self.apply(meant, value.as_ref(), timestamp_ms)
+        self.apply(meant.clone(), value.as_ref(), timestamp_ms)?;
+        match value.zip(self.size_of(&meant)) {
+            Some((value, bytes)) => self.owners.charge(&meant, &value, bytes),
+            None => self.owners.release(&meant),
+        }
+        Ok(())
+    }
+
+    /// The memory that a record keeps in use, even if it shares its schema with others.
+    fn size_of(&self, key: &Key) -> Option<usize> {
+        let (name, bytes) = match key {
+            Key::Schema { subject, version } => {
+                (subject, self.version(subject, *version)?.schema.definition.memory_bytes())
+            }
+            Key::Config(scope) => (scope, self.own_config(scope)?.memory_bytes()),
+            Key::Mode(scope) => (scope, 0),
+            _ => return None,
+        };
+        Some(name.len() + bytes + 2 * ENTRY_BYTES)
     }
 
     fn apply(&mut self, key: Key, value: Option<&Value>, time_ms: i64) -> Result<(), ApiError> {
@@ -179,6 +199,7 @@ impl Registry {
     fn remove(&mut self, subject: &str, number: i32) {
         let Some(id) = self.version(subject, number).map(|version| version.id) else { return };
         self.size_bytes -= subject.len() + ENTRY_BYTES;
+        self.owners.release(&Key::Schema { subject: subject.to_owned(), version: number });
         if let Some(versions) = self.subjects.get_mut(subject) {
             Arc::make_mut(versions).retain(|version| version.number != number);
             if versions.is_empty() {
@@ -243,6 +264,10 @@ impl Registry {
 
     pub(crate) fn size_bytes(&self) -> usize {
         self.size_bytes
+    }
+
+    pub(crate) fn owners(&self) -> &Owners {
+        &self.owners
     }
 
     /// All subjects in the order of their names, also those whose versions are all soft-deleted.

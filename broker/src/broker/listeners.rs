@@ -23,7 +23,6 @@ use crate::handlers::Handlers;
 use crate::handlers::shared::context::Parts;
 use crate::network::connection::ConnectionRules;
 use crate::network::listener::{Gate, ListenerConfig, serve};
-use crate::network::memory::MemoryBudget;
 use crate::network::transport::ListenerTls;
 use crate::peers::Dialler;
 
@@ -122,10 +121,6 @@ pub(crate) fn serve_all(
     parts: &Arc<Parts>,
     serving: &Shutdown,
 ) {
-    let budget = match config.network.queued_max_request_bytes {
-        Some(size) => MemoryBudget::new(usize::try_from(size).unwrap_or(usize::MAX)),
-        None => MemoryBudget::of_this_machine(),
-    };
     let handlers = Arc::new(Handlers::new(parts.clone()));
     for bound in listeners {
         if let Some(tls) = &bound.tls {
@@ -138,10 +133,11 @@ pub(crate) fn serve_all(
             rules: connection_rules(config),
             connections: limits.connections.clone(),
             own_connections: own.connections,
+            descriptors: limits.descriptors.clone(),
             creation_rate: own.creation_rate,
             guard: bound.guard,
             gate: gate(parts),
-            ..ListenerConfig::new(&bound.name, budget.clone(), limits.unread.clone())
+            ..ListenerConfig::new(&bound.name, limits.requests.clone(), limits.unread.clone())
         };
         serving.spawn(serve(listener, bound.listener, handlers.clone(), serving.clone()));
     }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use ottla_common::cluster_tree::{ConfigKind, ConfigOverrides, DEFAULT_ENTITY, Endpoint};
 use ottla_common::coordination::client::{Client, CoordinationClientError};
 use ottla_common::net::{ConnectionLimits, LimitKeys, SharedLimits};
+use ottla_common::process::open_files::files_allowed;
 use ottla_common::shutdown::Shutdown;
 use ottla_metadata::config::Overrides;
 use ottla_metadata::config::broker::{BrokerConfig, LogsConfig, NetworkConfig};
@@ -25,6 +26,8 @@ use tracing::warn;
 
 use crate::controller::deletion::trash_retention_ms;
 use crate::network::accept_rate::CreationRate;
+use crate::network::descriptors::Descriptors;
+use crate::network::memory::MemoryBudget;
 use crate::network::unread_replies::UnreadReplies;
 use crate::quotas::Quotas;
 use crate::replication::replica_manager::ReplicaManager;
@@ -51,6 +54,9 @@ pub(crate) struct ListenerLimits {
     pub each: Arc<BTreeMap<String, OwnLimits>>,
     /// Limits the memory of responses that clients have not read yet.
     pub unread: UnreadReplies,
+    /// Limits the memory of requests in flight.
+    pub requests: MemoryBudget,
+    pub descriptors: Descriptors,
 }
 
 impl ListenerLimits {
@@ -108,6 +114,11 @@ impl LiveConfig {
             connections: SharedLimits::new(connection_limits(&started_with.network), LIMIT_KEYS),
             each: Arc::new(started_with.listeners.iter().map(own_limits).collect()),
             unread: UnreadReplies::of_this_machine(),
+            requests: match started_with.network.queued_max_request_bytes {
+                Some(size) => MemoryBudget::new(usize::try_from(size).unwrap_or(usize::MAX)),
+                None => MemoryBudget::of_this_machine(),
+            },
+            descriptors: Descriptors::new(files_allowed()),
         };
         listeners.limit_each(&started_with.network);
         let runtime = tokio::runtime::Handle::current();

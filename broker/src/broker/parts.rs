@@ -146,6 +146,8 @@ pub(crate) async fn build(
         mirrors,
         audit: audit::start(config)?,
         quotas,
+        unread: limits.unread.clone(),
+        descriptors: limits.descriptors.clone(),
         problems,
         peers,
         background: background.clone(),

@@ -2,7 +2,8 @@
 //!
 //! Behaviour:
 //! - Gives an idempotent producer a new, unique ID with producer epoch 0. The producer's previous
-//!   ID does not matter: it is never used again.
+//!   ID does not matter: it is never used again. Beyond `producer.ids.per.hour.max`, the answer
+//!   is THROTTLING_QUOTA_EXCEEDED.
 //! - A producer with a transactional ID gets the producer ID that belongs to it, with the next
 //!   epoch, which fences earlier instances. Its open transaction is aborted first:
 //!   CONCURRENT_TRANSACTIONS until that is done.
@@ -15,6 +16,7 @@
 //!
 //! Missing: two-phase commits, which need version 6.
 
+use ottla_common::clock::monotonic_ms;
 use ottla_machine::Producer;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
@@ -50,7 +52,13 @@ async fn new_producer(
         return Err(ErrorCode::ClusterAuthorizationFailed);
     }
     current_producer(request)?;
-    let id = context.parts.producer_ids.next().await?;
+    let (parts, connection) = (&context.parts, &context.connection);
+    let (principal, ip) = (&connection.identity().principal, connection.peer.ip());
+    if !parts.quotas.producer_ids.take(principal, ip, monotonic_ms()) {
+        parts.metrics.refused_producer_ids.add(1);
+        return Err(ErrorCode::ThrottlingQuotaExceeded);
+    }
+    let id = parts.producer_ids.next().await?;
     Ok(Producer { id: id.0, epoch: 0 })
 }
 

@@ -10,6 +10,8 @@
 //!   try again at once.
 //! - Returns whole batches; `acquired_records` says which of their records are the member's.
 //!   Each fetch begins with another partition, and returns at most 8 MiB or one batch.
+//! - The records count towards the memory of responses. As that fills, a fetch returns less, and at
+//!   last waits as if there were no records.
 //! - Transaction markers, and aborted records with read_committed, are never acquired.
 //! - A member that has exceeded its quota acquires nothing and is throttled.
 //! - Needs READ on the group and on each topic.
@@ -71,8 +73,10 @@ pub(crate) fn handle(context: Context, request: ShareFetchRequest) -> Result<Rep
     let waiting = Box::pin(async move {
         let mut outcomes: BTreeMap<PartitionId, Outcome> =
             named.into_iter().map(|id| (id, Outcome::default())).collect();
+        // Counts the records until the connection has the response.
+        let mut held = context.parts.unread.part();
         if let Some(acquisition) = acquisition {
-            for (id, delivery) in acquisition.run(&context, wait).await {
+            for (id, delivery) in acquisition.run(&context, wait, &mut held).await {
                 outcomes.entry(id).or_default().delivery = delivery;
             }
         }

@@ -8,7 +8,6 @@ use ottla_common::net::{ConnectionLimits, LimitKeys, Listener};
 use ottla_common::protected_mode::HTTP;
 use ottla_common::shutdown::Shutdown;
 use ottla_metadata::config::broker::BrokerConfig;
-use ottla_metadata::limits::HTTP_CONNECTIONS_MAX;
 use tokio::net::TcpListener;
 
 use super::BrokerPages;
@@ -26,11 +25,8 @@ pub(crate) async fn start(
         let text = format!("cannot listen on {address} for monitoring: {error}");
         Error::Listen(std::io::Error::new(error.kind(), text))
     })?;
-    let limits = ConnectionLimits {
-        connections_max: HTTP_CONNECTIONS_MAX,
-        connections_per_ip_max: HTTP_CONNECTIONS_MAX,
-        loopback_reserve: 0,
-    };
+    let connections_max = pages.parts.descriptors.monitoring_max;
+    let limits = ConnectionLimits { connections_max, ..ConnectionLimits::NONE };
     let listener = Listener::new(bound, limits, LimitKeys::NONE);
     let address = listener.local_addr().map_err(Error::Listen)?;
     let access = HttpAccess::new(config.access.http_token.clone(), address, &pages.protected_mode);

@@ -238,6 +238,10 @@ impl Connection {
                 Need::Room | Need::Unmute | Need::Wakeup => {
                     // The broker is the one that waits, so the request's deadline is suspended.
                     self.reader.pause();
+                    if need != Need::Wakeup {
+                        // Memory that is granted now would lie idle.
+                        self.reader.account().leave_queue();
+                    }
                     let polled = self.poll_timer(context, need);
                     // The throttling may have ended before the timer was set.
                     if need == Need::Unmute && self.muted_until().is_none() {
@@ -248,7 +252,12 @@ impl Connection {
             }
             self.reader.resume();
             match self.reader.poll_read(context, &mut self.transport) {
-                Poll::Pending => return self.poll_timer(context, need),
+                Poll::Pending => {
+                    if self.reader.account().is_queued() {
+                        self.reader.pause();
+                    }
+                    return self.poll_timer(context, need);
+                }
                 Poll::Ready(Ok(())) => {}
                 // Nothing more can be sent either.
                 Poll::Ready(Err(Close::Socket(error))) => return Poll::Ready(error.into()),
@@ -290,6 +299,10 @@ impl Connection {
             if self.info.protocol.has_sasl() {
                 self.framing = self.info.login.framing();
                 self.reader.set_sizes(self.framing.sizes(self.rules.frame_size_max));
+            }
+            if self.info.peer_broker.get().is_some() {
+                // Produce requests keep their memory until the followers have fetched.
+                self.reader.account().allow_overdraft();
             }
             let frame = match self.reader.poll_frame(context) {
                 Poll::Pending => return Need::Wakeup,
@@ -418,22 +431,25 @@ impl Connection {
         let is_read = !self.reader.is_paused();
         let request = self.reader.deadline(self.rules.frame_timeout).filter(|_| is_read);
         let request = request.map(|deadline| (deadline, "request did not arrive in time"));
+        let step = self.reader.step_deadline().filter(|_| is_read);
+        let step = step.map(|at| (at, "request arrived too slowly while others waited for memory"));
         let is_idle = is_read && self.writer.is_empty() && self.waiting.is_empty();
         // Waiting for a quota is not idling. A timeout that overflows `Instant` never fires.
         let active_at = self.info.muted_until().map_or(self.active_at, |at| at.max(self.active_at));
         let idle_at = active_at.checked_add(self.rules.idle_timeout).filter(|_| is_idle);
         let idle = idle_at.map(|deadline| (deadline, "connection was idle for too long"));
-        let timed_out = [request, idle].into_iter().flatten();
+        let timed_out = [request, step, idle].into_iter().flatten();
         let timed_out = timed_out.map(|(deadline, what)| (deadline, Close::TimedOut(what)));
         timed_out.chain(self.stall_deadline()).min_by_key(|(at, _)| *at)
     }
 
-    /// When to check again how much memory all connections together have left for responses, while
-    /// this one holds some of it or waits for some. No wake-up announces a change.
+    /// When to check again how much memory all connections together have left, while this one holds
+    /// some for its client or waits for room for responses. No wake-up announces a change.
     fn supply_check_at(&self, need: Need) -> Option<Instant> {
         let waits = need == Need::Room && self.unread.supply() != MemoryLeft::Plenty;
         let holds = self.held.size() > 0 && !self.writer.is_empty();
-        (waits || holds).then(|| Instant::now() + limits::SUPPLY_CHECK_INTERVAL)
+        let receives = self.reader.holds_memory() && !self.reader.is_paused();
+        (waits || holds || receives).then(|| Instant::now() + limits::SUPPLY_CHECK_INTERVAL)
     }
 
     /// Closes the connection if a deadline has passed, and resumes reading if the client's

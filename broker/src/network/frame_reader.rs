@@ -1,12 +1,13 @@
 //! Splits a client's byte stream into requests.
 //!
 //! All data is read into one buffer, and a complete request is split off without copying (small
-//! ones are copied, so that they do not keep the buffer alive). The buffer for a large request
-//! grows as its bytes arrive: to four times what has arrived, or to twice the largest request that
-//! this connection has completed. So a steady producer of large batches gets space for the whole
-//! request immediately, while a client that announces much and sends little gets little. Small
-//! requests also start with a small buffer that grows only when it fills up: ten thousand group
-//! members that send occasional heartbeats need next to no memory.
+//! ones are copied, so that they do not keep the buffer alive). Small requests start with a small
+//! buffer that grows only when it fills up: ten thousand group members that send occasional
+//! heartbeats need next to no memory.
+//!
+//! A large request gets its memory and its buffer at once, when its head has arrived. A connection
+//! that has completed a request of half the size need not send the head first, so a steady
+//! producer's batches are not copied. While others wait for memory, the rest must arrive at a pace.
 
 use std::mem;
 use std::ops::RangeInclusive;
@@ -43,8 +44,10 @@ pub(crate) struct Frame {
 pub(crate) struct FrameReader {
     buffer: BytesMut,
     account: MemoryAccount,
-    /// What the request at the head of `buffer` has taken from the memory budget so far.
+    /// The memory of the request at the head of `buffer`: all that it needs, or none yet.
     reservation: Reservation,
+    /// When an incomplete request got its memory or last advanced by a step, and its length then.
+    step: Option<(Instant, usize)>,
     sizes: RangeInclusive<usize>,
     /// The size of the largest request completed so far; 0 if none.
     largest: usize,
@@ -62,6 +65,7 @@ impl FrameReader {
             buffer: BytesMut::new(),
             account,
             reservation: Reservation::default(),
+            step: None,
             sizes: limits::FRAME_SIZE_MIN..=frame_size_max,
             largest: 0,
             room: limits::READ_SIZE_MIN,
@@ -92,6 +96,21 @@ impl FrameReader {
         self.started_at.map(|started_at| started_at + timeout + earned)
     }
 
+    /// Whether an incomplete request holds memory.
+    pub(crate) fn holds_memory(&self) -> bool {
+        self.step.is_some()
+    }
+
+    /// When that request must have advanced by another step, if others wait for memory.
+    pub(crate) fn step_deadline(&self) -> Option<Instant> {
+        let (at, _) = self.step.filter(|_| self.account.is_contended())?;
+        Some(at + limits::FRAME_STEP_TIMEOUT)
+    }
+
+    pub(crate) fn account(&mut self) -> &mut MemoryAccount {
+        &mut self.account
+    }
+
     /// Marks the client as not being read from, which suspends its deadline.
     pub(crate) fn pause(&mut self) {
         self.paused_at.get_or_insert_with(Instant::now);
@@ -105,6 +124,7 @@ impl FrameReader {
     pub(crate) fn resume(&mut self) {
         if let Some(paused_at) = self.paused_at.take() {
             self.started_at = self.started_at.map(|started_at| started_at + paused_at.elapsed());
+            self.step = self.step.map(|(at, length)| (at + paused_at.elapsed(), length));
         }
     }
 
@@ -119,9 +139,10 @@ impl FrameReader {
             Ok(_) => return Poll::Ready(Ok(None)),
             Err(close) => return Poll::Ready(Err(close)),
         };
-        if size > limits::FRAME_COPY_SIZE_MAX {
-            ready!(self.account.poll_grow(context, &mut self.reservation, size));
+        if size > limits::FRAME_COPY_SIZE_MAX && self.reservation.size() == 0 {
+            self.reservation = ready!(self.account.poll_reserve(context, size));
         }
+        self.step = None;
         self.buffer.advance(SIZE_SIZE);
         let bytes = if size > limits::FRAME_COPY_SIZE_MAX {
             self.buffer.split_to(size).freeze()
@@ -142,6 +163,7 @@ impl FrameReader {
     }
 
     /// Reads available data. Ready when data has arrived or the client has closed its sending side.
+    /// Also pending while a large request waits for its memory.
     pub(crate) fn poll_read<S: AsyncRead + Unpin>(
         &mut self,
         context: &mut Context<'_>,
@@ -154,9 +176,7 @@ impl FrameReader {
         let length = self.buffer.len();
         let limit = match total {
             Some(total) if total > limits::READ_SIZE => {
-                let trusted = limits::READ_SIZE.max(2 * self.largest).max(4 * length);
-                let goal = total.min(trusted);
-                ready!(self.account.poll_grow(context, &mut self.reservation, goal));
+                let goal = ready!(self.poll_goal(context, total));
                 self.make_room(goal - length, goal - length);
                 goal - length
             }
@@ -175,7 +195,24 @@ impl FrameReader {
         if read > 0 {
             self.started_at.get_or_insert_with(Instant::now);
         }
+        let (length, step_size) =
+            (self.buffer.len(), self.reservation.size() / limits::FRAME_STEPS);
+        if self.step.is_some_and(|(_, before)| length >= before + step_size) {
+            self.step = Some((Instant::now(), length));
+        }
         Poll::Ready(Ok(()))
+    }
+
+    /// How much of a large request of `total` bytes may be in the buffer: its head, or all.
+    fn poll_goal(&mut self, context: &mut Context<'_>, total: usize) -> Poll<usize> {
+        if self.reservation.size() == 0 {
+            if self.buffer.len() < limits::FRAME_HEAD_SIZE && total > 2 * self.largest {
+                return Poll::Ready(limits::FRAME_HEAD_SIZE);
+            }
+            self.reservation = ready!(self.account.poll_reserve(context, total - SIZE_SIZE));
+            self.step = Some((Instant::now(), self.buffer.len()));
+        }
+        Poll::Ready(total)
     }
 
     /// Makes sure that the buffer has space for `least` more bytes; if not, reserves `more`.

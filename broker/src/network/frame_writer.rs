@@ -8,6 +8,7 @@ use std::io::{self, IoSlice};
 use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::Buf;
 use ottla_common::platform::platform;
@@ -23,6 +24,9 @@ use super::reply::Close;
 use super::transport::Transport;
 
 const PAGE_SIZE: usize = 4096;
+
+/// After this long without progress, a write is tried although the socket is not writable.
+const PROBE_AFTER: Duration = Duration::from_millis(200);
 
 /// Where in a page of memory a chunk begins. rustls copies each record to a few bytes behind the
 /// start of a page. AMD processors copy ten times slower if the source is up to 32 bytes before
@@ -206,9 +210,21 @@ impl FrameWriter {
         context: &mut Context<'_>,
         socket: &TcpStream,
     ) -> Poll<Result<(), Close>> {
+        // The kernel calls a socket writable only when a third of its buffer is free. That can be
+        // more than a megabyte, so a client that reads slowly would seem to read nothing.
+        let is_probing = !self.is_empty() && self.progress_at.elapsed() >= PROBE_AFTER;
         while !self.pieces.is_empty() {
-            ready!(socket.poll_write_ready(context))?;
-            match socket.try_io(Interest::WRITABLE, || self.write_some(socket)) {
+            let written = match socket.poll_write_ready(context)? {
+                Poll::Ready(()) => socket.try_io(Interest::WRITABLE, || self.write_some(socket)),
+                Poll::Pending if !is_probing => return Poll::Pending,
+                Poll::Pending => match self.write_some(socket) {
+                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                        return Poll::Pending;
+                    }
+                    written => written,
+                },
+            };
+            match written {
                 Ok(WriteProgress::Sent(sent)) => self.note_progress(sent),
                 Ok(WriteProgress::FileEnded { missing }) => {
                     return Poll::Ready(Err(Close::FileEnded { missing }));

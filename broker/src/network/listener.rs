@@ -4,7 +4,7 @@
 use std::mem::{Discriminant, discriminant};
 use std::net::IpAddr;
 use std::panic::AssertUnwindSafe;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -19,6 +19,7 @@ use tokio::time::Instant;
 
 use super::accept_rate::{AcceptRate, CreationRate};
 use super::connection::{self, ConnectionRules, SharedState};
+use super::descriptors::{DescriptorPermit, Descriptors};
 use super::memory::MemoryBudget;
 use super::transport::{ListenerTls, Transport};
 use super::unread_replies::UnreadReplies;
@@ -45,6 +46,8 @@ pub(crate) struct ListenerConfig {
     pub connections: SharedLimits,
     /// The limit on this listener's own connections.
     pub own_connections: SharedLimits,
+    /// The file descriptors for connections, shared with other listeners.
+    pub descriptors: Descriptors,
     pub rules: ConnectionRules,
     pub creation_rate: CreationRate,
     /// In protected mode, refuses clients from other machines.
@@ -67,6 +70,7 @@ impl ListenerConfig {
             tls: None,
             connections: unlimited(),
             own_connections: unlimited(),
+            descriptors: Descriptors::new(usize::MAX),
             rules,
             creation_rate: CreationRate::default(),
             guard: PeerGuard::default(),
@@ -98,6 +102,8 @@ pub(crate) async fn serve<D: Dispatch>(
             dispatch.turned_away(peer, "protected mode admits only this machine without a login");
             continue;
         }
+        let Some(descriptor) = config.descriptors.admit(peer) else { continue };
+        let permit = Permits { _connection: permit, descriptor };
         rate = config.creation_rate.paced(rate, Instant::now());
         let delay = rate.as_mut().map_or(Duration::ZERO, |rate| rate.take(Instant::now()));
         if !delay.is_zero() {
@@ -127,7 +133,7 @@ pub(crate) async fn serve<D: Dispatch>(
 }
 
 /// Closes a rejected connection after a delay. It counts towards the connection limits until then.
-fn close_later(socket: TcpStream, permit: ConnectionPermit, delay: Duration, shutdown: &Shutdown) {
+fn close_later(socket: TcpStream, permit: Permits, delay: Duration, shutdown: &Shutdown) {
     let stopping = shutdown.clone();
     shutdown.spawn(async move {
         tokio::select! {
@@ -138,11 +144,17 @@ fn close_later(socket: TcpStream, permit: ConnectionPermit, delay: Duration, shu
     });
 }
 
-/// A connection to be served. The permit counts it towards the limits until it closes.
+/// Count a connection towards the limits until it closes.
+struct Permits {
+    _connection: ConnectionPermit,
+    descriptor: DescriptorPermit,
+}
+
+/// A connection to be served.
 struct Accepted {
     socket: TcpStream,
     info: Arc<ConnectionInfo>,
-    permit: ConnectionPermit,
+    permit: Permits,
 }
 
 fn start<D: Dispatch>(
@@ -160,13 +172,19 @@ fn start<D: Dispatch>(
     };
     let (rules, unread) = (config.rules.clone(), config.unread.clone());
     let (tls, failures) = (config.tls.clone(), Arc::clone(failures));
+    let is_spare = permit.descriptor.is_spare;
+    let handshake_timeout =
+        if is_spare { limits::SPARE_CONNECTION_TIMEOUT } else { rules.frame_timeout };
+    if is_spare {
+        shutdown.spawn(keep_only_broker(Arc::downgrade(&info), shutdown.clone()));
+    }
     shutdown.spawn(async move {
         let connection = async {
-            let transport =
-                match tls {
-                    None => Ok(Transport::Plain(socket)),
-                    // Boxed, so that the connection does not keep the memory of its handshake.
-                    Some(tls) => Box::pin(async {
+            let transport = match tls {
+                None => Ok(Transport::Plain(socket)),
+                // Boxed, so that the connection does not keep the memory of its handshake.
+                Some(tls) => {
+                    Box::pin(async {
                         // A handshake gets time to end, so that `connection::run` decides how a
                         // stopping broker closes the connection.
                         let given_up = async {
@@ -174,12 +192,13 @@ fn start<D: Dispatch>(
                             tokio::time::sleep(limits::CLOSING_TIMEOUT).await;
                         };
                         tokio::select! {
-                            accepted = tls.accept(socket, &info, rules.frame_timeout) => accepted,
+                            accepted = tls.accept(socket, &info, handshake_timeout) => accepted,
                             () = given_up => Err(Close::Stopping),
                         }
                     })
-                    .await,
-                };
+                    .await
+                }
+            };
             match transport {
                 Ok(transport) => {
                     let (own, handlers) = (Arc::clone(&info), Arc::clone(&dispatch));
@@ -206,6 +225,19 @@ fn start<D: Dispatch>(
         }
         drop(permit);
     });
+}
+
+/// Ends a connection with a spare descriptor, unless it authenticates as a broker in time.
+async fn keep_only_broker(info: Weak<ConnectionInfo>, shutdown: Shutdown) {
+    tokio::select! {
+        () = shutdown.stopped() => return,
+        () = tokio::time::sleep(limits::SPARE_CONNECTION_TIMEOUT) => {}
+    }
+    if let Some(info) = info.upgrade().filter(|info| info.peer_broker.get().is_none()) {
+        let reason = "clients have taken their share of the open files: look for one that leaks \
+                      connections, or raise the limit (ulimit -Hn)";
+        info.login.end(reason.to_owned());
+    }
 }
 
 fn log_end(info: &ConnectionInfo, close: &Close, failures: &Failures) {

@@ -2,6 +2,7 @@
 
 #![allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
+mod crowds;
 mod slow_readers;
 mod tls;
 
@@ -41,6 +42,8 @@ const PARK: u8 = b'P';
 const MUTE: u8 = b'm';
 /// Answers with the client's principal.
 const WHO: u8 = b'w';
+/// Authenticates the client as a broker.
+const BROKER: u8 = b'b';
 
 struct Fake {
     /// Correlation IDs in the order of dispatch.
@@ -95,6 +98,10 @@ impl Dispatch for FakeDispatch {
             WHO => {
                 let principal = info.identity().principal.to_string();
                 Ok(Reply::Now(reply(id, vec![Segment::Bytes(principal.into())])))
+            }
+            BROKER => {
+                info.peer_broker.set(ottla_common::types::BrokerId(2)).unwrap();
+                Ok(Reply::Now(reply(id, Vec::new())))
             }
             SILENT => Ok(Reply::None),
             PANIC => panic!("a handler's bug"),

@@ -34,7 +34,7 @@ pub(crate) enum MemoryLeft {
 
 /// The shared accounting. Clones refer to the same one.
 #[derive(Clone, Debug)]
-pub(crate) struct UnreadReplies(Arc<Accounting>);
+pub struct UnreadReplies(Arc<Accounting>);
 
 #[derive(Debug)]
 struct Accounting {
@@ -80,8 +80,16 @@ impl UnreadReplies {
         }
     }
 
-    /// One connection's part.
-    pub(crate) fn part(&self) -> HeldMemory {
+    /// How many bytes of records a handler may read into a response now; `None` if it must wait.
+    /// It counts them in a [`UnreadReplies::part`] until its connection has the response.
+    pub fn records_allowance(&self) -> Option<usize> {
+        let share = self.0.size_max / 100 * limits::RECORDS_MEMORY_PERCENT;
+        let left = share.checked_sub(self.size()).filter(|left| *left > 0)?;
+        Some(left.div_ceil(limits::RECORDS_ALLOWANCE_DIVISOR))
+    }
+
+    /// The part of one connection or handler.
+    pub fn part(&self) -> HeldMemory {
         self.0.total.part()
     }
 
@@ -117,5 +125,19 @@ mod tests {
         assert_eq!(replies.supply(), MemoryLeft::Exhausted);
         drop(other);
         assert_eq!(replies.supply(), MemoryLeft::Plenty);
+    }
+
+    #[test]
+    fn a_crowd_of_members_gets_smaller_responses_and_leaves_room_for_others() {
+        let replies = UnreadReplies::new(32 << 20);
+        let mut members = Vec::new();
+        while let Some(allowance) = replies.records_allowance() {
+            let mut member = replies.part();
+            // A response has at least one batch.
+            member.set(allowance.max(16 << 10));
+            members.push(member);
+        }
+        assert!(members.len() > 20, "{}", members.len());
+        assert_eq!(replies.supply(), MemoryLeft::Scarce);
     }
 }

@@ -12,6 +12,7 @@ const CONFIG: QuotasConfig = QuotasConfig {
     window_size_s: 1,
     controller_window_count: 11,
     controller_window_size_s: 1,
+    producer_ids_per_hour_max: 100,
 };
 
 fn held_to(quotas: &Quotas, text: &str) {

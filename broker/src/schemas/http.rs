@@ -89,6 +89,7 @@ impl RegistryPort {
         };
         let api = RegistryApi { parts: parts.clone(), logins: HttpLogins::new(guard) };
         let listener = Listener::new(listener, limits, LimitKeys::NONE);
+        let listener = listener.within(parts.descriptors.clients.clone());
         serving.spawn(http::serve(listener, Arc::new(api), options, serving.clone()));
         parts.schemas.url(&parts.config, "localhost").unwrap_or_default()
     }

@@ -46,8 +46,8 @@ pub const DECODED_BYTES_MAX: usize = 64 << 20;
 /// About the memory of a parsed JSON payload: 300,000 small objects, or 4 million numbers.
 pub const PAYLOAD_TREE_BYTES_MAX: usize = 256 << 20;
 
-/// Decoding may take this many times the limit of its JSON text for other things: the tree of a JSON
-/// payload, or the fields of a Protobuf message while they are sorted.
+/// Decoding may take this many times the limit of its JSON text for other things: the tree of a
+/// JSON payload, or the fields of a Protobuf message while they are sorted.
 pub const DECODING_MEMORY_FACTOR: usize = PAYLOAD_TREE_BYTES_MAX / DECODED_BYTES_MAX;
 
 /// The number of values in an Avro payload of this size. Nulls and empty records take no bytes, so

@@ -62,7 +62,7 @@ pub struct ConnectionCounts {
 
 /// The limit that a connection would have exceeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Refusal {
+struct Refusal {
     reason: &'static str,
     key: &'static str,
     limit: usize,
@@ -112,8 +112,13 @@ impl SharedLimits {
         self.0.counted.lock().counts
     }
 
+    /// Counts a connection, or logs the limit that refuses it.
+    pub fn place_for(&self, peer: SocketAddr) -> Option<ConnectionPermit> {
+        self.admit(peer.ip()).map_err(|refusal| self.log_refusal(peer, refusal)).ok()
+    }
+
     /// Counts a connection from `ip`, or refuses it if a limit is reached.
-    pub(super) fn admit(&self, ip: IpAddr) -> Result<ConnectionPermit, Refusal> {
+    fn admit(&self, ip: IpAddr) -> Result<ConnectionPermit, Refusal> {
         // `::ffff:a.b.c.d` and `a.b.c.d` count as one address.
         let ip = ip.to_canonical();
         let mut guard = self.0.counted.lock();
@@ -130,7 +135,7 @@ impl SharedLimits {
 
     /// Logs a refused connection: as a warning at most every [`REFUSALS_LOGGED_EVERY`], else for
     /// debugging.
-    pub(super) fn log_refusal(&self, peer: SocketAddr, refusal: Refusal) {
+    fn log_refusal(&self, peer: SocketAddr, refusal: Refusal) {
         let Refusal { reason, key, limit } = refusal;
         match self.0.refusals.count() {
             Some(refused) => {

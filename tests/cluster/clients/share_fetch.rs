@@ -390,3 +390,24 @@ async fn the_state_topic_is_pruned_and_forgets_deleted_topics() {
     until_it_keeps(&queue, 0).await;
     queue.brokers.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_records_are_acquired_while_responses_have_no_memory_for_them() {
+    let queue = Queue::start(1, &[], &[]).await;
+    let mut member = queue.member("a").await;
+    queue.produce(&[("x", None)]).await;
+    assert_eq!(member.take().await, [(0, 1)]);
+    // Stands for members that have not read their records yet.
+    let unread = &queue.brokers.broker(1).parts().unread;
+    let mut others = unread.part();
+    while let Some(allowance) = unread.records_allowance() {
+        others.set(others.size() + allowance.max(1 << 16));
+    }
+    queue.produce(&[("y", None)]).await;
+    let request = member.request(&[(0, ACCEPT)]);
+    assert_eq!(acquired(&member.client.call(1, &request).await.unwrap()), []);
+    queue.until_start_is(1).await;
+    drop(others);
+    assert_eq!(member.take().await, [(1, 1)]);
+    queue.brokers.stop().await;
+}

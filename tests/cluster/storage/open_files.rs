@@ -5,7 +5,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use ottla_common::platform::platform;
+use ottla_protocol::messages::api_versions::ApiVersionsRequest;
+use ottla_protocol::messages::create_topics::CreateTopicsRequest;
+use ottla_protocol::messages::create_topics::request::CreatableTopic;
 use ottla_tests::process::{DevProcess, ottla_binary, printed, run};
+use ottla_tests::raw::RawClient;
 
 /// Writes a script that runs `ottla` after it has set the limits with `ulimit`.
 fn with_limits(folder: &Path, limits: &str) -> PathBuf {
@@ -81,4 +85,38 @@ fn a_log_directory_stays_online_after_too_many_open_files() {
     printed(&ottla(&["produce", "new"], "as ever\n")).unwrap();
     let kept = printed(&ottla(&["consume", "kept", "-f", "-e"], "")).unwrap();
     assert_eq!(kept, "before\nafter\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn idle_connections_leave_file_descriptors_for_the_logs() {
+    let dir = tempfile::tempdir().unwrap();
+    let program = with_limits(dir.path(), "ulimit -n 300");
+    let dev = DevProcess::start_by(&program, &dir.path().join("data"), &[]).unwrap();
+    let address = dev.brokers[0].parse().unwrap();
+    let mut client = RawClient::connect(address).await.unwrap();
+    let mut leaked = Vec::new();
+    loop {
+        let mut connection = RawClient::connect(address).await.unwrap();
+        if connection.call(0, &ApiVersionsRequest::default()).await.is_err() {
+            break;
+        }
+        leaked.push(connection);
+    }
+    assert!((150..200).contains(&leaked.len()), "{} connections", leaked.len());
+    let topic = CreatableTopic {
+        name: "new".into(),
+        num_partitions: 5,
+        replication_factor: 1,
+        ..CreatableTopic::default()
+    };
+    let request =
+        CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, ..Default::default() };
+    assert_eq!(client.call(5, &request).await.unwrap().topics[0].error_code, 0);
+    drop(leaked);
+    let is_served = async || {
+        let mut connection = RawClient::connect(address).await.unwrap();
+        connection.call(0, &ApiVersionsRequest::default()).await.is_ok()
+    };
+    while !is_served().await {}
+    printed(&dev.ottla(&["produce", "new", "-p", "4"], "there is room\n").unwrap()).unwrap();
 }

@@ -125,3 +125,16 @@ async fn with_a_protocol_of_its_own_the_registry_can_require_certificates() {
     }
     brokers.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_user_that_has_filled_its_part_of_the_registry_does_not_stop_others() {
+    let limit = [("schema.registry.user.bytes.max", "100")];
+    let brokers = Brokers::start(1, &[&SASL[..], &limit].concat()).await.unwrap();
+    let (root, bob) = (as_user(&brokers, "root", "root"), as_user(&brokers, "bob", "bob"));
+    set_right(&brokers, "Write Topic t", true).await;
+    assert_eq!(bob.register("t-value", &schema("A")).await, 1);
+    assert_eq!(bob.register("t-key", &schema("B")).await, -42209);
+    assert_eq!(brokers.broker(1).parts().metrics.refused_schemas.get(), 1);
+    assert_eq!(root.register("t-key", &schema("B")).await, 2);
+    brokers.stop().await;
+}

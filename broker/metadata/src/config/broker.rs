@@ -101,7 +101,7 @@ impl fmt::Debug for BrokerConfig {
     }
 }
 
-/// The time windows in which quota usage is measured.
+/// The time windows in which quota usage is measured, and the limit on new producers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QuotasConfig {
     /// `quota.window.num`.
@@ -112,6 +112,8 @@ pub struct QuotasConfig {
     pub controller_window_count: u32,
     /// `controller.quota.window.size.seconds`.
     pub controller_window_size_s: u32,
+    /// `producer.ids.per.hour.max`.
+    pub producer_ids_per_hour_max: u32,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -389,6 +391,7 @@ impl BrokerConfig {
                 window_size_s: read.u32("quota.window.size.seconds"),
                 controller_window_count: read.u32("controller.quota.window.num"),
                 controller_window_size_s: read.u32("controller.quota.window.size.seconds"),
+                producer_ids_per_hour_max: read.u32("producer.ids.per.hour.max"),
             },
         };
         (config, read.problems.into_inner())

@@ -178,7 +178,7 @@ macro_rules! config_keys {
 use config_keys;
 
 /// The tables of broker configs, with their titles in the documentation.
-pub(crate) const SECTIONS: [(&str, &[ConfigKey]); 11] = [
+pub(crate) const SECTIONS: [(&str, &[ConfigKey]); 12] = [
     ("Server and network", server::SERVER),
     ("Topics, logs and replication", log::LOG),
     ("Groups, offsets and producers", groups::GROUPS),
@@ -188,6 +188,7 @@ pub(crate) const SECTIONS: [(&str, &[ConfigKey]); 11] = [
     ("Authorizer and audit log", authorizer::AUTHORIZER),
     ("Ottla's own", own::OWN),
     ("Schema registry", registry::REGISTRY),
+    ("Limits for each user", own::USER_LIMITS),
     ("Throttles, set at run time only", own::RUN_TIME),
     ("Rarely set", internal::INTERNAL),
 ];

@@ -243,6 +243,6 @@ fn add(
         None => Arc::new(Stored::new(definition)),
     };
     let value = SchemaValue { subject, version: number, id, schema: &schema, is_deleted: false };
-    session.write(value.record());
+    session.write_owned(value.record());
     Ok(Version { number, id, schema, is_deleted: false, timestamp_ms: 0 })
 }

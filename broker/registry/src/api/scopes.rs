@@ -55,7 +55,7 @@ pub(super) fn set_config(session: &mut Session<'_>) -> Result<String, ApiError> 
     if config.size_bytes() > CONTRACT_BYTES_MAX {
         return Err(ApiError::too_large(format!("A config may have {CONTRACT_BYTES_MAX} bytes.")));
     }
-    session.write(records::config(&scope, &config));
+    session.write_owned(records::config(&scope, &config));
     Ok(given.to_request().to_string())
 }
 
@@ -100,7 +100,7 @@ pub(super) fn set_mode(session: &mut Session<'_>) -> Result<String, ApiError> {
     if session.registry.own_mode(&scope).is_none() && !names::is_context(&scope) {
         session.check_room()?;
     }
-    session.write(records::mode(&scope, mode));
+    session.write_owned(records::mode(&scope, mode));
     Ok(shown(mode))
 }
 

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{Call, Caller, Decision, Right};
+use super::{Allowance, Call, Caller, Decision, Right};
 use crate::definition::Stored;
 use crate::error::ApiError;
 use crate::limits::{BODY_TREE_BYTES_MAX, CONTEXTS_MAX, REGISTRY_BYTES_MAX};
@@ -227,8 +227,20 @@ impl<'a> Session<'a> {
         }))
     }
 
-    /// Refuses to add to a registry that is full.
+    /// Refuses to add to a registry that is full, or for a caller that has used up its allowance.
     pub(super) fn check_room(&self) -> Result<(), ApiError> {
+        if let Some(Allowance { owner, bytes_max }) = self.caller.allowance() {
+            let owned = self.registry.owners().bytes_of(&owner);
+            if owned >= bytes_max / 2 {
+                self.caller.note_shortage(owned, owned >= bytes_max);
+            }
+            if owned >= bytes_max {
+                return Err(ApiError::too_large(format!(
+                    "{owner} holds {owned} bytes of the registry, and may hold {bytes_max}. Delete \
+                     unused subjects permanently, or raise schema.registry.user.bytes.max."
+                )));
+            }
+        }
         match self.registry.size_bytes() < REGISTRY_BYTES_MAX {
             true => Ok(()),
             false => Err(ApiError::too_large(format!(
@@ -238,8 +250,16 @@ impl<'a> Session<'a> {
         }
     }
 
+    /// Writes a record that counts towards the caller's allowance.
+    pub(super) fn write_owned(&mut self, record: SchemaRecord) {
+        let owner = self.caller.allowance().map(|allowance| allowance.owner);
+        self.decision.records.push(record.owned_by(owner.as_deref()));
+    }
+
+    /// Writes a record that keeps the owner of the one that it replaces.
     pub(super) fn write(&mut self, record: SchemaRecord) {
-        self.decision.records.push(record);
+        let owner = self.registry.owners().of(&record.key);
+        self.decision.records.push(record.owned_by(owner));
     }
 
     pub(super) fn erase(&mut self, key: &Key) {

@@ -1,12 +1,13 @@
 //! The API on a registry in memory, whose log is a list of records.
 
 mod log;
+mod owners;
 mod pitfalls;
 mod rules;
 
 use serde_json::{Value, json};
 
-use super::{Call, Caller, Right, answer};
+use super::{Allowance, Call, Caller, Right, answer};
 use crate::records::SchemaRecord;
 use crate::state::Registry;
 
@@ -17,6 +18,7 @@ struct Server {
     /// The subjects on which the caller has no right, and `""` for the whole registry.
     forbidden: Vec<&'static str>,
     is_out_of_time: bool,
+    allowance: Option<Allowance>,
 }
 
 impl Caller for Server {
@@ -30,6 +32,10 @@ impl Caller for Server {
 
     fn is_out_of_time(&self) -> bool {
         self.is_out_of_time
+    }
+
+    fn allowance(&self) -> Option<Allowance> {
+        self.allowance.clone()
     }
 }
 

@@ -61,13 +61,15 @@ fn respond(
 ) -> FetchResponse {
     let started = Instant::now();
     let quota = context.charge.as_ref().and_then(|charge| charge.fetch_bytes_max());
+    // Without memory for records, a search still returns its first match.
+    let allowance = context.parts.unread.records_allowance().unwrap_or(1);
     let mut search = FetchSearch {
         context,
         // The client applies the filter anyway, so one that is not understood may pass everything.
         query: fetch_fields::query(request).unwrap_or_default(),
         isolation: limits.isolation,
         has_time: &|| started.elapsed() < SEARCH_TIME_SLICE && is_awaited(),
-        result_bytes_left: limits.max_bytes.min(SEARCH_RESULT_BYTES_MAX),
+        result_bytes_left: limits.max_bytes.min(SEARCH_RESULT_BYTES_MAX).min(allowance),
         scanned_bytes_max: quota.unwrap_or(u64::MAX),
         scanned_bytes: 0,
         has_begun: false,

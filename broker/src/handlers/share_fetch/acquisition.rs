@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::select_all;
+use ottla_common::process::held_memory::HeldMemory;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::share_fetch::ShareFetchRequest;
 use ottla_protocol::traffic::Traffic;
@@ -24,6 +25,9 @@ const RECORD_LIMIT: i8 = 1;
 
 /// How often a fetch with `min_bytes` looks for records that were released or have become due.
 const MIN_BYTES_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How often a fetch without memory for records asks again.
+const MEMORY_INTERVAL: Duration = Duration::from_millis(50);
 
 type Results = Vec<(PartitionId, Result<Delivery, Refusal>)>;
 
@@ -84,14 +88,31 @@ impl Acquisition {
         self.leaders.len() + self.results.len()
     }
 
-    pub(super) async fn run(mut self, context: &Context, wait: Duration) -> Results {
+    /// Counts the records that it returns in `held`.
+    pub(super) async fn run(
+        mut self,
+        context: &Context,
+        wait: Duration,
+        held: &mut HeldMemory,
+    ) -> Results {
         let deadline = Instant::now() + wait;
         if self.min_bytes > 1 && !self.has_news() {
             self.wait_for_min_bytes(deadline).await;
         }
         // Nobody would release what is acquired after the session's end.
         while context.parts.share.with_sessions(|it| it.is_open(&self.member, self.session_id)) {
-            let is_interrupted = self.acquire(context);
+            let Some(allowance) = context.parts.unread.records_allowance() else {
+                if self.has_news() || Instant::now() >= deadline {
+                    break;
+                }
+                sleep_until(deadline.min(Instant::now() + MEMORY_INTERVAL)).await;
+                continue;
+            };
+            let max_bytes = self.demand.max_bytes.min(allowance);
+            // Before the reading, so that fetches on other threads see it.
+            held.set(max_bytes);
+            let is_interrupted = self.acquire(context, max_bytes);
+            held.set(self.size());
             if self.has_news() || Instant::now() >= deadline {
                 break;
             }
@@ -112,6 +133,12 @@ impl Acquisition {
             leader.wake_a_fetch();
         }
         self.results
+    }
+
+    /// The bytes of the acquired records.
+    fn size(&self) -> usize {
+        let deliveries = self.results.iter().filter_map(|(_, result)| result.as_ref().ok());
+        deliveries.map(|delivery| delivery.records.len()).sum()
     }
 
     /// Whether the response should be sent now. Clients fetch again at once, so an error that is
@@ -140,8 +167,8 @@ impl Acquisition {
     }
 
     /// Asks each partition once. Returns whether one has more to search.
-    fn acquire(&mut self, context: &Context) -> bool {
-        let mut demand = self.demand.clone();
+    fn acquire(&mut self, context: &Context, max_bytes: usize) -> bool {
+        let mut demand = Demand { max_bytes, ..self.demand.clone() };
         let half = demand.max_bytes / 2;
         let mut is_interrupted = false;
         self.leaders.retain(|(id, leader)| {

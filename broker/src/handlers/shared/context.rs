@@ -29,6 +29,8 @@ use crate::controller::producer_ids::ProducerIds;
 use crate::groups::Groups;
 use crate::metrics::Metrics;
 use crate::mirror::Mirrors;
+use crate::network::descriptors::Descriptors;
+use crate::network::unread_replies::UnreadReplies;
 use crate::network::{Close, ConnectionInfo, Reply};
 use crate::peers::Peers;
 use crate::quotas::Quotas;
@@ -76,6 +78,9 @@ pub struct Parts {
     pub problems: Problems,
     pub telemetry: ClientTelemetry,
     pub quotas: Arc<Quotas>,
+    /// The memory of responses, for handlers that read records into theirs.
+    pub unread: UnreadReplies,
+    pub(crate) descriptors: Descriptors,
     /// `None` if every client may do everything.
     pub authorizer: Option<Arc<Authorizer>>,
     pub audit: Option<AuditLog>,
@@ -97,6 +102,8 @@ pub struct Services {
     pub mirrors: Arc<Mirrors>,
     pub audit: Option<AuditLog>,
     pub quotas: Arc<Quotas>,
+    pub unread: UnreadReplies,
+    pub(crate) descriptors: Descriptors,
     pub problems: Problems,
     pub peers: Peers,
     pub background: Shutdown,
@@ -144,6 +151,8 @@ impl Parts {
             broker_id: config.broker_id,
             logins: Arc::new(logins),
             quotas: services.quotas,
+            unread: services.unread,
+            descriptors: services.descriptors,
             authorizer: Authorizer::new(&config.authorization).map(Arc::new),
             audit,
             config,

@@ -1,6 +1,10 @@
 //! Clients that request large responses without reading them, and other clients of the same broker.
 
+use std::task::{Context, Waker};
+
 use super::*;
+use crate::network::frame_writer::FrameWriter;
+use crate::network::transport::Transport;
 use crate::network::unread_replies::MemoryLeft;
 
 const MIB: usize = 1 << 20;
@@ -77,4 +81,25 @@ async fn requests_are_pipelined_while_there_is_memory_for_replies() {
     for id in 0..50 {
         assert_eq!(read_reply(&mut client).await.0, id);
     }
+}
+
+#[tokio::test]
+async fn a_client_that_reads_a_little_of_a_full_socket_makes_progress() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    let mut transport = Transport::Plain(listener.accept().await.unwrap().0);
+    let mut writer = FrameWriter::default();
+    writer.push(reply(1, vec![Segment::Bytes(vec![0; 64 * MIB].into())]));
+    // Writes when a connection would check on its client. Returns whether that made progress.
+    let mut advances = async || {
+        tokio::time::sleep(limits::SUPPLY_CHECK_INTERVAL).await;
+        let (before, mut context) = (writer.steady_at(), Context::from_waker(Waker::noop()));
+        assert!(writer.poll_write(&mut context, &mut transport).is_pending());
+        writer.steady_at() > before
+    };
+    while advances().await {}
+    // Far less than a third of the kernel's buffer.
+    client.read_exact(&mut vec![0; MIB / 4]).await.unwrap();
+    let progress = async { while !advances().await {} };
+    tokio::time::timeout(Duration::from_secs(60), progress).await.unwrap();
 }

@@ -13,7 +13,7 @@ use ottla_common::principal::Principal;
 use ottla_common::protected_mode::REGISTRY;
 use ottla_common::topic_name::is_valid_name;
 use ottla_metadata::image::MetadataImage;
-use ottla_registry::api::{Call, Caller, Decision, Right};
+use ottla_registry::api::{Allowance, Call, Caller, Decision, Right};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -137,6 +137,23 @@ impl Caller for Authorized {
 
     fn is_out_of_time(&self) -> bool {
         Instant::now() > self.deadline
+    }
+
+    fn allowance(&self) -> Option<Allowance> {
+        let bytes_max = self.parts.config.registry.user_bytes_max.try_into().unwrap_or(usize::MAX);
+        let has_login = !self.principal.is_anonymous();
+        has_login.then(|| Allowance { owner: self.principal.to_string(), bytes_max })
+    }
+
+    fn note_shortage(&self, owned_bytes: usize, is_refused: bool) {
+        self.parts.metrics.refused_schemas.add(u64::from(is_refused));
+        let (principal, limit) = (&self.principal, self.parts.config.registry.user_bytes_max);
+        if self.parts.schemas.shortages.count((principal.to_string(), is_refused)).is_some() {
+            let used = if is_refused { "all, and can add nothing" } else { "more than half" };
+            let key = "schema.registry.user.bytes.max";
+            let text = format_args!("of its part of the schema registry, {principal} uses {used}");
+            tracing::warn!(key, limit, owned_bytes, "{text}");
+        }
     }
 }
 

@@ -28,6 +28,8 @@ pub struct RegistryConfig {
     pub hosts: Vec<String>,
     pub topic: String,
     pub replication_factor: i16,
+    /// `schema.registry.user.bytes.max`.
+    pub user_bytes_max: u64,
 }
 
 impl RegistryConfig {
@@ -71,6 +73,7 @@ impl RegistryConfig {
             advertised_url,
             hosts: read.list("schema.registry.hosts"),
             topic,
+            user_bytes_max: read.u64("schema.registry.user.bytes.max"),
             replication_factor: i16::try_from(read.i64("schema.registry.topic.replication.factor"))
                 .unwrap_or(i16::MAX),
         }

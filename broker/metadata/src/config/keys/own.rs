@@ -26,6 +26,16 @@ config_keys! {
 }
 
 config_keys! {
+    /// Limits that keep one user from taking the brokers' memory.
+    pub(crate) const USER_LIMITS: OttlaOptional;
+
+    Int "producer.ids.per.hour.max" = "100000", AtLeast(1), ReadOnly, Works:
+        "New idempotent producers an hour on each broker, for a user or an address without login.";
+    Long "schema.registry.user.bytes.max" = "134217728", AtLeast(1), ReadOnly, Works:
+        "Memory of the schemas, configs and modes that one logged-in user may add to the registry.";
+}
+
+config_keys! {
     /// Security configs that Kafka does not have.
     pub(crate) const OWN_SECURITY: OttlaOptional;
 

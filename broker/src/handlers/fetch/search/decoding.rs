@@ -6,6 +6,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 
+use ottla_metadata::limits::SEARCH_DECODED_BYTES_MAX;
 use ottla_protocol::records::RecordView;
 use ottla_schemas::{Framed, Schema, SchemaId};
 use ottla_search::Content;
@@ -69,6 +70,6 @@ impl<'a> TopicDecoder<'a> {
         });
         let schema = schema.as_ref()?;
         let frame = framed.split(schema.format()).ok()?;
-        schema.decode(&frame.path, frame.payload).ok()
+        schema.decode_within(&frame.path, frame.payload, SEARCH_DECODED_BYTES_MAX).ok()
     }
 }
