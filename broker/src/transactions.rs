@@ -17,6 +17,7 @@
 //!   out its decision.
 //! - `transaction`, `state`: one transactional id, with the rules for each request.
 //! - `pending_markers`: what the marker sender still has to do; `marker_sender` does it.
+//! - `owed`, `late_markers`: the markers for topics that are in the trash or missing.
 //! - `verification`: how the leader of a partition asks whether a transaction is ongoing.
 //! - `requests`, `reads`: what goes into a shard, and what can be seen of it.
 //! - `records`: the formats in the log.
@@ -25,7 +26,9 @@
 
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
+pub(crate) mod late_markers;
 pub(crate) mod marker_sender;
+pub(crate) mod owed;
 pub(crate) mod pending_markers;
 pub(crate) mod reads;
 pub(crate) mod records;
@@ -52,7 +55,7 @@ use settings::TransactionSettings;
 
 pub use reads::{DescribedTransaction, ListedTransaction};
 pub use requests::{
-    EndOfTransaction, InitTransactions, MarkerJob, MarkerJobId, MarkerWork, TransactionRefusal,
+    EndOfTransaction, InitTransactions, MarkerJob, MarkerJobId, MarkerScope, MarkerWork, TransactionRefusal,
     TransactionalProducer, WrittenMarkers,
 };
 pub use shard::{TransactionShard, TransactionTurn};

@@ -23,6 +23,7 @@
 //! | `/brokers/topics/<topic>/partitions/<n>/awaited` | [`AwaitedLog`] |
 //! | `/brokers/topics/<topic>/configured` | none; see [`ConfigOverrides::marker_path`] |
 //! | `/brokers/topics/<topic>/mirror` | [`MirroredTopic`] |
+//! | `/brokers/topics/<topic>/restored` | [`RestoredTopic`] |
 //! | `/controller` | [`ControllerRegistration`] |
 //! | `/controller_epoch` | [`ControllerEpoch`] |
 //! | `/config/<kind>/<name>` | [`ConfigOverrides`] |
@@ -70,7 +71,7 @@ pub use mirrors::{CopiedAccess, MirrorLink, MirroredTopic, ProducerIdRange};
 pub use quotas::QuotaEntity;
 pub use secret::InterBrokerSecret;
 pub use tokens::DelegationToken;
-pub use trash::{TrashedPartition, TrashedTopic};
+pub use trash::{RestoredTopic, TrashedPartition, TrashedTopic};
 
 /// The persistent nodes without values that all others stand below, parents first. Brokers create
 /// those that are missing when they start.
@@ -554,6 +555,7 @@ pub enum TreePath {
     DelegationToken(String),
     DeletedTopic(TopicId),
     TrashedTopic(TopicId),
+    RestoredTopic(String),
     ProducerIdBlock,
     ProducerIdRange,
     MirrorLink(String),
@@ -627,6 +629,9 @@ impl TreePath {
             }
             ["brokers", "topics", topic, "mirror", "", ..] => {
                 Some(Self::MirroredTopic(topic.to_owned()))
+            }
+            ["brokers", "topics", topic, "restored", "", ..] => {
+                Some(Self::RestoredTopic(topic.to_owned()))
             }
             ["features", "", ..] => Some(Self::Features),
             _ => None,

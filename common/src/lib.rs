@@ -12,6 +12,7 @@ pub mod config;
 pub mod coordination;
 pub mod http;
 pub mod http_client;
+pub mod internal_topics;
 pub mod jaas;
 pub mod kafka_client;
 pub mod latencies;

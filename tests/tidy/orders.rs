@@ -26,6 +26,7 @@ const COMMON: Order = &[
     ("topic_name", &[]),
     ("types", &[]),
     ("verification", &[]),
+    ("internal_topics", &["types"]),
     ("trash_requests", &["types"]),
     ("mirror", &["types"]),
     ("acl", &["principal"]),

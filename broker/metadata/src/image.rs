@@ -20,11 +20,11 @@ mod mirrors;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 use ottla_common::acl::{AclSet, ResourcePattern};
 use ottla_common::cluster_tree::{
     ConfigKind, DEFAULT_ENTITY, DelegationToken, DeletedTopic, Endpoint, InterBrokerSecret,
-    ProducerIdBlock, QuotaEntity, TrashedTopic, TreeHistory, TreePath,
+    ProducerIdBlock, QuotaEntity, RestoredTopic, TrashedTopic, TreeHistory, TreePath,
 };
 use ottla_common::scram::{ScramCredential, ScramMechanism, credential_id};
 use ottla_common::types::{BrokerId, TopicId, Zxid, is_internal_name};
@@ -75,6 +75,10 @@ pub struct MetadataImage {
     pub deleted_topics: OrdMap<TopicId, Guarded<Arc<DeletedTopic>>>,
     /// Deleted topics that can be restored.
     pub trash: OrdMap<TopicId, Guarded<Arc<TrashedTopic>>>,
+    /// An index of `trash` by name.
+    pub trashed_names: OrdSet<(String, TopicId)>,
+    /// The topics that have come back from the trash, by name.
+    pub restored_topics: OrdMap<Arc<str>, RestoredTopic>,
     pub features: FinalizedLevels,
     /// Topic names with which a new name could collide.
     pub colliding_names: CollidingNames,
@@ -211,6 +215,13 @@ impl MetadataImage {
 
     pub fn topic_by_id(&self, id: TopicId) -> Option<&Arc<TopicImage>> {
         self.topic_names.get(&id).and_then(|name| self.topics.get(name))
+    }
+
+    /// The topics in the trash that had this name.
+    pub fn trashed_as(&self, name: &str) -> Vec<(TopicId, &TrashedTopic)> {
+        let from = self.trashed_names.range((name.to_owned(), TopicId::default())..);
+        let named = from.take_while(|(other, _)| other == name);
+        named.filter_map(|(_, id)| Some((*id, &*self.trash.get(id)?.value))).collect()
     }
 
     /// A topic whose name differs from `name` only in dots and underscores.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use ottla_common::clock::wall_time_ms;
 use ottla_common::shutdown::Shutdown;
 use ottla_metadata::image::MetadataImage;
-use tracing::warn;
+use tracing::{debug, warn};
 
 use crate::handlers::shared::context::Parts;
 
@@ -25,13 +25,19 @@ pub(crate) fn start(parts: &Arc<Parts>, background: &Shutdown) {
     });
 }
 
-/// As controller, purges the topics that were deleted more than `log.trash.retention.ms` ago.
+/// As controller, purges the topics that were deleted more than `log.trash.retention.ms` ago, and
+/// confirms deletions for brokers that were unregistered.
 async fn expire_trash(parts: &Parts) {
     loop {
         tokio::time::sleep(EXPIRY_INTERVAL).await;
         let image = parts.image.load();
-        if image.controller != Some(parts.broker_id) || !parts.replicas.logs().clock().is_trusted()
-        {
+        if image.controller != Some(parts.broker_id) {
+            continue;
+        }
+        if let Err(error) = parts.admin.release_tombstones().await {
+            debug!(%error, "cannot confirm deletions for unregistered brokers; trying again");
+        }
+        if !parts.replicas.logs().clock().is_trusted() {
             continue;
         }
         let latest_ms = wall_time_ms().saturating_sub(parts.admin.trash_retention_ms());

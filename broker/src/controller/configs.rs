@@ -44,12 +44,33 @@ impl ClusterAdmin {
         validate_only: bool,
     ) -> Result<(), AdminError> {
         let next = |current: &Overrides| {
-            self.with_layers(|layers| match change {
+            let next = self.with_layers(|layers| match change {
                 ConfigChange::Alter(changes) => alter_topic(current, changes, layers),
                 ConfigChange::Replace(entries) => replace_topic(entries, layers),
-            })
+            })?;
+            self.check_fixed_configs(topic, current, &next).map(|()| next)
         };
         self.change_config(ConfigKind::Topics, topic, next, validate_only).await
+    }
+
+    /// Refuses to take a config that keeps its records away from an internal topic.
+    fn check_fixed_configs(
+        &self,
+        topic: &str,
+        current: &Overrides,
+        next: &Overrides,
+    ) -> Result<(), Refusal> {
+        let Some(guards) = self.guards_of(topic) else { return Ok(()) };
+        for (key, value) in guards.fixed_configs {
+            let has = |configs: &Overrides| configs.get(*key).is_some_and(|it| it.trim() == *value);
+            if has(current) && !has(next) {
+                return Err(Refusal::InvalidConfig(format!(
+                    "{topic} is an internal topic and must keep {key}={value}. Otherwise {}.",
+                    guards.loss
+                )));
+            }
+        }
+        Ok(())
     }
 
     /// Changes the dynamic configs of one broker, or the default of all if `broker` is `None`.

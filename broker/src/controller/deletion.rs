@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use ottla_common::clock::wall_time_ms;
 use ottla_common::cluster_tree::{
-    ConfigKind, ConfigOverrides, DeletedTopic, PartitionState, TopicAssignment, TrashedPartition,
+    ConfigKind, ConfigOverrides, DeletedTopic, MirroredTopic, PartitionState, TopicAssignment, TrashedPartition,
     TrashedTopic,
 };
 use ottla_common::coordination::client::CoordinationClientError;
@@ -101,6 +101,10 @@ impl ClusterAdmin {
                 version: Some(partition.state_version),
                 czxid: None,
             }));
+        }
+        if let Some(mirror) = image.mirrors.topics.get(&topic.name).filter(|_| is_exact && !purge) {
+            let (path, version) = (MirroredTopic::path(&topic.name), Some(mirror.node_version));
+            ops.push(Op::Check { path, version, czxid: None });
         }
         let path = TopicAssignment::path(&topic.name);
         ops.push(Op::DeleteRecursive { path, version: Some(topic.node_version) });
@@ -212,5 +216,7 @@ fn record_of(topic: &TopicImage, image: &MetadataImage) -> TrashedTopic {
         deleted_at_ms: wall_time_ms(),
         partitions: topic.partitions.iter().map(partition).collect(),
         configs: (*image.topic_overrides(&topic.name)).clone(),
+        mirror: image.mirrors.topic(&topic.name).map(|mirror| (**mirror).clone()),
+        keeps_transactions: true,
     }
 }

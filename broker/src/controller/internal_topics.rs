@@ -1,6 +1,7 @@
 //! Creates `__consumer_offsets`, `__transaction_state` and `__share_group_state` when they are
 //! first needed, and adds replicas to them as the cluster grows.
 
+use ottla_common::internal_topics::GuardedTopic;
 use ottla_common::placement::{ReplicaCandidate, extend};
 use ottla_common::types::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use ottla_metadata::config::BrokerConfig;
@@ -82,6 +83,11 @@ impl InternalTopic {
 }
 
 impl ClusterAdmin {
+    /// The guards of an internal topic, which the schema registry's topic is too.
+    pub(crate) fn guards_of(&self, topic: &str) -> Option<GuardedTopic> {
+        GuardedTopic::named(topic, &self.config.registry.topic)
+    }
+
     /// Creates an internal topic unless it exists. Its replication factor is the configured one,
     /// but at most the number of available brokers; the controller adds the missing replicas when
     /// more brokers register.

@@ -3,15 +3,17 @@
 //!
 //! Only a replica that had all committed records at the deletion, and has just confirmed that it
 //! still has them, enters the ISR. All others follow it and join as usual: those that are down,
-//! that have emptied their trash, or that know no trash.
+//! that have emptied their trash, or that know no trash. Replicas of brokers that were unregistered
+//! meanwhile are placed on others.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_common::cluster_tree::{
-    ConfigKind, ConfigOverrides, PartitionAssignment, PartitionState, TopicAssignment,
+    ConfigKind, ConfigOverrides, MirrorLink, MirroredTopic, PartitionAssignment, PartitionState, RestoredTopic, TopicAssignment,
     TrashedPartition, TrashedTopic,
 };
 use ottla_common::coordination::protocol::Op;
+use ottla_common::placement::{ReplicaCandidate, extend};
 use ottla_common::trash_requests::{HeldLog, RestoreOptions};
 use ottla_common::types::{BrokerId, TopicId};
 use ottla_metadata::image::MetadataImage;
@@ -63,8 +65,13 @@ impl Holdings {
 
     /// The first state of a restored partition. Without a complete copy it is that of an unclean
     /// election: of the longest copy, or else of the replicas that have answered.
-    fn state(&self, number: i32, old: &TrashedPartition, image: &MetadataImage) -> PartitionState {
-        let leader_epoch = old.leader_epoch.saturating_add(1);
+    fn state(
+        &self,
+        number: i32,
+        old: &TrashedPartition,
+        leader_epoch: i32,
+        image: &MetadataImage,
+    ) -> PartitionState {
         let (mut isr, mut unclean_epoch) = (self.complete(number, old), old.unclean_epoch);
         if isr.is_empty() {
             unclean_epoch = Some(leader_epoch);
@@ -93,9 +100,15 @@ impl Holdings {
             let shown: Vec<String> = numbers.iter().take(10).map(ToString::to_string).collect();
             shown.join(", ") + if numbers.len() > shown.len() { " and more" } else { "" }
         };
-        let silent = topic.brokers().into_iter().filter(|id| !self.by_broker.contains_key(id));
+        let holders = topic.partitions.iter().flat_map(|partition| {
+            partition.replicas.iter().filter(|id| !partition.lagging.contains(id))
+        });
+        let holders: BTreeSet<&BrokerId> = holders.collect();
+        let silent = holders.into_iter().filter(|id| !self.by_broker.contains_key(*id));
         let cause = match list(silent.map(|id| id.0).collect()) {
-            none if none.is_empty() => "It has expired, or its disk space was needed.".to_owned(),
+            none if none.is_empty() => {
+"It has expired, its disk space was needed, or its broker was removed.".to_owned()
+}
             silent => format!("These brokers did not answer, and may have one: {silent}."),
         };
         let text = format!(
@@ -122,7 +135,10 @@ impl ClusterAdmin {
                 return Ok(());
             }
             let found = image.trash.get(&id).filter(|found| asked.trash.get(&id) == Some(*found));
-            let topic = &found.ok_or_else(not_in_trash)?.value;
+            let mut topic = TrashedTopic::clone(&found.ok_or_else(not_in_trash)?.value);
+            let removed = self.removed_among(topic.brokers(), &image).await?;
+            replace_brokers(&mut topic, &removed, &image)?;
+            let topic = &topic;
             let incomplete = holdings.incomplete(topic);
             if !incomplete.is_empty() && !options.allow_loss {
                 return Err(holdings.refusal(topic, &incomplete));
@@ -178,6 +194,74 @@ fn name_taken(name: &str) -> AdminError {
     AdminError::new(ErrorCode::TopicAlreadyExists, text)
 }
 
+/// Gives the replicas of `removed` brokers to others, as far as there are some. A reassignment that
+/// involves one is cancelled.
+fn replace_brokers(
+    topic: &mut TrashedTopic,
+    removed: &BTreeSet<BrokerId>,
+    image: &MetadataImage,
+) -> Result<(), AdminError> {
+    for (number, partition) in topic.partitions.iter_mut().enumerate() {
+        if !partition.replicas.iter().any(|id| removed.contains(id)) {
+            continue;
+        }
+        let factor = partition.replicas.len().saturating_sub(partition.removing.len());
+        (partition.adding, partition.removing) = (Vec::new(), Vec::new());
+        partition.replicas.retain(|id| !removed.contains(id));
+        let present = partition.replicas.clone();
+        let brokers = image.brokers.values();
+        let usable = brokers.filter(|it| image.takes_replicas(it.id) || present.contains(&it.id));
+        let candidates: Vec<_> =
+            usable.map(|it| ReplicaCandidate { broker_id: it.id, rack: it.rack.clone() }).collect();
+        let extended = extend(&candidates, number, &present, factor);
+        let added = extended.into_iter().filter(|id| !present.contains(id));
+        let added: Vec<BrokerId> = added.take(factor.saturating_sub(present.len())).collect();
+        partition.replicas.extend(&added);
+        partition.lagging.extend(added);
+        if partition.replicas.is_empty() {
+            let text = format!(
+                "The brokers of partition {number} were unregistered, and no other takes replicas."
+            );
+            return Err(AdminError::new(ErrorCode::InvalidReplicationFactor, text));
+        }
+    }
+    Ok(())
+}
+
+/// What the brokers have to know about a restore.
+fn restoration_of(topic_id: TopicId, topic: &TrashedTopic, image: &MetadataImage) -> RestoredTopic {
+    let mut later = image.trashed_as(&topic.name);
+    later.retain(|(id, other)| *id != topic_id && other.deleted_at_ms >= topic.deleted_at_ms);
+    let replaced = image.topic(&topic.name);
+    // Clients that know no topic IDs ignore leader epochs below those of a successor.
+    let trashed = later.iter().map(|(_, other)| *other).chain([topic]);
+    let epochs = trashed.flat_map(|it| &it.partitions).map(|partition| partition.leader_epoch);
+    let in_use = replaced.iter().flat_map(|it| &it.partitions).map(|it| it.leader_epoch);
+    let keeps_transactions = match &topic.mirror {
+        // Only the source's markers end the transactions in a copy.
+        Some(mirror) if !mirror.state.is_open() => image.mirrors.link(&mirror.link).is_some(),
+        _ => topic.keeps_transactions,
+    };
+    RestoredTopic {
+        leader_epoch: epochs.chain(in_use).max().unwrap_or(0).saturating_add(1),
+        had_successor: replaced.is_some() || !later.is_empty(),
+        keeps_transactions,
+    }
+}
+
+/// Makes a topic a mirror again, unless its link was deleted.
+fn mirroring(topic: &TrashedTopic, image: &MetadataImage) -> Vec<Op> {
+    let Some(mirror) = &topic.mirror else { return Vec::new() };
+    let path = MirrorLink::path(&mirror.link);
+    match image.mirrors.links.get(mirror.link.as_str()) {
+        Some(link) => vec![
+            Op::Check { path, version: Some(link.node_version), czxid: None },
+            create_node(MirroredTopic::path(&topic.name), mirror.encode()),
+        ],
+        None => Vec::new(),
+    }
+}
+
 fn creation(
     topic_id: TopicId,
     topic: &TrashedTopic,
@@ -191,13 +275,17 @@ fn creation(
     });
     let (name, assignment) =
         (&topic.name, TopicAssignment { topic_id, partitions: placed.collect() });
+    let restored = restoration_of(topic_id, topic, image);
     let mut ops = vec![
         create_node(TopicAssignment::path(name), assignment.encode()),
+        create_node(RestoredTopic::path(name), restored.encode()),
         create_node(TopicAssignment::partitions_path(name), Vec::new()),
     ];
     for (number, partition) in (0_i32..).zip(&topic.partitions) {
-        ops.extend(partition_nodes(name, number, holdings.state(number, partition, image)));
+        let state = holdings.state(number, partition, restored.leader_epoch, image);
+        ops.extend(partition_nodes(name, number, state));
     }
+    ops.extend(mirroring(topic, image));
     if !topic.configs.is_empty() {
         let path = ConfigOverrides::path(ConfigKind::Topics, name);
         ops.push(create_node(path, ConfigOverrides::new(topic.configs.clone()).encode()));
@@ -223,10 +311,10 @@ mod tests {
         holdings.add(BrokerId(2), &[]);
         holdings.add(BrokerId(3), &held(10, false));
         holdings.add(BrokerId(4), &held(9, true));
-        let lossy = holdings.state(0, &old, &MetadataImage::default());
+        let lossy = holdings.state(0, &old, 8, &MetadataImage::default());
         assert_eq!((lossy.isr, lossy.unclean_epoch), (vec![BrokerId(1)], Some(8)));
         holdings.add(BrokerId(5), &held(10, true));
-        let state = holdings.state(0, &old, &MetadataImage::default());
+        let state = holdings.state(0, &old, 8, &MetadataImage::default());
         assert_eq!((state.isr, state.leader_epoch), (vec![BrokerId(5)], 8));
         assert_eq!(state.unclean_epoch, None);
     }

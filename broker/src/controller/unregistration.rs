@@ -1,11 +1,15 @@
-//! Removes the stored metadata of a broker that will not return, for UnregisterBroker.
+//! Removes the stored metadata of a broker that will not return, for UnregisterBroker, and
+//! keeps deleted topics from waiting for such a broker.
 //!
 //! The tree is the coordinator's znode tree; the image is this broker's snapshot of it, which may
 //! lag.
 
+use std::collections::BTreeSet;
+
 use ottla_common::cluster_tree::{BrokerDirectories, BrokerRegistration};
 use ottla_common::coordination::protocol::CoordinationError;
 use ottla_common::types::BrokerId;
+use ottla_metadata::image::MetadataImage;
 use ottla_protocol::error_code::ErrorCode;
 use tracing::info;
 
@@ -47,6 +51,39 @@ impl ClusterAdmin {
                 _ => Err(AdminError::from_client(&error)),
             },
         }
+    }
+
+    /// Those of `brokers` that were unregistered. A broker that is merely down still has the znode
+    /// of its log directories.
+    pub(super) async fn removed_among(
+        &self,
+        mut brokers: BTreeSet<BrokerId>,
+        image: &MetadataImage,
+    ) -> Result<BTreeSet<BrokerId>, AdminError> {
+        // A restored or adopted tree lacks the znodes of brokers that have not started since.
+        brokers.retain(|id| !image.brokers.contains_key(id) && !image.flaws.affect_all());
+        if !brokers.is_empty() {
+            let known = self.client.children(BrokerDirectories::PARENT).await;
+            let known = known.map_err(|error| AdminError::from_client(&error))?;
+            brokers.retain(|id| !known.contains(&id.to_string()));
+        }
+        Ok(brokers)
+    }
+
+    /// Takes unregistered brokers out of the tombstones of deleted topics. They never confirm, and
+    /// a mirror cannot use a topic's ID again while its tombstone stands.
+    pub(crate) async fn release_tombstones(&self) -> Result<(), AdminError> {
+        let image = self.image.load();
+        let tombstones = image.deleted_topics.values();
+        let pending = tombstones.flat_map(|it| it.value.pending.iter().copied()).collect();
+        let removed = self.removed_among(pending, &image).await?;
+        for (id, tombstone) in &image.deleted_topics {
+            for broker in tombstone.value.pending.intersection(&removed) {
+                let confirmed = self.confirm_dropped(*id, *broker).await;
+                confirmed.map_err(|error| AdminError::from_client(&error))?;
+            }
+        }
+        Ok(())
     }
 
     /// Asks the coordinator, since the image may lag.

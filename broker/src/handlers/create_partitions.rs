@@ -6,12 +6,13 @@
 //! - A topic that is listed twice is INVALID_REQUEST.
 //! - Internal topics are INVALID_TOPIC_EXCEPTION. The number of partitions determines in which one
 //!   a group or transaction is stored; if it changed, their data could not be found any more.
+//!   The topic of the schema registry is one too: a registry needs exactly one partition.
 //!
 //! Version notes: 2 flexible; 3 quota violations are errors.
 //!
 //! Missing: the request's timeout is ignored, as in CreateTopics.
 
-use ottla_common::types::{BrokerId, is_internal_name};
+use ottla_common::types::BrokerId;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::create_partitions::request::CreatePartitionsTopic;
 use ottla_protocol::messages::create_partitions::response::CreatePartitionsTopicResult;
@@ -59,7 +60,7 @@ async fn grow(
     if !context.is_authorized(Operation::Alter, Resource::Topic(&asked.name)) {
         return Err((ErrorCode::TopicAuthorizationFailed, None));
     }
-    if is_internal_name(&asked.name) {
+    if context.parts.admin.guards_of(&asked.name).is_some() {
         let message = "The partitions of an internal topic cannot be changed.".to_owned();
         return Err((ErrorCode::InvalidTopicException, Some(message)));
     }

@@ -140,8 +140,9 @@ fn check_topic(context: &Context, name: &str) -> Result<(), ErrorCode> {
     if !context.is_authorized(Operation::Delete, Resource::Topic(name)) {
         return Err(ErrorCode::TopicAuthorizationFailed);
     }
-    let topic = context.image.topic(name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    if topic.is_internal() { Err(ErrorCode::InvalidTopicException) } else { Ok(()) }
+    context.image.topic(name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let is_internal = context.parts.admin.guards_of(name).is_some();
+    if is_internal { Err(ErrorCode::InvalidTopicException) } else { Ok(()) }
 }
 
 /// Whether the partition's records are never deleted by age or size.

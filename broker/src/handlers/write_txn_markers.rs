@@ -9,6 +9,7 @@
 //!   coordinator (TRANSACTION_COORDINATOR_FENCED). A coordinator gives up on these two errors, and
 //!   retries a marker that failed for another reason.
 //! - A marker for `__consumer_offsets` also ends the transaction in the group coordinator.
+//! - Tagged fields of Ottla tie a marker to a topic ID and to an open transaction: [`MarkerGuard`].
 //!
 //! Version notes: 1 flexible; 2 `transaction.version` of the transaction (KIP-1228).
 
@@ -30,7 +31,7 @@ use super::shared::context::Context;
 use super::shared::dedup::keep_first_partitions;
 use crate::network::{Close, Reply};
 use crate::replication::partition::TransactionMarker;
-use crate::transactions::marker_sender::{UncommittedMarker, append_markers};
+use crate::transactions::marker_sender::{MarkerGuard, UncommittedMarker, append_markers};
 
 pub(crate) fn handle(
     context: Context,
@@ -64,7 +65,8 @@ fn append(context: &Context, marker: &WritableTxnMarker) -> UncommittedMarker {
     for topic in &marker.topics {
         let name = Arc::<str>::from(&topic.name);
         let named = topic.partition_indexes.iter();
-        partitions.extend(named.map(|index| TopicPartition::new(name.clone(), *index)));
+        let guard = MarkerGuard::of_request(marker, topic);
+        partitions.extend(named.map(|index| (TopicPartition::new(name.clone(), *index), guard)));
     }
     let marker = TransactionMarker {
         producer_id: marker.producer_id,

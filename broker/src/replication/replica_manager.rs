@@ -477,7 +477,7 @@ impl ReplicaManager {
         }
         let config = self.config_of(image, &topic.name);
         // Shared by all partitions, of which there may be thousands.
-        let log_config = Arc::new(log_config(&config));
+        let log_config = log_config_of(image, &topic.name, &config);
         let overrides = image.topic_overrides(&topic.name);
         let broker_epoch = self.broker_epoch(image);
         let is_flawed = image.flaws.affect(&topic.name);
@@ -509,7 +509,9 @@ impl ReplicaManager {
             partitions.clear();
         }
         let new_logs = NewLogs { name: &topic.name, id: topic.id, config: &log_config, partitions };
-        let is_restored = known.is_none() && self.logs.has_trashed(topic.id);
+        let lacks_markers = known.is_none()
+            && !image.restored_topics.get(&topic.name).is_some_and(|it| it.keeps_transactions)
+            && self.logs.has_trashed(topic.id);
         let mut opened = self.logs.get_or_create_all(&new_logs, wall_time_ms());
         let mut all_applied = true;
         let mut partitions = Vec::with_capacity(topic.partitions.len());
@@ -538,7 +540,7 @@ impl ReplicaManager {
                 configs.apply(partition, placed.replicas.len());
                 self.throttle(partition, &current.overrides);
                 all_applied &= self.apply_state(partition, placed, broker_epoch, intake);
-                if is_restored {
+                if lacks_markers {
                     partition.abort_open_transactions();
                 }
             }
@@ -661,7 +663,7 @@ impl ReplicaManager {
         let held = self.topics.get(&*topic.name).map(|held| held.partitions.clone());
         let Some(partitions) = held else { return };
         let config = self.config_of(image, &topic.name);
-        let log_config = Arc::new(log_config(&config));
+        let log_config = log_config_of(image, &topic.name, &config);
         let configs = Configs { topic: &config, log: &log_config };
         for (partition, placed) in partitions.iter().zip(&topic.partitions) {
             if let Some(partition) = partition {
@@ -733,6 +735,12 @@ impl ReplicaManager {
         };
         image.tombstone_changes(earlier).filter(names_this_broker).collect()
     }
+}
+
+fn log_config_of(image: &MetadataImage, topic: &str, config: &TopicConfig) -> Arc<LogConfig> {
+    let restored = image.restored_topics.get(topic).filter(|restored| restored.had_successor);
+    let sequence_gaps_before_epoch = restored.map(|restored| restored.leader_epoch);
+    Arc::new(LogConfig { sequence_gaps_before_epoch, ..log_config(config) })
 }
 
 /// Cuts a log where it lacks records. A follower's compacted log is emptied, since the leader may

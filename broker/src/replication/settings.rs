@@ -69,5 +69,6 @@ pub fn log_config(config: &TopicConfig) -> LogConfig {
         file_delete_delay_ms: config.file_delete_delay_ms,
         preallocate: config.preallocate,
         key_index_enable: config.key_index_enable,
+        sequence_gaps_before_epoch: None,
     }
 }

@@ -15,7 +15,7 @@ use super::{Schemas, Setback};
 const PROTOCOL_TYPE: &str = "sr";
 
 /// The topic that other registries use by default.
-const USUAL_TOPIC: &str = "_schemas";
+const USUAL_TOPIC: &str = ottla_common::internal_topics::SCHEMAS;
 
 /// The states of a group that has members.
 const LIVE_STATES: [&str; 3] = ["PreparingRebalance", "CompletingRebalance", "Stable"];

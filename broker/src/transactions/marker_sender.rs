@@ -43,6 +43,7 @@ use crate::replication::replica_manager::ReplicaManager;
 use queues::{Delivery, MarkerQueues, QueueSizes};
 
 pub(crate) use local::{LocalMarkers, UncommittedMarker, append_markers};
+pub(crate) use messages::MarkerGuard;
 
 /// Delay before a failed request to a shard is repeated. The shard may still be loading.
 const SHARD_RETRY: Duration = Duration::from_millis(100);
@@ -152,7 +153,9 @@ impl MarkerSender {
         // Append everything before waiting for any commit.
         let mut appended = Vec::with_capacity(batch.len());
         for delivery in batch {
-            appended.push(append_markers(&parts, delivery.marker, &delivery.partitions));
+            let partitions = delivery.partitions.iter();
+            let guarded = partitions.map(|it| (it.clone(), MarkerGuard::of_delivery(delivery, &it.topic)));
+            appended.push(append_markers(&parts, delivery.marker, &guarded.collect::<Vec<_>>()));
         }
         let mut codes = Vec::with_capacity(batch.len());
         for marker in appended {
@@ -182,12 +185,14 @@ impl MarkerSender {
     /// Reports written markers to their shard. Returns whether the shard accepted the report.
     fn report(&self, state_partition: i32, written: &[Delivery]) -> bool {
         let reported = self.transactions.write(state_partition, |shard, turn| {
-            for Delivery { job_id, transactional_id, marker, partitions, .. } in written {
+            for Delivery { job_id, transactional_id, marker, partitions, scope, is_written, .. } in written {
                 let written = WrittenMarkers {
                     job_id: *job_id,
                     transactional_id,
                     producer: Producer { id: marker.producer_id, epoch: marker.producer_epoch },
                     partitions,
+                    scope,
+                    is_written: *is_written,
                 };
                 shard.markers_written(&written, turn);
             }
@@ -320,7 +325,7 @@ impl EventLoop {
             self.tasks.spawn(self.parts.clone().supply_producer_id(state_partition).boxed());
         }
         // Always the newest image: an older one may lack a topic that was created during the
-        // transaction. The topic would count as deleted, and its partitions would get no marker.
+        // transaction, whose markers would then be late.
         let image = self.parts.image.load();
         for job in markers {
             self.queues.add(Delivery::new(state_partition, job), &image);

@@ -1,8 +1,11 @@
 //! The records of `__transaction_state`, in Kafka's formats. A record has the whole state of a
 //! transactional id; a tombstone deletes it.
 //!
-//! One tagged field is ours, and Kafka skips it: 10004, 2 bytes, the epoch before the current one.
-//! Without it, a retried InitProducerId would be fenced after a change of coordinator.
+//! Two tagged fields are ours, and Kafka skips them:
+//!
+//! - 10004, 2 bytes: the epoch before the current one. Without it, a retried InitProducerId would
+//!   be fenced after a change of coordinator.
+//! - 10005: the [`owed`](super::owed) markers, if there are any.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,10 +18,12 @@ use ottla_protocol::messages::records::transaction_log::{
 };
 use ottla_protocol::wire::{Decode, KafkaString, Reader, UnknownTaggedField, WireError};
 
+use super::owed::OwedMarkers;
 use super::state::TransactionState;
 use super::transaction::Transaction;
 
 const LAST_EPOCH_TAG: u32 = 10_004;
+const OWED_TAG: u32 = 10_005;
 
 /// A decoded record.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,7 +66,8 @@ pub(crate) fn encode(
     let has_tagged_fields = transaction.last_epoch.is_some()
         || transaction.previous_producer_id.is_some()
         || transaction.next_producer_id.is_some()
-        || transaction.version != 0;
+        || transaction.version != 0
+        || !transaction.owed.is_empty();
     let version = i16::from(finalized_version >= 1 || has_tagged_fields);
     let value = encoded_value(transaction);
     Record::new(TransactionLogKey::TYPE, &key(transactional_id), version, &value)
@@ -84,6 +90,8 @@ fn encoded_value(transaction: &Transaction) -> TransactionLogValue {
         tag: LAST_EPOCH_TAG,
         data: Bytes::copy_from_slice(&epoch.to_be_bytes()),
     });
+    let owed = (!transaction.owed.is_empty())
+.then(|| UnknownTaggedField { tag: OWED_TAG, data: transaction.owed.encode() });
     let is_empty = transaction.state == TransactionState::Empty;
     TransactionLogValue {
         producer_id: transaction.producer.id,
@@ -96,7 +104,7 @@ fn encoded_value(transaction: &Transaction) -> TransactionLogValue {
         transaction_last_update_timestamp_ms: transaction.updated_at_ms,
         transaction_start_timestamp_ms: transaction.started_at_ms.unwrap_or(-1),
         client_transaction_version: transaction.version,
-        unknown_tagged_fields: last_epoch.into_iter().collect(),
+        unknown_tagged_fields: last_epoch.into_iter().chain(owed).collect(),
         ..TransactionLogValue::default()
     }
 }
@@ -133,6 +141,8 @@ fn decode_value(bytes: &Bytes) -> Result<Transaction, WireError> {
     let mut fields = value.unknown_tagged_fields.iter();
     let last_epoch = fields.find(|field| field.tag == LAST_EPOCH_TAG);
     let last_epoch = last_epoch.and_then(|field| <[u8; 2]>::try_from(&*field.data).ok());
+    let owed = value.unknown_tagged_fields.iter().find(|field| field.tag == OWED_TAG);
+    let owed = owed.map(|field| OwedMarkers::decode(field.data.clone())).transpose()?;
     Ok(Transaction {
         state,
         producer: Producer { id: value.producer_id, epoch: value.producer_epoch },
@@ -144,6 +154,7 @@ fn decode_value(bytes: &Bytes) -> Result<Transaction, WireError> {
         started_at_ms: known_id(value.transaction_start_timestamp_ms),
         updated_at_ms: value.transaction_last_update_timestamp_ms,
         version: value.client_transaction_version,
+        owed: owed.unwrap_or_default(),
     })
 }
 
@@ -164,6 +175,7 @@ mod tests {
             started_at_ms: Some(7),
             updated_at_ms: 258,
             version: 0,
+            owed: OwedMarkers::default(),
         }
     }
 

@@ -3,12 +3,14 @@
 //! The **marker sender** writes the markers of decided transactions, and fetches producer ids for
 //! the shard, which cannot wait for I/O.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ottla_common::types::TopicPartition;
+use ottla_common::types::{TopicId, TopicPartition};
 use ottla_machine::Producer;
 use ottla_protocol::error_code::ErrorCode;
 
+use super::owed::Creditor;
 use crate::replication::partition::TransactionMarker;
 
 /// Why a request cannot be answered now.
@@ -75,9 +77,33 @@ pub struct MarkerJob {
     pub transactional_id: Arc<str>,
     pub marker: TransactionMarker,
     pub partitions: Vec<TopicPartition>,
+    pub scope: Arc<MarkerScope>,
 }
 
-/// Partitions that have their marker, or that no longer exist.
+/// Which logs may take a marker.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MarkerScope {
+    /// A marker goes to no other topic of the same name, and to none that is not listed.
+    pub topic_ids: BTreeMap<Arc<str>, TopicId>,
+    pub late: Option<LateMarker>,
+}
+
+impl MarkerScope {
+    /// Zero if the topic is not listed.
+    pub(crate) fn topic_id(&self, topic: &str) -> TopicId {
+        self.topic_ids.get(topic).copied().unwrap_or_default()
+    }
+}
+
+/// What differs in a marker that was owed: its transaction is complete, and the next may be open.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LateMarker {
+    pub creditor: Creditor,
+    /// It is written only where it ends a transaction that began before this leader epoch.
+    pub began_before_epoch: i32,
+}
+
+/// Partitions that have their marker, or that do not exist at present.
 #[derive(Clone, Copy, Debug)]
 pub struct WrittenMarkers<'a> {
     /// Of the [`MarkerJob`].
@@ -86,4 +112,7 @@ pub struct WrittenMarkers<'a> {
     /// Of the marker.
     pub producer: Producer,
     pub partitions: &'a [TopicPartition],
+    pub scope: &'a MarkerScope,
+    /// False if the partitions do not exist.
+    pub is_written: bool,
 }

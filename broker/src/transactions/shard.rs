@@ -14,14 +14,17 @@ use ottla_machine::{
     LogPosition, Producer, Record, StateMachine, Ticket, TimerChange, TopicChanges, Turn,
 };
 use ottla_metadata::features::TRANSACTION_VERSION;
+use ottla_metadata::image::MetadataImage;
 use ottla_metadata::limits::TRANSACTIONAL_IDS_PER_SHARD_MAX;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::wire::WireError;
 
+use super::late_markers::LateMarkers;
+use super::owed::{Creditor, OwedMarker, OwedMarkers};
 use super::pending_markers::PendingMarkers;
 use super::records::{self, TransactionRecord};
 use super::requests::{
-    EndOfTransaction, InitTransactions, MarkerJob, MarkerJobId, MarkerWork, TransactionRefusal,
+    EndOfTransaction, InitTransactions, MarkerJob, MarkerJobId, MarkerScope, MarkerWork, TransactionRefusal,
     TransactionalProducer, WrittenMarkers,
 };
 use super::settings::TransactionSettings;
@@ -41,6 +44,12 @@ const COMPLETION_RETRY_MS: u64 = 500;
 /// Delay before the next attempt if the wall clock is not trusted.
 const UNTRUSTED_CLOCK_RETRY_MS: u64 = 10_000;
 
+/// How often owed markers are reviewed while no topic changes.
+const OWED_INTERVAL_MS: u64 = 10_000;
+
+/// Ends a round that stores owed markers once its records have this many bytes.
+const OWED_ROUND_SIZE_MAX: usize = 64 * 1024;
+
 /// The most unused producer ids that the shard keeps. Some are left over when a request that asked
 /// for one no longer needs it on its next attempt.
 const SPARE_PRODUCER_IDS_MAX: usize = 100;
@@ -53,6 +62,8 @@ pub enum TransactionTimer {
     Markers,
     /// Writes the end of a transaction that has all its markers.
     Completion(Arc<str>),
+    /// Reviews the owed markers, and stores their changes.
+    Owed,
     /// Looks for transactions that have timed out.
     Timeouts,
     /// Looks for transactional ids that have expired.
@@ -64,6 +75,7 @@ pub struct TransactionShard {
     /// By transactional id. Only `replay` changes them.
     pub(super) transactions: BTreeMap<Arc<str>, Transaction>,
     pub(super) markers: PendingMarkers,
+    late_markers: LateMarkers,
     /// When open transactions time out, in milliseconds of the monotonic clock.
     deadlines: BTreeMap<Arc<str>, u64>,
     /// Unused producer ids. A turn cannot wait for one from the controller.
@@ -81,6 +93,7 @@ impl TransactionShard {
             settings,
             transactions: BTreeMap::new(),
             markers: PendingMarkers::default(),
+            late_markers: LateMarkers::default(),
             deadlines: BTreeMap::new(),
             spare_producer_ids: Vec::new(),
             needs_producer_id: false,
@@ -136,6 +149,12 @@ impl TransactionShard {
         let known = self.transactions.get_key_value(change.transactional_id);
         let (id, transaction) = known.ok_or(ErrorCode::InvalidProducerIdMapping)?;
         let decision = transaction.add_partitions(change.producer, partitions, context);
+        // The late marker of an earlier transaction would end this one.
+        if decision.response.is_ok()
+            && partitions.iter().any(|name| transaction.owed.holds_up(name, turn.image()))
+        {
+            return Err(ErrorCode::ConcurrentTransactions.into());
+        }
         // The first partition begins the transaction, and its timeout.
         if let Some(next) = &decision.next
             && transaction.state != TransactionState::Ongoing
@@ -178,18 +197,43 @@ impl TransactionShard {
     /// Puts the last work back, because its answer did not arrive: the next answer includes it.
     pub(crate) fn return_marker_work(&mut self) {
         self.markers.return_last();
+        self.late_markers.return_last();
     }
 
-    /// These partitions have their marker, or no longer exist. The last one completes the
+    /// These partitions have their marker, or it is owed to them. The last one completes the
     /// transaction. Late and repeated calls have no effect.
     pub fn markers_written(&mut self, written: &WrittenMarkers<'_>, turn: &mut TransactionTurn) {
-        let known = self.transactions.get(written.transactional_id);
-        let is_current = known.is_some_and(|transaction| transaction.producer == written.producer)
-            // The markers of an earlier coordinator are written again, and the next transaction
-            // must not begin before.
-            && written.job_id.coordinator_epoch == turn.leader_epoch();
-        if is_current && self.markers.remove(written) {
-            self.complete(written.transactional_id, turn);
+        // The markers of an earlier coordinator are written again, and the next transaction must
+        // not begin before.
+        if written.job_id.coordinator_epoch != turn.leader_epoch() {
+            return;
+        }
+        if let Some(late) = written.scope.late {
+            self.late_markers.reported(late, written, turn.image());
+            return turn.set_timer_in(TransactionTimer::Owed, 0);
+        }
+        let (id, prepared_offset) = (written.transactional_id, written.job_id.prepared_offset);
+        let Some(transaction) = self.transactions.get(id) else { return };
+        if transaction.producer != written.producer
+            || self.markers.prepared_offset(id) != Some(prepared_offset)
+        {
+            return;
+        }
+        let template = OwedMarker {
+            topic: Arc::default(),
+            prepared_offset,
+            creditor: Creditor::Named,
+            producer_id: transaction.producer.id,
+            producer_epoch: transaction.producer.epoch,
+            is_committed: transaction.state == TransactionState::PrepareCommit,
+            transaction_version: transaction.version,
+            started_at_ms: transaction.started_at_ms.unwrap_or(transaction.updated_at_ms),
+        };
+        if self.late_markers.attempted(&template, written, turn.image()) {
+            turn.set_timer_in(TransactionTimer::Owed, 0);
+        }
+        if self.markers.remove(written) {
+            self.complete(id, turn);
         }
     }
 
@@ -232,7 +276,8 @@ impl TransactionShard {
     /// Writes the end of a transaction that has all its markers.
     fn complete(&mut self, id: &str, turn: &mut TransactionTurn) {
         let Some(transaction) = self.transactions.get(id) else { return };
-        write_transaction(id, &transaction.complete(turn.now().wall_time_ms), turn);
+        let complete = transaction.complete(turn.now().wall_time_ms);
+        write_transaction(id, &Transaction { owed: self.owed_by(id), ..complete }, turn);
         // A turn sets timers in any case, but cancels them only if its append succeeds. So the
         // timer stays set after a failure, and tries again.
         let timer = TransactionTimer::Completion(id.into());
@@ -243,23 +288,54 @@ impl TransactionShard {
     /// Gives the marker sender its work, if there is some. The turn must not have records: the
     /// work would be lost with them.
     fn answer_marker_sender(&mut self, turn: &mut TransactionTurn) {
-        if !self.markers.has_unsent() && !self.needs_producer_id {
+        let Some(ticket) = self.marker_sender else { return };
+        let mut markers = self.late_markers.take_due(turn.leader_epoch(), turn.image());
+        if markers.is_empty() && !self.markers.has_unsent() && !self.needs_producer_id {
             return;
         }
-        let Some(ticket) = self.marker_sender.take() else { return };
+        self.marker_sender = None;
         let ids = self.markers.take_unsent();
-        let jobs = ids.into_iter().filter_map(|id| self.marker_job(id, turn.leader_epoch()));
-        let markers = jobs.collect();
+        markers.extend(ids.into_iter().filter_map(|id| self.marker_job(id, turn)));
         let needs_producer_id = std::mem::take(&mut self.needs_producer_id);
         turn.answer(ticket, MarkerWork { markers, needs_producer_id });
     }
 
-    fn marker_job(&self, id: Arc<str>, leader_epoch: i32) -> Option<MarkerJob> {
-        let marker = self.transactions.get(&id)?.marker(leader_epoch);
-        let partitions = self.markers.partitions(&id)?.iter().cloned().collect();
+    fn marker_job(&self, id: Arc<str>, turn: &TransactionTurn) -> Option<MarkerJob> {
+        let marker = self.transactions.get(&id)?.marker(turn.leader_epoch());
+        let partitions: Vec<_> = self.markers.partitions(&id)?.iter().cloned().collect();
         let prepared_offset = self.markers.prepared_offset(&id)?;
-        let job_id = MarkerJobId { coordinator_epoch: leader_epoch, prepared_offset };
-        Some(MarkerJob { job_id, transactional_id: id, marker, partitions })
+        let job_id = MarkerJobId { coordinator_epoch: turn.leader_epoch(), prepared_offset };
+        let scope = Arc::new(scope_of(&partitions, self.late_markers.of(&id), turn.image()));
+        Some(MarkerJob { job_id, transactional_id: id, marker, partitions, scope })
+    }
+
+    /// Drops the owed markers that have lapsed, stores what has changed, and wakes the marker
+    /// sender for those that are due.
+    fn review_owed(&mut self, turn: &mut TransactionTurn) {
+        if self.late_markers.is_empty() {
+            return;
+        }
+        let now = turn.now();
+        self.late_markers.review(turn.image(), now.is_clock_trusted.then_some(now.wall_time_ms));
+        let mut delay_ms = OWED_INTERVAL_MS;
+        for id in self.late_markers.unstored() {
+            // Another record of a prepared transaction would have its markers written again. Its
+            // completion stores the change.
+            let Some(known) = self.transactions.get(id).filter(|it| !it.state.is_prepared()) else {
+                continue;
+            };
+            if turn.records().iter().map(Record::size_bytes).sum::<usize>() > OWED_ROUND_SIZE_MAX {
+                delay_ms = 0;
+                break;
+            }
+            write_transaction(id, &Transaction { owed: self.owed_by(id), ..known.clone() }, turn);
+        }
+        turn.set_timer_in(TransactionTimer::Markers, 0);
+        turn.set_timer_in(TransactionTimer::Owed, delay_ms);
+    }
+
+    fn owed_by(&self, id: &str) -> OwedMarkers {
+        self.late_markers.of(id).cloned().unwrap_or_default()
     }
 
     /// Aborts transactions that have timed out.
@@ -317,6 +393,25 @@ impl TransactionShard {
     }
 }
 
+/// The topics that can take the marker of a transaction now. One that lacks an earlier marker is
+/// left out, so that this one is owed too, and follows it.
+fn scope_of(
+    partitions: &[TopicPartition],
+    owed: Option<&OwedMarkers>,
+    image: &MetadataImage,
+) -> MarkerScope {
+    let mut scope = MarkerScope::default();
+    for same_topic in partitions.chunk_by(|one, next| one.topic == next.topic) {
+        let is_held_up = |name| owed.is_some_and(|owed| owed.holds_up(name, image));
+        if let Some(topic) = same_topic.first().and_then(|name| image.topic(&name.topic))
+            && !same_topic.iter().any(is_held_up)
+        {
+            scope.topic_ids.insert(topic.name.clone(), topic.id);
+        }
+    }
+    scope
+}
+
 /// The finalized level of `transaction.version`.
 fn transaction_version(turn: &TransactionTurn) -> i16 {
     turn.image().features.level(TRANSACTION_VERSION)
@@ -353,6 +448,8 @@ impl StateMachine for TransactionShard {
         };
         let TransactionRecord { transactional_id: id, transaction } = decoded;
         self.markers.replay(&id, transaction.as_ref(), offset);
+        let none = OwedMarkers::default();
+        self.late_markers.replay(&id, transaction.as_ref().map_or(&none, |it| &it.owed));
         let is_open = transaction.as_ref().is_some_and(|t| t.state == TransactionState::Ongoing);
         if !is_open {
             self.deadlines.remove(&id);
@@ -379,6 +476,7 @@ impl StateMachine for TransactionShard {
         for id in finished {
             self.complete(&id, turn);
         }
+        self.topics_changed(&TopicChanges::default(), turn);
         turn.set_timer_in(TransactionTimer::Timeouts, self.settings.abort_interval_ms);
         turn.set_timer_in(TransactionTimer::Expiry, self.settings.expiry_interval_ms);
     }
@@ -391,11 +489,16 @@ impl StateMachine for TransactionShard {
                     self.complete(&id, turn);
                 }
             }
+            TransactionTimer::Owed => self.review_owed(turn),
             TransactionTimer::Timeouts => self.abort_timed_out(turn),
             TransactionTimer::Expiry => self.expire_ids(turn),
         }
     }
 
-    /// The marker sender looks for the leaders of partitions, and notices deleted topics.
-    fn topics_changed(&mut self, _changes: &TopicChanges, _turn: &mut TransactionTurn) {}
+    /// A topic that is owed markers may be back, or gone for good.
+    fn topics_changed(&mut self, _changes: &TopicChanges, turn: &mut TransactionTurn) {
+        if !self.late_markers.is_empty() {
+            turn.set_timer_in(TransactionTimer::Owed, 0);
+        }
+    }
 }

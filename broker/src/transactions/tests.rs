@@ -1,6 +1,7 @@
 //! One shard without log, network or clock: how it carries out the decisions of its transactions.
 //! `random` runs many transactions of several clients against it.
 
+mod owed;
 mod random;
 
 use std::collections::BTreeMap;
@@ -158,7 +159,10 @@ impl World {
             Some(CompleteAbort) => before == PrepareAbort,
             Some(TransactionState::Dead | TransactionState::PrepareEpochFence) => false,
         };
-        assert!(is_allowed, "{before:?} to {now:?}");
+        let stores_owed = known.zip(record.transaction.as_ref()).is_some_and(|(known, next)| {
+            !before.is_prepared() && known.state == next.state && known.owed != next.owed
+        });
+        assert!(is_allowed || stores_owed, "{before:?} to {now:?}");
     }
 
     /// Time passes, and due timers fire.
@@ -234,12 +238,18 @@ impl World {
 
     /// The markers of a job are written, as far as these partitions go.
     fn acknowledge(&mut self, job: &MarkerJob, partitions: &[TopicPartition]) {
+        self.report(job, partitions, true);
+    }
+
+    fn report(&mut self, job: &MarkerJob, partitions: &[TopicPartition], is_written: bool) {
         let marker = job.marker;
         let written = WrittenMarkers {
             job_id: job.job_id,
             transactional_id: &job.transactional_id,
             producer: Producer { id: marker.producer_id, epoch: marker.producer_epoch },
             partitions,
+            scope: &job.scope,
+            is_written,
         };
         // If the append fails, the shard's timer repeats it.
         let _ = self.turn(|shard, turn| shard.markers_written(&written, turn));

@@ -19,6 +19,7 @@ use ottla_machine::Producer;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_storage::log::producers::marker::EPOCH_BUMPS_FROM;
 
+use super::owed::OwedMarkers;
 use super::requests::{EndOfTransaction, InitTransactions, TransactionRefusal};
 use super::state::TransactionState;
 use crate::replication::partition::TransactionMarker;
@@ -50,6 +51,8 @@ pub(crate) struct Transaction {
     pub(super) updated_at_ms: i64,
     /// The `transaction.version` whose rules ended the transaction.
     pub(super) version: i16,
+    /// What completed transactions still have to write.
+    pub(super) owed: OwedMarkers,
 }
 
 /// What a decision depends on besides the transaction.
@@ -109,6 +112,7 @@ impl Transaction {
             started_at_ms: None,
             updated_at_ms: context.now_ms,
             version: 0,
+            owed: OwedMarkers::default(),
         };
         TransactionDecision::write(transaction, producer)
     }
@@ -437,7 +441,7 @@ impl Transaction {
     /// Whether the transactional id was unused for so long that it can be deleted.
     pub(crate) fn is_expired(&self, now_ms: i64, expiration_ms: i64) -> bool {
         let is_idle = self.state == TransactionState::Empty || self.state.is_complete();
-        is_idle && now_ms.saturating_sub(self.updated_at_ms) >= expiration_ms
+        is_idle && self.owed.is_empty() && now_ms.saturating_sub(self.updated_at_ms) >= expiration_ms
     }
 
     /// The marker of a prepared transaction.

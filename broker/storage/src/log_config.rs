@@ -68,6 +68,9 @@ pub struct LogConfig {
     pub preallocate: bool,
     /// Whether keys are indexed before a search asks for it.
     pub key_index_enable: bool,
+    /// An idempotent producer whose last batch precedes this leader epoch may skip sequence
+    /// numbers: another topic had the name then, and took the batches in between.
+    pub sequence_gaps_before_epoch: Option<i32>,
 }
 
 impl Default for LogConfig {
@@ -98,6 +101,7 @@ impl Default for LogConfig {
             flush_ms: i64::MAX,
             file_delete_delay_ms: 60_000,
             preallocate: false,
+            sequence_gaps_before_epoch: None,
             key_index_enable: false,
         }
     }

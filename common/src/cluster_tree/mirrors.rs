@@ -20,12 +20,12 @@ struct Versioned<T> {
     value: T,
 }
 
-fn encode_versioned(value: &impl Serialize) -> Vec<u8> {
+pub(super) fn encode_versioned(value: &impl Serialize) -> Vec<u8> {
     encode(&Versioned { version: VERSION, value })
 }
 
 /// Reads the version apart from the value: `flatten` cannot read maps with integer keys.
-fn decode_versioned<T: serde::de::DeserializeOwned>(data: &[u8]) -> Result<T, InvalidValue> {
+pub(super) fn decode_versioned<T: serde::de::DeserializeOwned>(data: &[u8]) -> Result<T, InvalidValue> {
     #[derive(Deserialize)]
     struct Version {
         version: i32,

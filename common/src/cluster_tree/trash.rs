@@ -1,10 +1,12 @@
-//! What the cluster remembers of a deleted topic while the brokers keep its logs in their trash.
+//! What the cluster remembers of a deleted topic while the brokers keep its logs in their trash,
+//! and after its restore.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{InvalidValue, decode, encode};
+use super::mirrors::{decode_versioned, encode_versioned};
+use super::{InvalidValue, MirroredTopic, TopicAssignment, decode, encode};
 use crate::types::{BrokerId, TopicId};
 
 /// Everything that is needed to create the topic again.
@@ -16,6 +18,11 @@ pub struct TrashedTopic {
     /// Indexed by partition number.
     pub partitions: Vec<TrashedPartition>,
     pub configs: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mirror: Option<MirroredTopic>,
+    /// False if an older version has deleted the topic: it drops the markers of transactions.
+    #[serde(default)]
+    pub keeps_transactions: bool,
 }
 
 /// A partition at the moment of its deletion. Usual values are left out, so that the largest topics
@@ -54,5 +61,31 @@ impl TrashedTopic {
 
     pub fn decode(data: &[u8]) -> Result<Self, InvalidValue> {
         decode(data)
+    }
+}
+
+/// The last restore of a topic. The node is created and deleted with its topic.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoredTopic {
+    /// The first leader epoch of all partitions after the restore.
+    pub leader_epoch: i32,
+    /// Whether another topic had the name in between, and may have taken batches of its producers.
+    pub had_successor: bool,
+    /// Whether the transactions that were open at the deletion will get their markers. Otherwise
+    /// the first leaders abort them.
+    pub keeps_transactions: bool,
+}
+
+impl RestoredTopic {
+    pub fn path(topic: &str) -> String {
+        format!("{}/restored", TopicAssignment::path(topic))
+    }
+
+    pub fn encode(&self) -> Vec<u8> {
+        encode_versioned(self)
+    }
+
+    pub fn decode(data: &[u8]) -> Result<Self, InvalidValue> {
+        decode_versioned(data)
     }
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_client::cluster::TopicMetadata;
+use ottla_common::internal_topics::{GuardedTopic, SCHEMAS};
 use ottla_common::mirror::status::LinkStatus;
 use ottla_common::types::TopicPartition;
 use ottla_operations::rates::Rate;
@@ -178,6 +179,11 @@ impl Disk {
 impl TopicRow {
     pub(crate) fn name(&self) -> &str {
         &self.metadata.name
+    }
+
+    /// Whether the cluster keeps its own state in the topic.
+    pub(crate) fn is_guarded(&self) -> bool {
+        self.metadata.is_internal || GuardedTopic::named(self.name(), SCHEMAS).is_some()
     }
 
     /// Also the topics of registries and connectors, which begin with an underscore by custom.

@@ -11,7 +11,7 @@ use ottla_common::cluster_tree::{
     AdoptionPhase, BrokerRegistration, ClusterId, ConfigKind, ConfigOverrides, ControllerEpoch,
     ControllerRegistration, DelegationToken, DeletedTopic, DiskReport, FinalizedFeatures,
     InterBrokerSecret, InvalidValue, LogReport, PartitionState, ProducerIdBlock, ProducerIdRange,
-    QuotaEntity, RESTORED_PATH, ResourceAcls, TopicAssignment, TrashedTopic, TreeHistory, TreePath,
+    QuotaEntity, RESTORED_PATH, ResourceAcls, RestoredTopic, TopicAssignment, TrashedTopic, TreeHistory, TreePath,
 };
 use ottla_common::coordination::protocol::{Change, ChangeKind, SnapshotNode, Stat};
 use ottla_common::types::{BrokerId, TopicId, Zxid};
@@ -159,9 +159,9 @@ impl ImageBuilder {
                 self.image.deleted_topics.insert(id, deleted);
                 self.delta.deleted_topics.insert(id);
             }
-            TreePath::TrashedTopic(id) => {
-                let value = Arc::new(TrashedTopic::decode(data)?);
-                self.image.trash.insert(id, Guarded { value, node_version: stat.version });
+            TreePath::TrashedTopic(id) => self.set_trashed(id, TrashedTopic::decode(data)?, stat),
+            TreePath::RestoredTopic(name) => {
+                self.image.restored_topics.insert(name.into(), RestoredTopic::decode(data)?);
             }
             TreePath::Features => {
                 self.image.features.set = FinalizedFeatures::decode(data)?.features;
@@ -192,6 +192,18 @@ impl ImageBuilder {
             }
         }
         Ok(())
+    }
+
+    fn set_trashed(&mut self, id: TopicId, topic: TrashedTopic, stat: &Stat) {
+        self.remove_trashed(id);
+        self.image.trashed_names.insert((topic.name.clone(), id));
+        self.image.trash.insert(id, Guarded { value: Arc::new(topic), node_version: stat.version });
+    }
+
+    fn remove_trashed(&mut self, id: TopicId) {
+        if let Some(removed) = self.image.trash.remove(&id) {
+            self.image.trashed_names.remove(&(removed.value.name.clone(), id));
+        }
     }
 
     /// Until the operator has seen that all configs arrived, they are in doubt like flawed ones.
@@ -398,7 +410,10 @@ impl ImageBuilder {
                 self.image.mirrors.topics.remove(name.as_str());
                 self.delta.topics.insert(name.into());
             }
-            Some(TreePath::TrashedTopic(id)) => drop(self.image.trash.remove(&id)),
+            Some(TreePath::TrashedTopic(id)) => self.remove_trashed(id),
+            Some(TreePath::RestoredTopic(name)) => {
+                self.image.restored_topics.remove(name.as_str());
+            }
             Some(TreePath::DeletedTopic(id)) => {
                 self.image.deleted_topics.remove(&id);
                 self.delta.deleted_topics.insert(id);

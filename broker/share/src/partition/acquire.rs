@@ -2,6 +2,7 @@
 //! locks them for a member.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::ops::{Range, RangeInclusive};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -9,6 +10,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_machine::Now;
 use ottla_protocol::ErrorCode;
+use ottla_protocol::record_batch::{BatchError, RecordBatch};
+use ottla_protocol::records::RecordLimits;
 
 use super::reading::{Chunk, ChunkBatch, ChunkReader, LogRange, RecordSource};
 use super::spans::{Phase, Span};
@@ -63,9 +66,36 @@ struct Basket<'a> {
     batches: BTreeMap<i64, (Rc<Chunk>, Range<usize>)>,
     size: usize,
     acquired: Vec<AcquiredRange>,
+    /// The offsets that compaction has left in batches, by base offset. Each is decoded once.
+    remaining: BTreeMap<i64, Vec<i64>>,
 }
 
 impl Basket<'_> {
+    /// The first consecutive offsets from `from` on that have records in a batch. The range lies
+    /// behind the batch if there are none.
+    fn next_records(
+        &mut self,
+        chunk: &Chunk,
+        batch: &ChunkBatch,
+        from: i64,
+    ) -> Result<RangeInclusive<i64>, ErrorCode> {
+        let header = batch.header;
+        if header.records_count > header.last_offset_delta {
+            return Ok(from..=header.last_offset());
+        }
+        let offsets = match self.remaining.entry(header.base_offset) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(unknown) => {
+                let whole = RecordBatch { header, bytes: chunk.bytes.slice(batch.position.clone()) };
+                unknown.insert(offsets_in(&whole).map_err(|_| ErrorCode::CorruptMessage)?)
+            }
+        };
+        let later = offsets.get(offsets.partition_point(|at| *at < from)..).unwrap_or_default();
+        let first = later.first().copied().unwrap_or(header.next_offset());
+        let run = later.iter().zip(first..).take_while(|(at, expected)| **at == *expected);
+        Ok(first..=run.last().map_or(first, |(at, _)| *at))
+    }
+
     /// Returns false if the batch does not fit.
     fn add_batch(&mut self, chunk: &Rc<Chunk>, batch: &ChunkBatch) -> bool {
         if self.batches.contains_key(&batch.header.base_offset) {
@@ -120,6 +150,11 @@ impl Basket<'_> {
     }
 }
 
+fn offsets_in(batch: &RecordBatch) -> Result<Vec<i64>, BatchError> {
+    let buffer = batch.record_buffer(RecordLimits::default())?;
+    buffer.views().map(|record| Ok(record?.offset)).collect()
+}
+
 impl SharePartition {
     /// Acquires records for a member.
     ///
@@ -140,6 +175,7 @@ impl SharePartition {
             batches: BTreeMap::new(),
             size: 0,
             acquired: Vec::new(),
+            remaining: BTreeMap::new(),
         };
         while basket.wanted > 0 {
             if reader.work.saturating_sub(2 * basket.size) > SKIPPED_SIZE_MAX {
@@ -184,20 +220,28 @@ impl SharePartition {
         let mut next = first;
         for batch in chunk.batches_from(first) {
             let (base_offset, last_offset) = (batch.header.base_offset, batch.header.last_offset());
-            if next == first && (base_offset > first || batch.is_void) {
+            let records = match batch.is_void {
+                true => last_offset + 1..=last_offset + 1,
+                // Not every member acknowledges an offset without a record, which then holds its key.
+                false if span.key.is_some() && next <= span.last_offset => {
+                    basket.next_records(&chunk, batch, next.max(base_offset))?
+                }
+                false => next.max(base_offset)..=last_offset,
+            };
+            if next == first && *records.start() > first {
                 // Compaction removed the records while they were tracked.
-                let last = if batch.is_void { last_offset } else { base_offset - 1 };
+                let last = records.start() - 1;
                 let archived = Phase::Finished(DeliveryState::Archived);
                 let gone = first..=last.min(span.last_offset);
                 self.spans.update(gone, |_, span| span.phase = archived.clone());
                 return Ok(true);
             }
-            let is_next = base_offset <= next && !batch.is_void && next <= span.last_offset;
+            let is_next = *records.start() == next && !batch.is_void && next <= span.last_offset;
             if !is_next || basket.wanted <= 0 || !basket.add_batch(&chunk, batch) {
                 break;
             }
             let most = if is_strict { next + basket.wanted - 1 } else { last_offset };
-            let last = last_offset.min(span.last_offset).min(most);
+            let last = span.last_offset.min(*records.end()).min(most);
             let range = AcquiredRange { offsets: next..=last, delivery_count };
             basket.add_range(range, base_offset == next);
             next = last + 1;

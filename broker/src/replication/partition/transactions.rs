@@ -70,9 +70,36 @@ impl Partition {
         self.write_marker(marker, expected_leader_epoch, ACKS_ALL)
     }
 
-    /// As the first leader of a restored topic, aborts the transactions that were open at its
-    /// deletion. Their markers may have been dropped since, and the next commit of the same
-    /// producer would make their records visible.
+    /// Checks whether a marker that comes late is needed: whether its producer has a transaction
+    /// open that began before a leader epoch. If not, returns the log's end and the leader epoch,
+    /// for [`Partition::committed`]: an earlier attempt may have appended the marker.
+    pub(crate) fn ended_by(
+        &self,
+        marker: TransactionMarker,
+        began_before_epoch: i32,
+    ) -> Result<Option<(i64, i32)>, ErrorCode> {
+        let leader_epoch = {
+            let role = self.role.read();
+            self.check_takes(&role, ACKS_ALL)?;
+            role.leader_epoch()
+        };
+        let log = self.log();
+        let (_, limit) = log.end_offset_for_leader_epoch(began_before_epoch.saturating_sub(1));
+        let limit = if limit < 0 { i64::MAX } else { limit };
+        let is_open = log.active_producers().iter().any(|producer| {
+            producer.producer_id == marker.producer_id
+                && (0..limit).contains(&producer.current_txn_start_offset)
+        });
+        if is_open {
+            return Ok(None);
+        }
+        let end_offset = log.log_end_offset();
+        self.flush_tail();
+        Ok(Some((end_offset, leader_epoch)))
+    }
+
+    /// As the first leader of logs from the trash whose markers are lost, aborts their open
+    /// transactions. The next commit of the same producer would make their records visible.
     pub(crate) fn abort_open_transactions(&self) {
         let producers = self.log().active_producers().into_iter();
         for open in producers.filter(|it| it.current_txn_start_offset >= 0 && self.is_leader()) {

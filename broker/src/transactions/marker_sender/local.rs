@@ -8,6 +8,7 @@ use ottla_common::types::TopicPartition;
 use ottla_protocol::error_code::ErrorCode;
 use tokio::time::Instant;
 
+use super::messages::MarkerGuard;
 use crate::groups::Groups;
 use crate::internal_topics::{CONSUMER_OFFSETS, UncommittedReply};
 use crate::replication::partition::{Partition, TransactionMarker};
@@ -46,10 +47,11 @@ enum PartitionMarker {
 pub(crate) fn append_markers(
     parts: &LocalMarkers,
     marker: TransactionMarker,
-    partitions: &[TopicPartition],
+    partitions: &[(TopicPartition, MarkerGuard)],
 ) -> UncommittedMarker {
-    let append =
-        |partition| parts.append(marker, partition).unwrap_or_else(PartitionMarker::Refused);
+    let append = |(partition, guard): &(TopicPartition, MarkerGuard)| {
+        parts.append(marker, partition, *guard).unwrap_or_else(PartitionMarker::Refused)
+    };
     let partitions = partitions.iter().map(append).collect();
     UncommittedMarker { partitions, deadline: Instant::now() + COMMIT_TIMEOUT }
 }
@@ -59,15 +61,28 @@ impl LocalMarkers {
         &self,
         marker: TransactionMarker,
         TopicPartition { topic, partition }: &TopicPartition,
+        guard: MarkerGuard,
     ) -> Result<PartitionMarker, ErrorCode> {
         if marker.producer_id < 0 || marker.producer_epoch < 0 {
             return Err(ErrorCode::InvalidRequest);
         }
+        let (number, found) = (*partition, self.replicas.partition(topic, *partition));
+        if let Ok(partition) = &found {
+            if guard.topic_id.is_some_and(|id| id != partition.topic_id()) {
+                return Err(ErrorCode::UnknownTopicOrPartition);
+            }
+            if let Some(epoch) = guard.began_before_epoch
+                && let Some((end_offset, leader_epoch)) = partition.ended_by(marker, epoch)?
+            {
+                let partition = partition.clone();
+                return Ok(PartitionMarker::Log { partition, end_offset, leader_epoch });
+            }
+        }
         if **topic == *CONSUMER_OFFSETS {
-            let appended = self.groups.append_marker(*partition, marker);
+            let appended = self.groups.append_marker(number, marker);
             return appended.map(PartitionMarker::Offsets).map_err(group_error);
         }
-        let partition = self.replicas.partition(topic, *partition)?;
+        let partition = found?;
         let appended = partition.append_marker(marker, None).map_err(|refused| refused.code)?;
         let (end_offset, leader_epoch) = (appended.last_offset + 1, appended.leader_epoch);
         Ok(PartitionMarker::Log { partition, end_offset, leader_epoch })

@@ -2,10 +2,14 @@
 //!
 //! A **delivery** is one transaction's marker for some of its partitions. The marker sender sends a
 //! batch of them to the broker that leads these partitions.
+//!
+//! Two tagged fields are ours, and other versions skip them: the ID of a topic, and in a marker the
+//! leader epoch of [`MarkerGuard::began_before_epoch`].
 
 use std::collections::BTreeMap;
 
-use ottla_common::types::TopicPartition;
+use bytes::Bytes;
+use ottla_common::types::{TopicId, TopicPartition, Uuid};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::write_txn_markers::request::{
     WritableTxnMarker, WritableTxnMarkerTopic,
@@ -15,7 +19,46 @@ use ottla_protocol::messages::write_txn_markers::{
     WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 
+use ottla_protocol::wire::UnknownTaggedField;
+
 use super::queues::Delivery;
+
+const TOPIC_ID_TAG: u32 = 10_000;
+const LATE_TAG: u32 = 10_001;
+
+/// The conditions under which a leader writes a marker to a partition.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct MarkerGuard {
+    /// Any other topic of the name refuses it.
+    pub topic_id: Option<TopicId>,
+    /// It is left out unless it ends a transaction that began before this leader epoch.
+    pub began_before_epoch: Option<i32>,
+}
+
+impl MarkerGuard {
+    pub(crate) fn of_delivery(delivery: &Delivery, topic: &str) -> Self {
+        Self {
+            topic_id: delivery.scope.topic_ids.get(topic).copied(),
+            began_before_epoch: delivery.scope.late.map(|late| late.began_before_epoch),
+        }
+    }
+
+    pub(crate) fn of_request(marker: &WritableTxnMarker, topic: &WritableTxnMarkerTopic) -> Self {
+        Self {
+            topic_id: tagged(&topic.unknown_tagged_fields, TOPIC_ID_TAG).map(Uuid),
+            began_before_epoch: tagged(&marker.unknown_tagged_fields, LATE_TAG)
+                .map(i32::from_be_bytes),
+        }
+    }
+}
+
+fn tagged<const SIZE: usize>(fields: &[UnknownTaggedField], tag: u32) -> Option<[u8; SIZE]> {
+    <[u8; SIZE]>::try_from(&*fields.iter().find(|field| field.tag == tag)?.data).ok()
+}
+
+fn field(tag: u32, data: &[u8]) -> UnknownTaggedField {
+    UnknownTaggedField { tag, data: Bytes::copy_from_slice(data) }
+}
 
 pub(crate) fn request(batch: &[Delivery]) -> WriteTxnMarkersRequest {
     let markers = batch.iter().map(|delivery| WritableTxnMarker {
@@ -25,7 +68,12 @@ pub(crate) fn request(batch: &[Delivery]) -> WriteTxnMarkersRequest {
         topics: topics(delivery),
         coordinator_epoch: delivery.marker.coordinator_epoch,
         transaction_version: i8::try_from(delivery.marker.transaction_version).unwrap_or(i8::MAX),
-        ..WritableTxnMarker::default()
+        unknown_tagged_fields: delivery
+            .scope
+            .late
+            .iter()
+            .map(|late| field(LATE_TAG, &late.began_before_epoch.to_be_bytes()))
+            .collect(),
     });
     WriteTxnMarkersRequest { markers: markers.collect(), ..WriteTxnMarkersRequest::default() }
 }
@@ -38,7 +86,13 @@ fn topics(delivery: &Delivery) -> Vec<WritableTxnMarkerTopic> {
     let topics = topics.into_iter().map(|(name, partition_indexes)| WritableTxnMarkerTopic {
         name: name.into(),
         partition_indexes,
-        ..WritableTxnMarkerTopic::default()
+        unknown_tagged_fields: delivery
+            .scope
+            .topic_ids
+            .get(name)
+            .iter()
+            .map(|id| field(TOPIC_ID_TAG, &id.0))
+            .collect(),
     });
     topics.collect()
 }
@@ -49,12 +103,16 @@ pub(crate) fn results(
     response: &WriteTxnMarkersResponse,
 ) -> Vec<Vec<ErrorCode>> {
     // A producer may have two deliveries in one batch, if some of its partitions came later.
+    // If one of them has failed in a partition, both count as failed.
     let mut codes = BTreeMap::new();
     for WritableTxnMarkerResult { producer_id, topics, .. } in &response.markers {
         for topic in topics {
             for partition in &topic.partitions {
                 let key = (*producer_id, topic.name.as_str(), partition.partition_index);
-                codes.insert(key, ErrorCode::from_code(partition.error_code));
+                let known = codes.entry(key).or_insert(ErrorCode::None);
+                if *known == ErrorCode::None {
+                    *known = ErrorCode::from_code(partition.error_code);
+                }
             }
         }
     }
@@ -98,6 +156,8 @@ mod tests {
                 transaction_version: 2,
             },
             partitions: partitions.collect(),
+            scope: std::sync::Arc::default(),
+            is_written: false,
             attempts: 0,
         }
     }

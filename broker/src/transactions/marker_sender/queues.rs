@@ -11,8 +11,8 @@
 //!           └──────────── failed: after a delay ◄──────────┘
 //! ```
 //!
-//! Each partition of a transaction is in exactly one queue or request. A partition that no longer
-//! exists is reported as if it had its marker.
+//! Each partition of a transaction is in exactly one queue or request. A partition that does not
+//! exist is reported without its marker.
 //!
 //! The image is the broker's snapshot of the cluster metadata.
 
@@ -25,7 +25,7 @@ use ottla_protocol::error_code::ErrorCode;
 
 use super::rules::{Destination, MarkerResult, retry_delay_ms};
 use crate::replication::partition::TransactionMarker;
-use crate::transactions::{MarkerJob, MarkerJobId};
+use crate::transactions::{MarkerJob, MarkerJobId, MarkerScope};
 
 /// Markers in one request, counted by partition.
 const MARKERS_PER_REQUEST_MAX: usize = 1000;
@@ -48,19 +48,23 @@ pub(crate) struct Delivery {
     pub transactional_id: Arc<str>,
     pub marker: TransactionMarker,
     pub partitions: Vec<TopicPartition>,
+    pub scope: Arc<MarkerScope>,
+    /// Whether the partitions have the marker.
+    pub is_written: bool,
     /// Failed attempts; the retry delay grows with them.
     pub attempts: u32,
 }
 
 impl Delivery {
     pub(crate) fn new(state_partition: i32, job: MarkerJob) -> Self {
-        let MarkerJob { job_id, transactional_id, marker, partitions } = job;
-        Self { state_partition, job_id, transactional_id, marker, partitions, attempts: 0 }
+        let MarkerJob { job_id, transactional_id, marker, partitions, scope } = job;
+        Self { state_partition, job_id, transactional_id, marker, partitions, scope, is_written: false, attempts: 0 }
     }
 
     /// The same marker for other partitions.
     fn to(&self, partitions: Vec<TopicPartition>) -> Self {
-        Self { transactional_id: self.transactional_id.clone(), partitions, ..*self }
+        let (transactional_id, scope) = (self.transactional_id.clone(), self.scope.clone());
+        Self { transactional_id, partitions, scope, ..*self }
     }
 
     fn is_same_transaction(&self, other: &Self) -> bool {
@@ -154,7 +158,8 @@ impl MarkerQueues {
     fn route(&mut self, mut delivery: Delivery, image: &MetadataImage) {
         let mut parts: BTreeMap<Destination, Vec<TopicPartition>> = BTreeMap::new();
         for partition in std::mem::take(&mut delivery.partitions) {
-            parts.entry(Destination::of(&partition, image)).or_default().push(partition);
+            let topic_id = delivery.scope.topic_id(&partition.topic);
+            parts.entry(Destination::of(&partition, topic_id, image)).or_default().push(partition);
         }
         for (destination, partitions) in parts {
             let part = delivery.to(partitions);
@@ -163,12 +168,12 @@ impl MarkerQueues {
                     self.brokers.entry(broker).or_default().waiting.push_back(part);
                 }
                 Destination::NoLeader => self.without_leader.push(part),
-                Destination::Deleted => self.written(part),
+                Destination::Absent => self.report(part),
             }
         }
     }
 
-    fn written(&mut self, delivery: Delivery) {
+    fn report(&mut self, delivery: Delivery) {
         if let Some(shard) = self.shards.get_mut(&delivery.state_partition) {
             shard.written.push_back(delivery);
         }
@@ -222,12 +227,16 @@ impl MarkerQueues {
         for (partition, code) in std::mem::take(&mut delivery.partitions).into_iter().zip(codes) {
             match MarkerResult::of(*code) {
                 MarkerResult::Written => written.push(partition),
+                // A later epoch has written here, so the transaction is not open.
+                _ if *code == ErrorCode::InvalidProducerEpoch && delivery.scope.late.is_some() => {
+                    written.push(partition);
+                }
                 MarkerResult::Failed => failed.push(partition),
                 MarkerResult::Refused => refused = Some((partition, *code)),
             }
         }
         if !written.is_empty() {
-            self.written(delivery.to(written));
+            self.report(Delivery { is_written: true, ..delivery.to(written) });
         }
         if let Some((partition, code)) = refused {
             self.give_up(&delivery, &partition, code);

@@ -1,6 +1,6 @@
 //! Where a transaction's commit or abort marker is sent, and whether it is sent again. No I/O.
 
-use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_common::types::{BrokerId, TopicId, TopicPartition};
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::error_code::ErrorCode;
 
@@ -14,15 +14,15 @@ pub(crate) enum Destination {
     Leader(BrokerId),
     /// There is no leader, or its broker is not registered.
     NoLeader,
-    /// The topic was deleted, and its transactions with it.
-    Deleted,
+    /// The topic is deleted or missing. The shard decides whether the marker stays owed.
+    Absent,
 }
 
 impl Destination {
-    pub(crate) fn of(partition: &TopicPartition, image: &MetadataImage) -> Self {
-        let topic = image.topic(&partition.topic);
+    pub(crate) fn of(partition: &TopicPartition, topic_id: TopicId, image: &MetadataImage) -> Self {
+        let topic = image.topic(&partition.topic).filter(|topic| topic.id == topic_id);
         let Some(found) = topic.and_then(|topic| topic.partition(partition.partition)) else {
-            return Self::Deleted;
+            return Self::Absent;
         };
         let live = found.leader.filter(|leader| image.brokers.contains_key(leader));
         live.map_or(Self::NoLeader, Self::Leader)

@@ -29,6 +29,7 @@ fn partition(number: i32) -> TopicPartition {
 fn transaction(state: TransactionState) -> Transaction {
     let has_partitions = state == Ongoing || state.is_prepared();
     Transaction {
+        owed: crate::transactions::owed::OwedMarkers::default(),
         state,
         producer: producer(7, 5),
         last_epoch: None,

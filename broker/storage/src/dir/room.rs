@@ -18,7 +18,7 @@ impl LogDir {
         (total / LOW_SHARE).min(LOW_BYTES_MAX).saturating_sub(free)
     }
 
-    /// Empties the trash, oldest first, while space is low.
+    /// Empties the trash, spare replicas first, while space is low.
     pub(crate) fn free_trash(&self) {
         // A quota, or a large preallocation, fails on a volume that seems to have room.
         let mut lacking = self.lacking_bytes().max(u64::from(self.space().take_refusal()));

@@ -33,6 +33,10 @@ const UNSETTLED_FILE: &str = "unsettled";
 /// not: its partition has moved on without it.
 const REVOCABLE_LABELS: [&str; 2] = ["deleted", "stray"];
 
+/// The labels of entries whose partition is served from other logs. They make room first, since any
+/// other entry may be the only copy of its records.
+const SPARE_LABELS: [&str; 2] = ["reassigned", "duplicate"];
+
 /// How long the logs of a topic that is about to be restored are safe from removal.
 const PIN_TIME: Duration = Duration::from_secs(60);
 
@@ -67,6 +71,7 @@ struct Entry {
     /// The whole logs in it.
     logs: Vec<TrashedLog>,
     is_revocable: bool,
+    is_spare: bool,
     is_unsettled: bool,
 }
 
@@ -306,10 +311,11 @@ impl Trash {
         self.remove(&purged, "its topic was purged");
     }
 
-    /// Removes the oldest entry, and returns its size; `None` if there is none.
+    /// Removes the oldest spare replica, or else the oldest entry. Returns its size; `None` if the
+    /// trash is empty.
     pub(crate) fn free_oldest(&self) -> Option<u64> {
         let oldest = self.take(|state| {
-            let oldest = state.unpinned().min_by_key(|(_, entry)| entry.number);
+            let oldest = state.unpinned().min_by_key(|(_, entry)| (!entry.is_spare, entry.number));
             oldest.map(|(folder, _)| folder.clone()).into_iter().collect()
         });
         self.remove(&oldest, "the disk is nearly full");
@@ -351,9 +357,11 @@ impl Entry {
     /// `None` for a folder that somebody else has put into the trash.
     fn named(name: &str) -> Option<Self> {
         let mut parts = name.split('.');
+        let (at_ms, label) = (parts.next()?, parts.next()?);
         Some(Self {
-            at_ms: parts.next()?.parse().ok().filter(|at_ms| *at_ms >= 0)?,
-            is_revocable: REVOCABLE_LABELS.contains(&parts.next()?),
+            at_ms: at_ms.parse().ok().filter(|at_ms| *at_ms >= 0)?,
+            is_revocable: REVOCABLE_LABELS.contains(&label),
+            is_spare: SPARE_LABELS.contains(&label),
             topic_id: parts.next()?.parse().ok()?,
             number: parts.next()?.parse().ok()?,
             ..Self::default()

@@ -255,7 +255,7 @@ async fn alter_topics(arguments: &Topics, admin: &Admin) -> anyhow::Result<()> {
 async fn delete_topics(arguments: &Topics, admin: &Admin) -> anyhow::Result<()> {
     let names = existing(arguments, admin).await?;
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    crate::commands::topics::deletion::check_internal(&names, false)?;
+    crate::commands::topics::deletion::check_internal(admin, &names, false).await?;
     for (_, deleted) in admin.delete_topics(&names).await? {
         deleted?;
     }

@@ -8,6 +8,7 @@ use ottla_client::admin::{
     NewPartitions, Results,
 };
 use ottla_common::acl::{AclBinding, AclFilter};
+use ottla_common::internal_topics::{GuardedTopic, SCHEMAS};
 use ottla_common::kafka_client::ClientError;
 use ottla_operations::{OperationError, balance, reassignment, replication_factor, topics};
 use ottla_protocol::ErrorCode;
@@ -29,7 +30,7 @@ pub(crate) async fn read(admin: &Admin, file: Option<&Spec>) -> Result<Spec, Cli
     for topic in &described {
         let resource = ConfigResource::topic(topic.name.as_deref().unwrap_or_default());
         // Brokers create their own topics, with the sizes of their own configs.
-        let is_internal = topic.is_internal || resource.name == "_schemas";
+        let is_internal = topic.is_internal || GuardedTopic::named(&resource.name, SCHEMAS).is_some();
         if !is_internal || (file.is_some() && is_named(&resource)) {
             spec.resources.insert(resource, sizes_of(topic));
         }
@@ -52,6 +53,10 @@ pub(crate) async fn read(admin: &Admin, file: Option<&Spec>) -> Result<Spec, Cli
     for topic in registry_topics.iter().filter(|topic| file.is_none() || !is_named(topic)) {
         spec.resources.remove(topic);
     }
+    if let Some(file) = file {
+        let schemas = registry_topics.first().map_or(SCHEMAS, |topic| topic.name.as_str());
+        hide_configs_of_internal_topics(&mut spec, file, schemas);
+    }
     if file.is_none_or(|file| file.acls.is_some()) {
         spec.acls = acls(admin).await?;
     }
@@ -64,6 +69,18 @@ pub(crate) async fn read(admin: &Admin, file: Option<&Spec>) -> Result<Spec, Cli
         }
     }
     Ok(spec)
+}
+
+/// Brokers set the configs of their own topics. Those that the file does not name are not pruned.
+fn hide_configs_of_internal_topics(cluster: &mut Spec, file: &Spec, schemas: &str) {
+    for (resource, wanted) in &file.resources {
+        if resource.kind == ConfigResourceType::Topic
+            && GuardedTopic::named(&resource.name, schemas).is_some()
+            && let Some(has) = cluster.resources.get_mut(resource)
+        {
+            has.values.retain(|key, _| wanted.values.contains_key(key));
+        }
+    }
 }
 
 fn unplaced<T>(value: T) -> Located<T> {

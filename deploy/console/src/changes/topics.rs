@@ -56,7 +56,7 @@ pub(super) async fn create(visit: &Visit, form: &mut Form) -> Outcome<Plan> {
 pub(super) async fn delete(visit: &Visit, form: &mut Form) -> Outcome<Plan> {
     let name = visit.parameter("topic").to_owned();
     let topic = visit.topic(&name)?;
-    if topic.metadata.is_internal {
+    if topic.is_guarded() {
         return Err(Failure::invalid("the console does not delete the brokers’ own topics"));
     }
     form.begin(&format!("Delete topic {name}"), "Delete topic", &links::topic(&name));

@@ -54,7 +54,7 @@ pub(super) async fn page(visit: &Visit, name: &str, tab: &str) -> Outcome<Page> 
     let change = |kind| links::change(kind, &[("topic", name)]);
     let actions = html! {
         (ui::why_button(&subject))
-        @if !topic.metadata.is_internal {
+        @if !topic.is_guarded() {
             (ui::action(visit, "button", "Delete", &change("delete-topic")))
             (ui::action(visit, "button primary", "Produce", &change("produce")))
         }
@@ -155,7 +155,7 @@ fn partitions(visit: &Visit, topic: &TopicRow) -> Markup {
             @if all.iter().any(is_displaced) {
                 (ui::action(visit, "button", "Elect preferred leaders", &change("elect-leaders")))
             }
-            @if !topic.metadata.is_internal {
+            @if !topic.is_guarded() {
                 (ui::action(visit, "button", "Add partitions", &change("add-partitions")))
             }
         }

@@ -129,6 +129,8 @@ impl Servers {
             transactional_id: &job.transactional_id,
             producer: Producer { id: marker.producer_id, epoch: marker.producer_epoch },
             partitions,
+            scope: &job.scope,
+            is_written: true,
         };
         // If the append fails, a timer of the shard repeats it.
         let _ = self.coordinator.turn(|shard, turn| shard.markers_written(&written, turn));

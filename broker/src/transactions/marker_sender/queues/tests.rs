@@ -43,6 +43,7 @@ fn order(id: &str, coordinator_epoch: i32, partitions: &[i32]) -> Delivery {
             transaction_version: 2,
         },
         partitions: partitions.collect(),
+        scope: Arc::new(MarkerScope { topic_ids: [("a".into(), Uuid([1; 16]))].into(), late: None }),
     };
     Delivery::new(7, job)
 }
@@ -184,7 +185,7 @@ fn a_partition_without_a_live_leader_waits_for_one() {
 }
 
 #[test]
-fn a_deleted_partition_counts_as_done() {
+fn a_partition_that_does_not_exist_is_reported() {
     let mut queues = MarkerQueues::default();
     queues.add(order("x", 5, &[0, 1]), &image(&[Some(2)]));
     assert_eq!(reported(&mut queues, 0), "x[1]");

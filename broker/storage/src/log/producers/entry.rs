@@ -54,8 +54,8 @@ pub struct ProducerEntry {
     pub current_txn_first_offset: Option<i64>,
     /// The last batches of the newest epoch, oldest first.
     batches: Vec<BatchMetadata>,
-    /// The first sequence number known here, if that is not 0. Whether earlier batches were
-    /// appended is unknown.
+    /// The first sequence number known here, or the first after a gap, if that is not 0. Whether
+    /// earlier batches were appended is unknown.
     unknown_before: Option<i32>,
 }
 
@@ -168,6 +168,18 @@ impl ProducerEntry {
         Ok(())
     }
 
+    /// Whether a batch may leave out sequence numbers, because the producer has written nothing
+    /// here since `offset`, where this log has replaced another. A transaction may not: it would
+    /// commit without the records that went to the other log.
+    pub(crate) fn may_skip_to(&self, header: &BatchHeader, offset: i64) -> bool {
+        let is_ahead = |last: &BatchMetadata| {
+            header.producer_epoch > self.producer_epoch
+                || is_before(last.last_sequence, header.base_sequence)
+        };
+        !header.is_transactional()
+            && self.last_batch().is_some_and(|last| last.last_offset < offset && is_ahead(last))
+    }
+
     /// Whether a producer of this epoch may still write.
     pub(crate) fn check_producer_epoch(
         &self,
@@ -260,7 +272,11 @@ impl ProducerEntry {
 
     fn append_data(&mut self, header: &BatchHeader) -> Option<TransactionBoundary> {
         self.set_epoch(header.producer_epoch);
-        if self.batches.is_empty() && self.unknown_before.is_none() && header.base_sequence > 0 {
+        let follows_gap = match self.batches.last() {
+            Some(last) => is_before(increment_sequence(last.last_sequence, 1), header.base_sequence),
+            None => self.unknown_before.is_none(),
+        };
+        if follows_gap && header.base_sequence > 0 {
             self.unknown_before = Some(header.base_sequence);
         }
         if self.batches.len() == BATCHES_REMEMBERED {

@@ -70,6 +70,8 @@ pub struct AppendChecks {
     /// For batches of clients only: those that the broker writes itself carry no sequence.
     pub sequence: bool,
     pub verification: Verification,
+    /// See [`ProducerEntry::may_skip_to`].
+    pub gaps_before_offset: Option<i64>,
 }
 
 /// The producers, their unfinished transactions, and the guards of those that are about to begin.
@@ -196,7 +198,8 @@ impl ProducerState {
                 self.verifications.check_sequence(header, entry.producer_epoch >= 0)?;
             }
         }
-        entry.check(header, checks.sequence)?;
+        let may_skip = checks.gaps_before_offset.is_some_and(|at| entry.may_skip_to(header, at));
+        entry.check(header, checks.sequence && !may_skip)?;
         Ok(None)
     }
 

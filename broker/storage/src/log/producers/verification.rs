@@ -205,7 +205,7 @@ mod tests {
         verification: Verification,
     ) -> Result<(), ProducerError> {
         let batch = ProducerBatch { header, marker: None, transaction_version: 0 };
-        let checks = AppendChecks { sequence: true, verification };
+        let checks = AppendChecks { sequence: true, verification, gaps_before_offset: None };
         state.check([batch].into_iter(), checks)?;
         state.append(batch);
         Ok(())
@@ -338,7 +338,7 @@ mod tests {
         let batches = headers.iter();
         let batches =
             batches.map(|header| ProducerBatch { header, marker: None, transaction_version: 0 });
-        let checks = |verification| AppendChecks { sequence: false, verification };
+        let checks = |verification| AppendChecks { verification, ..AppendChecks::default() };
         assert_eq!(state.check(batches.clone(), checks(guard)), Ok(None));
         let unverified = state.check(batches, checks(Verification::Needed(None)));
         assert!(matches!(unverified, Err(ProducerError::NotInTransaction { .. })));

@@ -137,12 +137,22 @@ impl LogWriter {
         let checks = AppendChecks {
             sequence: append.origin == AppendOrigin::Client,
             verification: append.verification,
+            gaps_before_offset: self.gaps_before_offset(config),
         };
         if let Some(duplicate) = self.producers.check(producer_batches, checks)? {
             return Ok(self.duplicate_info(&duplicate, config));
         }
         self.admit(append.origin != AppendOrigin::Client)?;
         self.write(&placed, config, append.now_ms)
+    }
+
+    /// Where [`LogConfig::sequence_gaps_before_epoch`] begins. `None` once the log starts there or
+    /// later: producers from before cannot be told from others then.
+    fn gaps_before_offset(&self, config: &LogConfig) -> Option<i64> {
+        let last_epoch = config.sequence_gaps_before_epoch?.saturating_sub(1);
+        let offsets = self.offsets.get();
+        let (_, offset) = self.epochs.end_offset_for(last_epoch, offsets.end)?;
+        (offset > offsets.start).then_some(offset)
     }
 
     /// Refuses records while the disk is so full that the directory's reserve is in use.

@@ -5,8 +5,9 @@ use std::io::IsTerminal;
 use anyhow::Context as _;
 use clap::Args;
 use jiff::Timestamp;
-use ottla_client::admin::Admin;
 use ottla_common::quantities::{count_of, size_text};
+use ottla_client::admin::{Admin, ConfigResource};
+use ottla_common::internal_topics::{GuardedTopic, SCHEMAS};
 use ottla_common::trash_requests::{RestoreOptions, TopicInTrash};
 use ottla_common::types::TopicId;
 use ottla_protocol::error_code::ErrorCode;
@@ -53,24 +54,32 @@ fn topic_id(text: &str) -> Result<TopicId, String> {
 }
 
 /// Warns of what the cluster loses with an internal topic, and asks if somebody is there to answer.
-pub(crate) fn check_internal(names: &[&str], is_confirmed: bool) -> anyhow::Result<()> {
+pub(crate) async fn check_internal(
+    admin: &Admin,
+    names: &[&str],
+    is_confirmed: bool,
+) -> anyhow::Result<()> {
+    let may_ask = !is_confirmed && std::io::stdin().is_terminal();
+    // Scripts skip the request, which a broker audits as a denial if they may only delete topics.
+    let configured = if may_ask { registry_topic(admin).await } else { None };
     let mut is_dangerous = false;
     for name in names {
-        let loss = match *name {
-            "__consumer_offsets" => "every group loses its members and committed offsets",
-            "__transaction_state" => {
-                "open transactions never end, and block read_committed consumers"
-            }
-            "__share_group_state" => "every share group forgets which records it has finished",
-            _ => continue,
-        };
+        let guards = GuardedTopic::named(name, configured.as_deref().unwrap_or(SCHEMAS));
+        let Some(GuardedTopic { loss, .. }) = guards else { continue };
         eprintln!("warning: {name} is an internal topic: without it, {loss}");
         is_dangerous = true;
     }
-    if is_dangerous && !is_confirmed && std::io::stdin().is_terminal() {
+    if is_dangerous && may_ask {
         confirm("Delete it?")?;
     }
     Ok(())
+}
+
+/// The brokers' `schema.registry.topic`; `None` if they have no such config or do not show it.
+async fn registry_topic(admin: &Admin) -> Option<String> {
+    let broker = ConfigResource::broker(*admin.cluster().metadata().brokers.keys().next()?);
+    let mut found = admin.describe_configs(&[broker], Some(&["schema.registry.topic"])).await.ok()?;
+    found.pop()?.1.ok()?.pop()?.value
 }
 
 pub(crate) async fn delete(
@@ -79,7 +88,7 @@ pub(crate) async fn delete(
     arguments: &DeleteTopicsArguments,
 ) -> anyhow::Result<()> {
     let names: Vec<&str> = arguments.topics.iter().map(String::as_str).collect();
-    check_internal(&names, arguments.yes)?;
+    check_internal(admin, &names, arguments.yes).await?;
     let results = match arguments.purge {
         true => admin.purge_topics(&names).await?,
         false => admin.delete_topics(&names).await?,
