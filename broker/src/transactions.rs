@@ -55,8 +55,8 @@ use settings::TransactionSettings;
 
 pub use reads::{DescribedTransaction, ListedTransaction};
 pub use requests::{
-    EndOfTransaction, InitTransactions, MarkerJob, MarkerJobId, MarkerScope, MarkerWork, TransactionRefusal,
-    TransactionalProducer, WrittenMarkers,
+    EndOfTransaction, InitTransactions, MarkerJob, MarkerJobId, MarkerScope, MarkerWork,
+    TransactionRefusal, TransactionalProducer, WrittenMarkers,
 };
 pub use shard::{TransactionShard, TransactionTurn};
 pub use state::TransactionState;

@@ -104,7 +104,11 @@ impl Server {
         Box::pin(Self::start_parts(config, files, shutdown))
     }
 
-    async fn start_parts(config: Config, files: Files, shutdown: Shutdown) -> Result<RunningServer, Error> {
+    async fn start_parts(
+        config: Config,
+        files: Files,
+        shutdown: Shutdown,
+    ) -> Result<RunningServer, Error> {
         check_peer_key(&config)?;
         let audit = config.access.audit.as_ref().map(AuditLog::start).transpose()?;
         let login_log = LoginLog::new(config.member_id, audit);

@@ -8,3 +8,4 @@ mod queues;
 mod rights;
 mod stops;
 mod stored;
+mod trash;

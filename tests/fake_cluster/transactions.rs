@@ -87,14 +87,14 @@ struct Aborted {
 }
 
 impl TransactionLog {
-    pub fn appended(&mut self, header: &BatchHeader, base_offset: i64) {
+    pub(crate) fn appended(&mut self, header: &BatchHeader, base_offset: i64) {
         if header.is_transactional() {
             self.start.get_or_insert(base_offset);
         }
     }
 
     /// The aborted transactions that end at or after an offset, in the order of their markers.
-    pub fn aborted_from(&self, offset: i64) -> Vec<AbortedTransaction> {
+    pub(crate) fn aborted_from(&self, offset: i64) -> Vec<AbortedTransaction> {
         let aborted = self.aborted.iter().filter(|aborted| aborted.last_offset >= offset);
         let aborted = aborted.map(|aborted| AbortedTransaction {
             producer_id: aborted.producer_id,

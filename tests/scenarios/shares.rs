@@ -7,6 +7,7 @@
 //!     [txn=ID]             in the transaction of this producer
 //! commit ID, abort ID      ends a transaction
 //! compact OFFSET           removes the batch that begins there
+//! compact-record OFFSET    removes one record from a batch that has others
 //! delete-before OFFSET     moves the log's start
 //! high-watermark OFFSET    moves the log's end
 //! fetch MEMBER [max=N] [strict] [batch-size=N] [bytes=N]
@@ -173,6 +174,7 @@ fn run(world: &mut World, step: &Step) -> String {
         "commit" => world.log.end_transaction(number(), true),
         "abort" => world.log.end_transaction(number(), false),
         "compact" => world.log.batches.retain(|batch| batch.header.base_offset != number()),
+        "compact-record" => world.log.remove_record(number()),
         "high-watermark" => world.log.end_offset = number(),
         "delete-before" => world.log.start_offset = number(),
         "close" => world.partition.release_all(&step.words[1], world.now),

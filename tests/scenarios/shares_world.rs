@@ -66,6 +66,19 @@ impl MemoryLog {
         self.push(marker.batch(self.options(Some(id)), EPOCH_MS).unwrap());
     }
 
+    /// As compaction does: the batch keeps its first and last offset.
+    pub(crate) fn remove_record(&mut self, offset: i64) {
+        let batch = self.batches.iter_mut().find(|it| it.header.last_offset() >= offset).unwrap();
+        let base_offset = batch.header.base_offset;
+        let mut builder = BatchBuilder::new(BatchOptions { base_offset, ..Default::default() });
+        let buffer = batch.record_buffer(RecordLimits::default()).unwrap();
+        for record in buffer.views().map(Result::unwrap).filter(|it| it.offset != offset) {
+            builder.append_view(&record).unwrap();
+        }
+        builder.set_last_offset(batch.header.last_offset()).unwrap();
+        *batch = RecordBatch::parse_one(builder.build().unwrap()).unwrap();
+    }
+
     pub(crate) fn is_aborted(&self, id: i64, offset: i64) -> bool {
         self.aborted.iter().any(|it| it.0 == id && (it.1..it.2).contains(&offset))
     }

@@ -57,7 +57,8 @@ pub(crate) fn follow(config: &BrokerConfig, client: &Client, background: &Shutdo
         });
     }
     let configured = sorted(config.coordinator.addresses.clone());
-    let (following, stop) = (watch_members(client.clone(), configured, contents), background.clone());
+    let (following, stop) =
+        (watch_members(client.clone(), configured, contents), background.clone());
     background.spawn(async move {
         tokio::select! {
             () = following => {}

@@ -21,8 +21,8 @@ use crate::controller::producer_ids::ProducerIds;
 use crate::controller::repair::TreeRepair;
 use crate::error::Error;
 use crate::handlers::shared::context::{Parts, Services};
-use crate::peers::{Dialler, Peers, Purpose};
 use crate::mirror::{LocalBroker, Mirrors};
+use crate::peers::{Dialler, Peers, Purpose};
 use crate::quotas::Quotas;
 use crate::replication::fetcher::{FetchRules, Fetching};
 use crate::replication::fetcher_pool::FetcherPool;
@@ -171,6 +171,7 @@ pub(crate) fn for_registry(parts: &Parts) -> RegistryParts {
         audit: parts.audit.clone(),
         metrics: parts.metrics.clone(),
         problems: parts.problems.clone(),
+        descriptors: parts.limits.descriptors.clone(),
     }
 }
 

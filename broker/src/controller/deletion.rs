@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use ottla_common::clock::wall_time_ms;
 use ottla_common::cluster_tree::{
-    ConfigKind, ConfigOverrides, DeletedTopic, MirroredTopic, PartitionState, TopicAssignment, TrashedPartition,
-    TrashedTopic,
+    ConfigKind, ConfigOverrides, DeletedTopic, MirroredTopic, PartitionState, TopicAssignment,
+    TrashedPartition, TrashedTopic,
 };
 use ottla_common::coordination::client::CoordinationClientError;
 use ottla_common::coordination::protocol::{CoordinationError, NODE_DATA_SIZE_MAX, Op};

@@ -9,8 +9,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_common::cluster_tree::{
-    ConfigKind, ConfigOverrides, MirrorLink, MirroredTopic, PartitionAssignment, PartitionState, RestoredTopic, TopicAssignment,
-    TrashedPartition, TrashedTopic,
+    ConfigKind, ConfigOverrides, MirrorLink, MirroredTopic, PartitionAssignment, PartitionState,
+    RestoredTopic, TopicAssignment, TrashedPartition, TrashedTopic,
 };
 use ottla_common::coordination::protocol::Op;
 use ottla_common::placement::{ReplicaCandidate, extend};
@@ -107,8 +107,8 @@ impl Holdings {
         let silent = holders.into_iter().filter(|id| !self.by_broker.contains_key(*id));
         let cause = match list(silent.map(|id| id.0).collect()) {
             none if none.is_empty() => {
-"It has expired, its disk space was needed, or its broker was removed.".to_owned()
-}
+                "It has expired, its disk space was needed, or its broker was removed.".to_owned()
+            }
             silent => format!("These brokers did not answer, and may have one: {silent}."),
         };
         let text = format!(

@@ -72,7 +72,9 @@ pub(crate) fn handle(context: Context, request: FetchRequest) -> Served {
         Ok(Some(follower)) => {
             // A follower's next fetch waits for this one's read, since they share the session.
             let mut serving = Box::pin(follower::serve(context, request, follower, limits));
-            let Some(reply) = serving.as_mut().now_or_never() else { return Served::Later(serving) };
+            let Some(reply) = serving.as_mut().now_or_never() else {
+                return Served::Later(serving);
+            };
             reply
         }
         Ok(None) if is_search(&request) => Ok(search::serve(context, request, limits)),

@@ -198,7 +198,15 @@ fn admit_batch(
         return Err(ErrorCode::UnknownTopicOrPartition.into());
     }
     let route = first_writes::initial_route(request, &header);
-    Ok(Batch { place, partition, records, header, sequenced: None, route, verification: Verification::NotNeeded })
+    Ok(Batch {
+        place,
+        partition,
+        records,
+        header,
+        sequenced: None,
+        route,
+        verification: Verification::NotNeeded,
+    })
 }
 
 /// Appends or refuses the batches that were not forwarded, and replies when `acks` is met.

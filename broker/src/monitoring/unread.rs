@@ -17,7 +17,8 @@ const REGION_BYTES: usize = 1 << 20;
 /// offsets, so the result is never too low. Waits for the disk.
 pub(super) fn unread_records(partition: &Partition, offset: i64) -> i64 {
     let high_watermark = partition.high_watermark();
-    let mut count = Count { position: offset.max(partition.log_start_offset()), ..Count::default() };
+    let mut count =
+        Count { position: offset.max(partition.log_start_offset()), ..Count::default() };
     while count.position < high_watermark && count.advance(partition).is_some() {}
     count.records + high_watermark.saturating_sub(count.position).max(0)
 }
@@ -35,8 +36,10 @@ impl Count {
     /// Counts the batches of one read. `None` at a limit, or if nothing can be read.
     fn advance(&mut self, partition: &Partition) -> Option<()> {
         let offset = self.position;
-        let request = ReadRequest::new(Reader::Consumer(Isolation::ReadCommitted), offset, REGION_BYTES);
-        let read = partition.read_blocking(ReadRequest { purpose: Purpose::Headers, ..request }).ok()?;
+        let request =
+            ReadRequest::new(Reader::Consumer(Isolation::ReadCommitted), offset, REGION_BYTES);
+        let read =
+            partition.read_blocking(ReadRequest { purpose: Purpose::Headers, ..request }).ok()?;
         let headers = read.bytes();
         let mut aborted = AbortedFilter::new(read.aborted?);
         for header in headers.chunks(BATCH_HEADER_SIZE) {

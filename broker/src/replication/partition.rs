@@ -31,12 +31,12 @@ use arc_swap::ArcSwap;
 use ottla_common::types::{BrokerId, TopicId, TopicPartition, Zxid};
 use ottla_metadata::image::PartitionImage;
 use ottla_protocol::error_code::ErrorCode;
-use ottla_storage::error::StorageError;
 use ottla_storage::dir::log_dirs::LogDir;
+use ottla_storage::error::StorageError;
 use ottla_storage::log::{Log, ProducerFigures};
 use ottla_storage::log_config::LogConfig;
-use ottla_storage::offsets::LogOffsets;
 use ottla_storage::log_manager::LogManager;
+use ottla_storage::offsets::LogOffsets;
 use parking_lot::{Mutex, RwLock};
 
 use super::follower_session::{FollowerSession, FollowerUpdate, Key};
@@ -45,8 +45,8 @@ use super::settings::{Durability, PartitionSettings};
 use super::waiting::Waiters;
 
 pub use super::outcome::{
-    AppendRefused, AppendRequest, Appended, Fetcher, FoundOffset, Isolation, PartitionRead, Purpose, ReadRefused,
-    ReadRequest, Reader, TransactionMarker,
+    AppendRefused, AppendRequest, Appended, Fetcher, FoundOffset, Isolation, PartitionRead,
+    Purpose, ReadRefused, ReadRequest, Reader, TransactionMarker,
 };
 pub use following::FollowError;
 use mirroring::Intake;
@@ -242,6 +242,10 @@ impl Partition {
     /// A transaction counts as late after `max_age_ms`.
     pub(crate) fn producer_figures(&self, now_ms: i64, max_age_ms: i64) -> ProducerFigures {
         self.log().producer_figures(now_ms, max_age_ms)
+    }
+
+    pub(crate) fn knows_producer(&self, producer_id: i64) -> bool {
+        self.log().knows_producer(producer_id)
     }
 
     pub fn log_config(&self) -> Arc<LogConfig> {

@@ -22,8 +22,8 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 use tracing::debug;
 
-use crate::replication::partition::{Isolation, Partition, ReadRequest, Reader, Verification};
 use crate::peers::{PeerError, Peers};
+use crate::replication::partition::{Isolation, Partition, ReadRequest, Reader, Verification};
 use crate::replication::replica_manager::ReplicaManager;
 
 const TAG: u32 = 10_081;
@@ -150,11 +150,13 @@ impl Leader {
         let _ = partition.uncommitted_end();
         let _ = partition.committed(end_offset, epoch, Instant::now() + TAIL_TIMEOUT).await;
         let offset = offset.max(partition.log_start_offset());
-        let request = ReadRequest::new(Reader::Consumer(Isolation::ReadUncommitted), offset, READ_SIZE);
+        let request =
+            ReadRequest::new(Reader::Consumer(Isolation::ReadUncommitted), offset, READ_SIZE);
         let read = partition.read(request).await.map_err(|_| ErrorCode::KafkaStorageError)?;
         let batches = read.bytes();
         // Compaction may have removed all committed records from the offset on.
-        let next_offset = if batches.is_empty() { offset.max(read.high_watermark) } else { read.next_offset };
+        let next_offset =
+            if batches.is_empty() { offset.max(read.high_watermark) } else { read.next_offset };
         let chunk = LogChunk { next_offset, end_offset, batches };
         if is_meant() { Ok(chunk) } else { Err(ErrorCode::NotLeaderOrFollower) }
     }

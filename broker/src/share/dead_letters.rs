@@ -45,14 +45,16 @@ enum Failure {
 
 pub(super) async fn keep_writing(leader: &ShareLeader) -> Result<Infallible, Refusal> {
     loop {
-        let first = leader.update(|records, _| records.undeliverable().take(SPANS_PER_ROUND_MAX).collect());
+        let first =
+            leader.update(|records, _| records.undeliverable().take(SPANS_PER_ROUND_MAX).collect());
         let records: Vec<Undeliverable> = first?.unwrap_or_default();
         if records.is_empty() {
             leader.has_dead_letters.notified().await;
             continue;
         }
         let finished = write(leader, &records).await;
-        leader.update(|records, _| finished.into_iter().for_each(|range| records.archive(range)))?;
+        leader
+            .update(|records, _| finished.into_iter().for_each(|range| records.archive(range)))?;
         tokio::task::yield_now().await;
     }
 }
@@ -71,7 +73,8 @@ pub(super) fn end_warning(leader: &ShareLeader) {
 async fn write(leader: &ShareLeader, records: &[Undeliverable]) -> Vec<RangeInclusive<i64>> {
     let Surroundings { problems, counters, image, .. } = &*leader.surroundings;
     let all = || records.iter().map(|span| span.offsets.clone()).collect::<Vec<_>>();
-    let count = |all: &[RangeInclusive<i64>]| all.iter().map(|range| range.clone().count() as u64).sum();
+    let count =
+        |all: &[RangeInclusive<i64>]| all.iter().map(|range| range.clone().count() as u64).sum();
     let group = &leader.key.group_id;
     let mut delays = RETRY_DELAYS_S.into_iter();
     let (name, reason) = loop {
@@ -87,8 +90,12 @@ async fn write(leader: &ShareLeader, records: &[Undeliverable]) -> Vec<RangeIncl
                 counters.dead_letters.add(count(&written));
                 return written;
             }
-            (Err(Failure::Retriable(_)), Some(delay_s)) => sleep(Duration::from_secs(delay_s)).await,
-            (Err(Failure::Retriable(reason) | Failure::Permanent(reason)), _) => break (name, reason),
+            (Err(Failure::Retriable(_)), Some(delay_s)) => {
+                sleep(Duration::from_secs(delay_s)).await
+            }
+            (Err(Failure::Retriable(reason) | Failure::Permanent(reason)), _) => {
+                break (name, reason);
+            }
         }
     };
     let sentence = format!(
@@ -149,7 +156,8 @@ async fn find_topic(
 ) -> Result<(Arc<MetadataImage>, Arc<TopicImage>), Failure> {
     let mut image = surroundings.image.load();
     let effective = surroundings.dynamic.at(&image);
-    let (config, permanent) = (&effective.config.share, |text: String| Err(Failure::Permanent(text)));
+    let (config, permanent) =
+        (&effective.config.share, |text: String| Err(Failure::Permanent(text)));
     let prefix = &config.dead_letter_topic_prefix;
     if name.starts_with("__") {
         return permanent("the name must not begin with two underscores".to_owned());
@@ -161,7 +169,9 @@ async fn find_topic(
     }
     if image.topic(name).is_none() {
         if !config.dead_letter_auto_create {
-            return permanent(format!("the topic does not exist; create it with {ENABLE_KEY}=true"));
+            return permanent(format!(
+                "the topic does not exist; create it with {ENABLE_KEY}=true"
+            ));
         }
         let spec = TopicSpec {
             name: name.to_owned(),

@@ -30,8 +30,8 @@ use tokio::time::{Instant, timeout_at};
 use super::figures::{ShareCounters, ShareGauges};
 use super::log_source::{LogSource, reader};
 use crate::controller::admin::ClusterAdmin;
-use crate::replication::partition::Partition;
 use crate::peers::Peers;
+use crate::replication::partition::Partition;
 use crate::replication::replica_manager::ReplicaManager;
 
 /// How long an acknowledgement waits for its write. Enough for the failover of a share coordinator,

@@ -21,7 +21,11 @@ impl<'a> LogSource<'a> {
 }
 
 pub(super) fn reader(is_read_committed: bool) -> Reader {
-    Reader::Consumer(if is_read_committed { Isolation::ReadCommitted } else { Isolation::ReadUncommitted })
+    Reader::Consumer(if is_read_committed {
+        Isolation::ReadCommitted
+    } else {
+        Isolation::ReadUncommitted
+    })
 }
 
 impl RecordSource for LogSource<'_> {

@@ -154,7 +154,8 @@ impl MarkerSender {
         let mut appended = Vec::with_capacity(batch.len());
         for delivery in batch {
             let partitions = delivery.partitions.iter();
-            let guarded = partitions.map(|it| (it.clone(), MarkerGuard::of_delivery(delivery, &it.topic)));
+            let guarded =
+                partitions.map(|it| (it.clone(), MarkerGuard::of_delivery(delivery, &it.topic)));
             appended.push(append_markers(&parts, delivery.marker, &guarded.collect::<Vec<_>>()));
         }
         let mut codes = Vec::with_capacity(batch.len());
@@ -185,7 +186,10 @@ impl MarkerSender {
     /// Reports written markers to their shard. Returns whether the shard accepted the report.
     fn report(&self, state_partition: i32, written: &[Delivery]) -> bool {
         let reported = self.transactions.write(state_partition, |shard, turn| {
-            for Delivery { job_id, transactional_id, marker, partitions, scope, is_written, .. } in written {
+            for Delivery {
+                job_id, transactional_id, marker, partitions, scope, is_written, ..
+            } in written
+            {
                 let written = WrittenMarkers {
                     job_id: *job_id,
                     transactional_id,

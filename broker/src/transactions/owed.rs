@@ -73,7 +73,8 @@ impl OwedMarker {
         trashed.retain(|(id, topic)| Some(*id) != written_to && topic.deleted_at_ms >= since_ms);
         let mut creditors: Vec<_> = trashed.iter().map(|(id, _)| Creditor::Trashed(*id)).collect();
         let is_deleted = || {
-            let has_tombstone = image.deleted_topics.values().any(|it| it.value.name == *self.topic);
+            let has_tombstone =
+                image.deleted_topics.values().any(|it| it.value.name == *self.topic);
             (has_tombstone || !trashed.is_empty()) && !image.is_topic_missing(&self.topic)
         };
         let is_named = match served_id(&self.topic, partition, image) {

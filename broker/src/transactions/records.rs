@@ -91,7 +91,7 @@ fn encoded_value(transaction: &Transaction) -> TransactionLogValue {
         data: Bytes::copy_from_slice(&epoch.to_be_bytes()),
     });
     let owed = (!transaction.owed.is_empty())
-.then(|| UnknownTaggedField { tag: OWED_TAG, data: transaction.owed.encode() });
+        .then(|| UnknownTaggedField { tag: OWED_TAG, data: transaction.owed.encode() });
     let is_empty = transaction.state == TransactionState::Empty;
     TransactionLogValue {
         producer_id: transaction.producer.id,

@@ -24,8 +24,8 @@ use super::owed::{Creditor, OwedMarker, OwedMarkers};
 use super::pending_markers::PendingMarkers;
 use super::records::{self, TransactionRecord};
 use super::requests::{
-    EndOfTransaction, InitTransactions, MarkerJob, MarkerJobId, MarkerScope, MarkerWork, TransactionRefusal,
-    TransactionalProducer, WrittenMarkers,
+    EndOfTransaction, InitTransactions, MarkerJob, MarkerJobId, MarkerScope, MarkerWork,
+    TransactionRefusal, TransactionalProducer, WrittenMarkers,
 };
 use super::settings::TransactionSettings;
 use super::state::TransactionState;

@@ -441,7 +441,9 @@ impl Transaction {
     /// Whether the transactional id was unused for so long that it can be deleted.
     pub(crate) fn is_expired(&self, now_ms: i64, expiration_ms: i64) -> bool {
         let is_idle = self.state == TransactionState::Empty || self.state.is_complete();
-        is_idle && self.owed.is_empty() && now_ms.saturating_sub(self.updated_at_ms) >= expiration_ms
+        is_idle
+            && self.owed.is_empty()
+            && now_ms.saturating_sub(self.updated_at_ms) >= expiration_ms
     }
 
     /// The marker of a prepared transaction.

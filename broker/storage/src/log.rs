@@ -87,10 +87,6 @@ pub(super) struct LoadedLog {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerFigures {
-    pub fn knows_producer(&self, producer_id: i64) -> bool {
-        self.writer.lock().producers().knows(producer_id)
-    }
-
     /// How many producers the log remembers.
     pub producers: usize,
     pub open_transactions: usize,
@@ -420,6 +416,10 @@ impl Log {
     /// How many transactions are open here.
     pub(crate) fn open_transactions(&self) -> usize {
         self.transactions.open_count()
+    }
+
+    pub fn knows_producer(&self, producer_id: i64) -> bool {
+        self.writer.lock().producers().knows(producer_id)
     }
 
     /// For monitoring. A transaction is late after `max_age_ms`. Never waits for an append.

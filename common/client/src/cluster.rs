@@ -34,8 +34,8 @@ pub use offsets::{
     EARLIEST_TIMESTAMP, EpochQuery, Isolation, LATEST_TIMESTAMP, ListedOffset, OffsetAnswer,
     OffsetQuery, ends_of_epochs, list_offsets_at,
 };
-use pinned::Pinned;
 pub use ottla_common::backoff::Backoff;
+use pinned::Pinned;
 use retries::Retries;
 use waits::{Waiting, Waits};
 

@@ -128,8 +128,11 @@ impl Scan<'_> {
                     return Ok(true);
                 }
                 let wanted = offsets.start..header.next_offset().min(offsets.end);
-                let reached =
-                    if aborted.hides(header) { Some(wanted.end) } else { self.batch(&batch, &wanted) };
+                let reached = if aborted.hides(header) {
+                    Some(wanted.end)
+                } else {
+                    self.batch(&batch, &wanted)
+                };
                 offsets.start = reached.unwrap_or_else(|| {
                     // The client reports what is wrong with it.
                     self.found.records.extend_from_slice(&batch.bytes);

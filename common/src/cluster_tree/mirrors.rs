@@ -25,7 +25,9 @@ pub(super) fn encode_versioned(value: &impl Serialize) -> Vec<u8> {
 }
 
 /// Reads the version apart from the value: `flatten` cannot read maps with integer keys.
-pub(super) fn decode_versioned<T: serde::de::DeserializeOwned>(data: &[u8]) -> Result<T, InvalidValue> {
+pub(super) fn decode_versioned<T: serde::de::DeserializeOwned>(
+    data: &[u8],
+) -> Result<T, InvalidValue> {
     #[derive(Deserialize)]
     struct Version {
         version: i32,

@@ -338,7 +338,8 @@ impl RaftNode {
         self.raft.tick(now_ms);
         let election_timeout_ms = self.config.raft.election_timeout_ms;
         let oldest = self.under_way.first_key_value().map(|(_, since_ms)| *since_ms);
-        self.outrun_since_ms = self.raft.is_outrun().then(|| self.outrun_since_ms.unwrap_or(now_ms));
+        self.outrun_since_ms =
+            self.raft.is_outrun().then(|| self.outrun_since_ms.unwrap_or(now_ms));
         let is_long_ago = |at: Option<u64>| at.is_some_and(|at| now_ms > at + election_timeout_ms);
         // Hands leadership to another member, unless their disks are just as slow.
         if is_long_ago(oldest) && is_long_ago(self.outrun_since_ms) {

@@ -74,9 +74,7 @@ impl Files {
     }
 
     /// The operating system's file system, with a hook that decides about each operation.
-    pub fn hooked(
-        hook: impl Fn(FileOperation, &Path) -> Verdict + Send + Sync + 'static,
-    ) -> Self {
+    pub fn hooked(hook: impl Fn(FileOperation, &Path) -> Verdict + Send + Sync + 'static) -> Self {
         Self { hook: Some(Arc::new(hook)), ..Self::default() }
     }
 

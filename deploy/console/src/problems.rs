@@ -78,7 +78,7 @@ fn of_partitions(snapshot: &Snapshot, is_outage: bool) -> Vec<Problem> {
     let affected = |it: &TopicRow| if is_outage { it.offline } else { it.under_replicated };
     let topics: Vec<&TopicRow> = snapshot.topics.iter().filter(|it| affected(it) > 0).collect();
     if topics.len() > TOPICS_NAMED_MAX {
-        let partitions = count_of(topics.iter().map(|it| affected(it)).sum(), "partition");
+        let partitions = count_of(topics.iter().map(|it| affected(it)).sum::<usize>(), "partition");
         let sentence = format!("{} have {partitions} {state}.", count_of(topics.len(), "topic"));
         return vec![certain(Subject::Cluster, is_outage, title, sentence)];
     }

@@ -1,5 +1,7 @@
 //! Deleted topics come back: whole, on all brokers, with their configs and their groups' offsets.
 
+mod producers;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -9,8 +11,10 @@ use ottla_client::producer::{Producer, ProducerOptions, ProducerRecord};
 use ottla_common::acl::{
     AclBinding, AclEntry, AclOperation, HostPattern, Permission, ResourcePattern, ResourceType,
 };
+use ottla_common::cluster_tree::TrashedTopic;
+use ottla_common::coordination::client::{Client, ClientConfig};
 use ottla_common::trash_requests::RestoreOptions;
-use ottla_common::types::TopicPartition;
+use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_tests::brokers::Brokers;
 
@@ -69,6 +73,10 @@ async fn delete(admin: &Admin) {
 async fn restore(admin: &Admin, options: RestoreOptions) -> Result<Vec<i32>, Option<ErrorCode>> {
     let deleted = admin.deleted_topics(Some(TOPIC)).await.unwrap();
     admin.restore_topic(&deleted[0], options).await.map_err(|error| error.code())
+}
+
+async fn tree(brokers: &Brokers) -> Client {
+    Client::connect(ClientConfig::new(vec![brokers.coordinator.to_string()], "test")).await.unwrap()
 }
 
 async fn group_offset(admin: &Admin) -> Option<i64> {
@@ -185,7 +193,7 @@ async fn a_topic_without_a_complete_copy_is_restored_only_on_request() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_transaction_that_was_open_at_the_deletion_is_aborted() {
+async fn a_transaction_that_was_open_when_an_older_version_deleted_its_topic_is_aborted() {
     let (brokers, admin) = cluster(1).await;
     let options = ProducerOptions { transactional_id: Some("x".into()), ..Default::default() };
     let producer = Producer::new(admin.cluster().clone(), options).unwrap();
@@ -193,10 +201,40 @@ async fn a_transaction_that_was_open_at_the_deletion_is_aborted() {
     producer.begin_transaction().await.unwrap();
     produce(&producer, 2).await;
     delete(&admin).await;
+    let image = &brokers.broker(1).parts().image;
+    let (id, record) = image.load().trash.get_min().cloned().unwrap();
+    let older = TrashedTopic { keeps_transactions: false, ..(*record.value).clone() };
+    tree(&brokers).await.set(&TrashedTopic::path(id), older.encode(), None).await.unwrap();
+    until("the broker has the record", || *image.load().trash[&id].value == older).await;
     assert_eq!(restore(&admin, RestoreOptions::default()).await, Ok(vec![]));
     until_all_have(&brokers, 0, 13).await;
     let dir = brokers.broker(1).parts().replicas.partition(TOPIC, 0).unwrap().figures().dir;
     assert!(dir.path().join(format!("{TOPIC}-0/00000000000000000000.txnindex")).exists());
+    brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_replicas_of_an_unregistered_broker_are_restored_on_another() {
+    let mut brokers = Brokers::start(3, &[]).await.unwrap();
+    let admin = connect(&brokers).await;
+    admin.create_topic(&NewTopic::new(TOPIC, 1, 2)).await.unwrap();
+    produce(&Producer::new(admin.cluster().clone(), ProducerOptions::default()).unwrap(), 10).await;
+    until("all brokers know the topic", || {
+        brokers.ids().all(|id| brokers.broker(id).parts().image.load().topic(TOPIC).is_some())
+    })
+    .await;
+    let topic = brokers.broker(1).parts().image.load().topic(TOPIC).unwrap().clone();
+    let BrokerId(removed) = topic.partitions[0].replicas[1];
+    delete(&admin).await;
+    brokers.stop_broker(removed).await.unwrap();
+    until("the others know that it has stopped", || {
+        brokers.ids().all(|id| brokers.broker(id).parts().image.load().brokers.len() == 2)
+    })
+    .await;
+    let admin = connect(&brokers).await;
+    admin.unregister_broker(BrokerId(removed)).await.unwrap();
+    assert_eq!(restore(&admin, RestoreOptions::default()).await, Ok(vec![]));
+    until_all_have(&brokers, 0, 10).await;
     brokers.stop().await;
 }
 

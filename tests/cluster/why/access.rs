@@ -116,6 +116,7 @@ async fn refusals_are_named_to_those_who_may_see_them() {
         client: Some("shop".into()),
         troubled: true,
         replicas_only: false,
+        coordinators: false,
     };
     let report_for = async |admin: &Admin| {
         let response = admin.cluster().send_to_any(&wire::request(&query)).await.unwrap();

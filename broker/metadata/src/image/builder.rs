@@ -11,7 +11,8 @@ use ottla_common::cluster_tree::{
     AdoptionPhase, BrokerRegistration, ClusterId, ConfigKind, ConfigOverrides, ControllerEpoch,
     ControllerRegistration, DelegationToken, DeletedTopic, DiskReport, FinalizedFeatures,
     InterBrokerSecret, InvalidValue, LogReport, PartitionState, ProducerIdBlock, ProducerIdRange,
-    QuotaEntity, RESTORED_PATH, ResourceAcls, RestoredTopic, TopicAssignment, TrashedTopic, TreeHistory, TreePath,
+    QuotaEntity, RESTORED_PATH, ResourceAcls, RestoredTopic, TopicAssignment, TrashedTopic,
+    TreeHistory, TreePath,
 };
 use ottla_common::coordination::protocol::{Change, ChangeKind, SnapshotNode, Stat};
 use ottla_common::types::{BrokerId, TopicId, Zxid};

@@ -86,7 +86,8 @@ impl Basket<'_> {
         let offsets = match self.remaining.entry(header.base_offset) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(unknown) => {
-                let whole = RecordBatch { header, bytes: chunk.bytes.slice(batch.position.clone()) };
+                let whole =
+                    RecordBatch { header, bytes: chunk.bytes.slice(batch.position.clone()) };
                 unknown.insert(offsets_in(&whole).map_err(|_| ErrorCode::CorruptMessage)?)
             }
         };

@@ -124,7 +124,8 @@ impl Asker<'_> {
     fn replica(&self, partition: &Partition, is_named: bool) -> Option<ReplicaReport> {
         let history = &self.context.parts.metrics.history;
         sample(history, partition);
-        let is_unstable = partition.last_stable_offset() < partition.figures().offsets.high_watermark;
+        let is_unstable =
+            partition.last_stable_offset() < partition.figures().offsets.high_watermark;
         let tail = history.replicas.get(&key_of(partition))?.uncommitted;
         let awaited = tail.map(|tail| partition.replicas_short_of(tail.end_offset));
         let (replica, now_ms) = (history.replicas.get(&key_of(partition))?, now_ms());

@@ -22,7 +22,9 @@ use crate::handlers::shared::context::{Answer, Context};
 use crate::handlers::shared::topics::node_endpoints;
 use crate::network::Close;
 use crate::replication::fetch_sessions::{FetchContext, PartitionNews, TopicKey, WantedPartition};
-use crate::replication::partition::{Fetcher, Partition, PartitionRead, Purpose, ReadRefused, ReadRequest, Reader};
+use crate::replication::partition::{
+    Fetcher, Partition, PartitionRead, Purpose, ReadRefused, ReadRequest, Reader,
+};
 use crate::replication::read_replica::preferred;
 use crate::replication::waiting::FetchWaiter;
 

@@ -76,8 +76,9 @@ impl Sequenced {
     /// The error for this batch, if appending it would overtake a refused one.
     pub(super) fn overtakes(self, context: &Context, partition: &Partition) -> Option<ErrorCode> {
         let attached = context.connection.attachment.lock().clone()?;
-        let (sequence, error) = attached.downcast_ref::<Refusals>()?.0.lock().remove(&self.stream)?;
+        let (sequence, error) =
+            attached.downcast_ref::<Refusals>()?.0.lock().remove(&self.stream)?;
         let follows = sequence == self.base_sequence;
-        (follows && !partition.log().knows_producer(self.producer_id)).then_some(error)
+        (follows && !partition.knows_producer(self.producer_id)).then_some(error)
     }
 }

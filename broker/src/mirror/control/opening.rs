@@ -190,7 +190,8 @@ impl Mirrors {
             let mut status = partition_status(&self.local, &led, progress.as_deref());
             let own_epoch = led.mirror.own_epoch.unwrap_or(0);
             let (last_epoch, end_offset) = led.partition.end_of_epoch(own_epoch - 1);
-            status.end_offset = if end_offset < 0 { led.partition.log_end_offset() } else { end_offset };
+            status.end_offset =
+                if end_offset < 0 { led.partition.log_end_offset() } else { end_offset };
             all.push((
                 led,
                 SealedPartition { topic, status, last_epoch, is_committed: false, producers },

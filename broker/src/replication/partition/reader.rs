@@ -29,7 +29,10 @@ const HEADERS_MAX: usize = 8;
 impl Partition {
     /// Ready at once if the page cache has the records. Otherwise the first poll starts nothing and
     /// holds nothing, so a caller may poll once, and drop the future or put it aside.
-    pub async fn read(self: &Arc<Self>, request: ReadRequest) -> Result<PartitionRead, ReadRefused> {
+    pub async fn read(
+        self: &Arc<Self>,
+        request: ReadRequest,
+    ) -> Result<PartitionRead, ReadRefused> {
         if let Some(read) = self.read_cached(request)? {
             return Ok(read);
         }
@@ -106,9 +109,11 @@ impl Partition {
         }
         match self.fill(&mut read, log, request, upper_bound) {
             Ok(()) => Ok(Some(read)),
-            Err(LogReadError::OffsetOutOfRange { log_start_offset, .. }) => {
-                Err(ReadRefused { code: ErrorCode::OffsetOutOfRange, high_watermark, log_start_offset })
-            }
+            Err(LogReadError::OffsetOutOfRange { log_start_offset, .. }) => Err(ReadRefused {
+                code: ErrorCode::OffsetOutOfRange,
+                high_watermark,
+                log_start_offset,
+            }),
             Err(LogReadError::Storage(error)) if error.would_block() => Ok(None),
             // The reply has other records already. The client will ask for this partition again.
             Err(LogReadError::Storage(error))
@@ -139,7 +144,12 @@ impl Partition {
         if end_offset < upper_bound {
             // Finds the last batch by the index, so that no more is copied than is needed.
             let offset = offset.max(end_offset - 1);
-            let last = log.read(LogReadRequest { offset, max_bytes: 0, min_one_batch: true, upper_bound })?;
+            let last = log.read(LogReadRequest {
+                offset,
+                max_bytes: 0,
+                min_one_batch: true,
+                upper_bound,
+            })?;
             wanted.upper_bound = last.region.map_or(upper_bound, |_| last.next_offset);
         }
         let found = if reader == Reader::Consumer(Isolation::ReadCommitted) {

@@ -47,7 +47,11 @@ fn filled(logs: &Arc<LogManager>, topic: &str) -> Arc<Partition> {
         topic_id,
         topic_czxid: Zxid(1),
         log,
-        shared: Arc::new(Shared { broker_id: BROKER, logs: logs.clone(), lease: Arc::new(|_| true) }),
+        shared: Arc::new(Shared {
+            broker_id: BROKER,
+            logs: logs.clone(),
+            lease: Arc::new(|_| true),
+        }),
         settings: settings(Durability::PageCache),
     });
     partition.apply(&led_here(), Some(0)).unwrap();
@@ -126,9 +130,11 @@ async fn records_that_the_kernel_has_dropped_are_read_again() {
 fn a_read_ends_with_the_batch_of_its_last_offset_or_returns_only_headers() {
     let folder = ottla_testing::folder();
     let partition = filled(&logs_in(&folder), "t");
-    for (end_offset, expected) in [(3, vec![2]), (4, vec![2]), (5, vec![2, 4]), (7, vec![2, 4, 6])] {
+    for (end_offset, expected) in [(3, vec![2]), (4, vec![2]), (5, vec![2, 4]), (7, vec![2, 4, 6])]
+    {
         let read = partition.read_blocking(ReadRequest { end_offset, ..records_from(2) }).unwrap();
-        let bases: Vec<_> = batches(read.bytes()).map(|read| read.unwrap().header.base_offset).collect();
+        let bases: Vec<_> =
+            batches(read.bytes()).map(|read| read.unwrap().header.base_offset).collect();
         assert_eq!(bases, expected, "up to {end_offset}");
     }
     let request = ReadRequest { purpose: Purpose::Headers, ..records_from(2 * BATCHES - 6) };

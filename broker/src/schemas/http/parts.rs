@@ -8,6 +8,7 @@ use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::watcher::ImageHandle;
 
 use crate::metrics::Metrics;
+use crate::network::descriptors::Descriptors;
 use crate::schemas::Schemas;
 use crate::security::authorizer::Authorizer;
 use crate::security::sessions::Logins;
@@ -22,4 +23,5 @@ pub(crate) struct RegistryParts {
     pub audit: Option<AuditLog>,
     pub metrics: Arc<Metrics>,
     pub problems: Problems,
+    pub descriptors: Descriptors,
 }

@@ -58,7 +58,16 @@ pub(crate) struct Delivery {
 impl Delivery {
     pub(crate) fn new(state_partition: i32, job: MarkerJob) -> Self {
         let MarkerJob { job_id, transactional_id, marker, partitions, scope } = job;
-        Self { state_partition, job_id, transactional_id, marker, partitions, scope, is_written: false, attempts: 0 }
+        Self {
+            state_partition,
+            job_id,
+            transactional_id,
+            marker,
+            partitions,
+            scope,
+            is_written: false,
+            attempts: 0,
+        }
     }
 
     /// The same marker for other partitions.

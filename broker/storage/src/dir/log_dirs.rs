@@ -10,8 +10,8 @@ use std::sync::{Arc, OnceLock};
 
 use ottla_common::platform::FileLock;
 use ottla_common::types::{TopicPartition, Uuid};
-use tokio::sync::Semaphore;
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 use tracing::{error, warn};
 
 use super::dir_checkpoints::CheckpointFiles;

@@ -18,7 +18,8 @@ pub const ADOPTION_FILE: &str = "adopted-from-kafka";
 pub const COORDINATORS_FILE: &str = "coordinator-members";
 
 /// What a broker leaves in a directory that would be outdated once Kafka has used it.
-pub const OWN_FILES: [&str; 4] = [ADOPTION_FILE, INVENTORY_FILE, GENERATION_FILE, COORDINATORS_FILE];
+pub const OWN_FILES: [&str; 4] =
+    [ADOPTION_FILE, INVENTORY_FILE, GENERATION_FILE, COORDINATORS_FILE];
 
 /// Whether a broker has run on this directory.
 pub fn was_used(file_system: &FileSystem, dir: &Path) -> bool {

@@ -20,19 +20,30 @@ const EXTENSION_CHUNKS_MIN: u64 = 8;
 
 impl Log {
     /// Finds where the keys with these hashes may be, in the first segment of `offsets`.
-    pub fn look_up_keys(&self, hashes: &[u64], offsets: Range<i64>, shape: IndexShape) -> Candidates {
+    pub fn look_up_keys(
+        &self,
+        hashes: &[u64],
+        offsets: Range<i64>,
+        shape: IndexShape,
+    ) -> Candidates {
         let all = self.segments.load_full();
         let [segment, later @ ..] = segments_from(&all, offsets.start) else {
             return Candidates::all(offsets);
         };
-        let end_offset = later.first().map_or(offsets.end, |next| next.base_offset().min(offsets.end));
+        let end_offset =
+            later.first().map_or(offsets.end, |next| next.base_offset().min(offsets.end));
         let topic_id = self.topic_id().unwrap_or_default();
         let lookup = segment.look_up_keys(topic_id, hashes, offsets.start..end_offset);
         let wants_index = needs_index(segment, later.is_empty(), shape, EXTENSION_CHUNKS_MIN);
         if wants_index {
             segment.want_key_index();
         }
-        Candidates { ranges: lookup.candidates, end_offset, used_index: lookup.used_index, wants_index }
+        Candidates {
+            ranges: lookup.candidates,
+            end_offset,
+            used_index: lookup.used_index,
+            wants_index,
+        }
     }
 
     /// Builds the key indexes that searches have asked for, or all with `key.index.enable`, newest

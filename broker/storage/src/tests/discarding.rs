@@ -263,3 +263,16 @@ fn a_deletion_without_file_descriptors_reaches_the_trash_later() {
         assert!(log.folder().exists() && manager.trashed(ID, false).is_empty());
     }
 }
+
+#[test]
+fn a_spare_replica_leaves_the_trash_before_an_older_deleted_topic() {
+    let dir = folder();
+    let manager = open(dir.path());
+    delete(&manager, &filled(&manager, 0, ID));
+    let spare = filled(&manager, 1, Uuid([2; 16]));
+    let moved = Reason::ReplicaRemoved { broker_id: BrokerId(1), holders: vec![BrokerId(2)] };
+    manager.discard(std::slice::from_ref(spare.topic_partition()), &moved).unwrap();
+    let trash = spare.dir().trash();
+    assert!(trash.free_oldest().is_some() && manager.has_trashed(ID));
+    assert!(trash.free_oldest().is_some() && !manager.has_trashed(ID));
+}

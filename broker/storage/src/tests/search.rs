@@ -4,9 +4,9 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use ottla_protocol::ErrorCode;
 use ottla_protocol::compression::Compression;
 use ottla_protocol::records::EndTransactionMarker;
-use ottla_protocol::ErrorCode;
 use ottla_search::keys::Candidates;
 use ottla_search::scan::{Batches, LogMatches, LogSearch, SearchedLog};
 use ottla_search::{Content, Filter};

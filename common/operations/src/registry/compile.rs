@@ -84,7 +84,8 @@ impl Parser<'_> {
             self.parsed.insert(name, source.clone());
             imports.push(Import { name: reference.name.clone(), source });
         }
-        let parsed = ottla_schemas::Schema::parse(format, &schema.text, &imports, Strictness::Stored);
+        let parsed =
+            ottla_schemas::Schema::parse(format, &schema.text, &imports, Strictness::Stored);
         parsed.map_err(|error| error.to_string())
     }
 }

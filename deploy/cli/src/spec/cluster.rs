@@ -30,7 +30,8 @@ pub(crate) async fn read(admin: &Admin, file: Option<&Spec>) -> Result<Spec, Cli
     for topic in &described {
         let resource = ConfigResource::topic(topic.name.as_deref().unwrap_or_default());
         // Brokers create their own topics, with the sizes of their own configs.
-        let is_internal = topic.is_internal || GuardedTopic::named(&resource.name, SCHEMAS).is_some();
+        let is_internal =
+            topic.is_internal || GuardedTopic::named(&resource.name, SCHEMAS).is_some();
         if !is_internal || (file.is_some() && is_named(&resource)) {
             spec.resources.insert(resource, sizes_of(topic));
         }

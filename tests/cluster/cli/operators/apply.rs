@@ -112,3 +112,31 @@ async fn the_topic_of_the_schema_registry_is_not_exported_whatever_its_name() {
     until_exported(&brokers, text).await;
     brokers.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn internal_topics_keep_their_partitions_and_their_records() {
+    let (brokers, operator) = (Brokers::start(1, &[]).await.unwrap(), Operator::new().await);
+    let run =
+        async |line: String| operator.run(&brokers, &line.split(' ').collect::<Vec<_>>()).await;
+    for topic in ["_schemas", "__consumer_offsets"] {
+        let configs = "cleanup.policy: compact, max.message.bytes: 8000000";
+        let file = |configs: &str| {
+            let lines: Vec<_> = configs.split(", ").collect();
+            format!("topics:\n  {topic}:\n    configs:\n      {}\n", lines.join("\n      "))
+        };
+        let created = apply(&brokers, &file(configs), &[]).await;
+        assert_eq!(created.code, 0, "{created:?}");
+        let pruned = apply(&brokers, &file("min.insync.replicas: 1"), &["--prune"]).await;
+        assert_eq!(pruned.code, 0, "{pruned:?}");
+        assert_eq!(brokers.broker(1).parts().image.load().topic_overrides(topic).len(), 3);
+        for refused in [
+            apply(&brokers, &file("cleanup.policy: compact,delete"), &[]).await,
+            run(format!("topics alter {topic} --partitions 3")).await,
+        ] {
+            assert!(refused.code != 0 && refused.stderr.contains("internal topic"), "{refused:?}");
+        }
+        let warned = run(format!("topics delete {topic}")).await;
+        assert!(warned.stderr.contains("is an internal topic"), "{warned:?}");
+    }
+    brokers.stop().await;
+}

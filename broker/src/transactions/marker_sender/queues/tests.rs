@@ -43,7 +43,10 @@ fn order(id: &str, coordinator_epoch: i32, partitions: &[i32]) -> Delivery {
             transaction_version: 2,
         },
         partitions: partitions.collect(),
-        scope: Arc::new(MarkerScope { topic_ids: [("a".into(), Uuid([1; 16]))].into(), late: None }),
+        scope: Arc::new(MarkerScope {
+            topic_ids: [("a".into(), Uuid([1; 16]))].into(),
+            late: None,
+        }),
     };
     Delivery::new(7, job)
 }

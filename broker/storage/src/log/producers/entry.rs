@@ -273,7 +273,9 @@ impl ProducerEntry {
     fn append_data(&mut self, header: &BatchHeader) -> Option<TransactionBoundary> {
         self.set_epoch(header.producer_epoch);
         let follows_gap = match self.batches.last() {
-            Some(last) => is_before(increment_sequence(last.last_sequence, 1), header.base_sequence),
+            Some(last) => {
+                is_before(increment_sequence(last.last_sequence, 1), header.base_sequence)
+            }
             None => self.unknown_before.is_none(),
         };
         if follows_gap && header.base_sequence > 0 {

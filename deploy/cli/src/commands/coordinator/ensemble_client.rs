@@ -54,7 +54,8 @@ impl EnsembleClient {
         let mut login = super::login(context)?;
         login.digest = credentials.map(|text| DigestCredential(text.to_owned())).or(login.digest);
         let (members, missing, known) = (BTreeMap::new(), Vec::new(), Members::default());
-        let mut ensemble = Self { members, missing, known, answered_at: BTreeMap::new(), login: login.clone() };
+        let mut ensemble =
+            Self { members, missing, known, answered_at: BTreeMap::new(), login: login.clone() };
         ensemble.connect(&context.coordinators, &login).await;
         let Some(first) = ensemble.members.values_mut().next() else {
             let reasons: Vec<String> =
@@ -285,7 +286,8 @@ mod tests {
         known.members.insert(MemberId(1), MemberInfo { client_address, ..MemberInfo::default() });
         let missing = vec![("member 1".to_owned(), "connection reset".to_owned())];
         let (members, login) = (BTreeMap::new(), CoordinatorLogin::default());
-        let mut ensemble = EnsembleClient { members, missing, known, answered_at: BTreeMap::new(), login };
+        let mut ensemble =
+            EnsembleClient { members, missing, known, answered_at: BTreeMap::new(), login };
         ensemble.leader().await;
         assert!(ensemble.reaches(MemberId(1)), "{:?}", ensemble.missing);
         assert_eq!(ensemble.missing, []);

@@ -5,9 +5,9 @@ use std::io::IsTerminal;
 use anyhow::Context as _;
 use clap::Args;
 use jiff::Timestamp;
-use ottla_common::quantities::{count_of, size_text};
 use ottla_client::admin::{Admin, ConfigResource};
 use ottla_common::internal_topics::{GuardedTopic, SCHEMAS};
+use ottla_common::quantities::{count_of, size_text};
 use ottla_common::trash_requests::{RestoreOptions, TopicInTrash};
 use ottla_common::types::TopicId;
 use ottla_protocol::error_code::ErrorCode;
@@ -78,7 +78,8 @@ pub(crate) async fn check_internal(
 /// The brokers' `schema.registry.topic`; `None` if they have no such config or do not show it.
 async fn registry_topic(admin: &Admin) -> Option<String> {
     let broker = ConfigResource::broker(*admin.cluster().metadata().brokers.keys().next()?);
-    let mut found = admin.describe_configs(&[broker], Some(&["schema.registry.topic"])).await.ok()?;
+    let mut found =
+        admin.describe_configs(&[broker], Some(&["schema.registry.topic"])).await.ok()?;
     found.pop()?.1.ok()?.pop()?.value
 }
 

@@ -10,8 +10,8 @@ use anyhow::{Context as _, bail};
 use ottla_client::cluster::{
     Cluster, EARLIEST_TIMESTAMP, Isolation, OffsetQuery, TopicMetadata, list_offsets_at,
 };
-use ottla_common::types::TopicPartition;
 use ottla_common::latencies::Latencies;
+use ottla_common::types::TopicPartition;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::fetch::request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::fetch::response::PartitionData;

@@ -125,7 +125,7 @@ pub(crate) async fn run(
                 .then(|| Duration::from_secs_f64(connections as f64 / send.rate as f64)),
             counters: Arc::clone(&counters),
             waiting: VecDeque::new(),
-            latencies: Latencies::default(),
+            latencies: Timings::default(),
         });
     }
     let extent = arguments.extent_or_default();
@@ -136,7 +136,7 @@ pub(crate) async fn run(
     for writer in writers {
         running.spawn(writer.run(Arc::clone(&budget)));
     }
-    let mut latencies = Latencies::default();
+    let mut latencies = Timings::default();
     while let Some(ended) = running.join_next().await {
         latencies.merge(&ended.context("a producer ended")??);
     }
@@ -189,14 +189,14 @@ fn random_text(send: &SendArguments) -> Arc<[u8]> {
 }
 
 #[derive(Default)]
-struct Latencies {
+struct Timings {
     /// From the time at which a record was due until its acknowledgement.
     acknowledged: Latencies,
     /// From the request to commit, when all records are acknowledged, until its answer.
     committed: Latencies,
 }
 
-impl Latencies {
+impl Timings {
     fn merge(&mut self, other: &Self) {
         self.acknowledged.merge(&other.acknowledged);
         self.committed.merge(&other.committed);
@@ -223,11 +223,11 @@ struct TransactionWriter {
     pause: Option<Duration>,
     counters: Arc<Counters>,
     waiting: VecDeque<Unacknowledged>,
-    latencies: Latencies,
+    latencies: Timings,
 }
 
 impl TransactionWriter {
-    async fn run(mut self, budget: Arc<Budget>) -> anyhow::Result<Latencies> {
+    async fn run(mut self, budget: Arc<Budget>) -> anyhow::Result<Timings> {
         let mut due = Instant::now();
         while !budget.is_over() {
             self.producer.begin_transaction().await?;
