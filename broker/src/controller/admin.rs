@@ -27,7 +27,6 @@ use ottla_metadata::watcher::ImageHandle;
 use ottla_protocol::error_code::ErrorCode;
 use tracing::{info, warn};
 
-use super::deletion::kept_changing;
 use super::known_brokers::{KnownBrokers, Placed};
 use super::reassignment::target;
 use super::writes::topic_check;
@@ -431,6 +430,12 @@ impl ClusterAdmin {
         }
         Ok(placed.to_vec())
     }
+}
+
+pub(super) fn kept_changing() -> AdminError {
+    let text = "Another writer has changed the topic, and this broker has not received the change \
+                yet. Try again.";
+    AdminError::new(ErrorCode::RequestTimedOut, text)
 }
 
 pub(super) fn unknown_topic() -> AdminError {

@@ -15,10 +15,9 @@ use ottla_common::coordination::protocol::{CoordinationError, CreateMode};
 use ottla_common::shutdown::Shutdown;
 use ottla_common::types::{BrokerId, TopicId, TopicPartition, Uuid, Zxid};
 use ottla_metadata::image::MetadataImage;
+use ottla_storage::log::Log;
 use ottla_storage::log_manager::LogManager;
 use tracing::debug;
-
-use super::log_audit::position_of;
 
 /// How often generations advance. Copies of a running broker's directory are detected if they are
 /// older than this. Each round costs a small write to every directory, and a write to the tree of
@@ -49,6 +48,14 @@ impl DirectoryVersion {
     pub(super) fn continues(self, last: i64) -> bool {
         (last..last.saturating_add(GENERATION_LEAP)).contains(&self.generation)
     }
+}
+
+/// Where a log ends.
+pub(super) fn position_of(log: &Log) -> LogPosition {
+    let offset = log.log_end_offset();
+    // Retention may have deleted the last record.
+    let epoch = log.leader_epoch_for_offset(offset - 1).or_else(|| log.latest_leader_epoch());
+    LogPosition { epoch: epoch.filter(|_| offset > 0).unwrap_or(-1), offset }
 }
 
 /// Sets a persistent node, or creates it. Returns the zxid of the write.

@@ -16,19 +16,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
-use ottla_common::cluster_tree::{LogHistory, LogPosition, LogReport, ReportedLog};
+use ottla_common::cluster_tree::{LogHistory, LogReport, ReportedLog};
 use ottla_common::coordination::client::{Client, CoordinationClientError};
 use ottla_common::problems::Problems;
 use ottla_common::shutdown::Shutdown;
 use ottla_common::types::{BrokerId, TopicPartition, Zxid};
 use ottla_metadata::image::{MetadataImage, PartitionImage, TopicChange, TopicImage};
 use ottla_metadata::watcher::ImageHandle;
-use ottla_storage::log::Log;
 use tokio::sync::watch;
 use tracing::debug;
 
 use self::corrections::Correction;
-use super::directories::put;
+use super::directories::{position_of, put};
 use super::replica_manager::ReplicaManager;
 use super::resignation::LogAtStart;
 
@@ -58,14 +57,6 @@ pub(crate) struct LogAudit {
     leaderless: BTreeSet<TopicPartition>,
     /// The last image for which all corrections were made.
     seen: Arc<MetadataImage>,
-}
-
-/// Where a log ends.
-pub(super) fn position_of(log: &Log) -> LogPosition {
-    let offset = log.log_end_offset();
-    // Retention may have deleted the last record.
-    let epoch = log.leader_epoch_for_offset(offset - 1).or_else(|| log.latest_leader_epoch());
-    LogPosition { epoch: epoch.filter(|_| offset > 0).unwrap_or(-1), offset }
 }
 
 impl LogAudit {
