@@ -143,10 +143,14 @@ async fn a_new_producers_batch_does_not_overtake_a_refused_one() {
     assert_eq!(send("y", 8, 1).await, ErrorCode::None);
     // The same holds if the log refuses the first batch.
     assert_eq!(send(&"z".repeat(1_100_000), 9, 0).await, ErrorCode::MessageTooLarge);
-    assert_eq!(send("z", 9, 1).await, ErrorCode::OutOfOrderSequenceNumber);
+    for sequence in 1..10 {
+        assert_eq!(send("z", 9, sequence).await, ErrorCode::OutOfOrderSequenceNumber);
+    }
+    // A client that gives up refused batches and counts on is not held back forever.
+    assert_eq!(send("z", 9, 10).await, ErrorCode::None);
 
     let response = admin.call(12, &fetch(&[("t", 0, 0)])).await.unwrap();
-    assert_eq!(values(&response.responses[0].partitions[0]), ["a", "b", "c", "y"]);
+    assert_eq!(values(&response.responses[0].partitions[0]), ["a", "b", "c", "y", "z"]);
     node.stop().await;
 }
 

@@ -6,7 +6,8 @@
 //! a new epoch and send both again, which stores the later one twice.
 //!
 //! The connection remembers the refusal, since there may have been no log yet. It holds back only
-//! the very next batch, and that only once, so an outdated entry costs one retry.
+//! the very next batch, and that only once, so an outdated entry costs one retry. A client that
+//! never repeats a batch gets through after more refusals than it can have had batches in flight.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -25,10 +26,21 @@ use crate::replication::partition::Partition;
 /// The most refusals that a connection remembers, at about 30 bytes each.
 const REFUSALS_MAX: usize = 1_024;
 
-/// By [`Sequenced::stream`]: the sequence number after the refused batch, and the error for the
-/// batch that begins with it.
+/// After this many consecutive batches were refused, the next one is not held back. An idempotent
+/// producer has five in flight, and librdkafka may have queued some more.
+const RUN_MAX: u8 = 10;
+
+/// By [`Sequenced::stream`].
 #[derive(Default)]
-struct Refusals(Mutex<BTreeMap<u64, (i32, ErrorCode)>>);
+struct Refusals(Mutex<BTreeMap<u64, RefusedRun>>);
+
+/// Consecutive batches that were refused.
+struct RefusedRun {
+    batches: u8,
+    next_sequence: i32,
+    /// For the batch that begins with `next_sequence`.
+    error: ErrorCode,
+}
 
 /// The place of a batch among those of its producer.
 #[derive(Clone, Copy, Debug)]
@@ -67,7 +79,10 @@ impl Sequenced {
         // A follower's connection has another attachment, and does not produce.
         let Some(refusals) = attached.downcast_ref::<Refusals>() else { return };
         let mut refusals = refusals.0.lock();
-        refusals.insert(self.stream, (self.next_sequence, error));
+        let run = refusals.get(&self.stream).filter(|run| run.next_sequence == self.base_sequence);
+        let batches = run.map_or(1, |run| run.batches.saturating_add(1));
+        let next_sequence = self.next_sequence;
+        refusals.insert(self.stream, RefusedRun { batches, next_sequence, error });
         if refusals.len() > REFUSALS_MAX {
             refusals.pop_first();
         }
@@ -76,9 +91,13 @@ impl Sequenced {
     /// The error for this batch, if appending it would overtake a refused one.
     pub(super) fn overtakes(self, context: &Context, partition: &Partition) -> Option<ErrorCode> {
         let attached = context.connection.attachment.lock().clone()?;
-        let (sequence, error) =
-            attached.downcast_ref::<Refusals>()?.0.lock().remove(&self.stream)?;
-        let follows = sequence == self.base_sequence;
-        (follows && !partition.knows_producer(self.producer_id)).then_some(error)
+        let mut refusals = attached.downcast_ref::<Refusals>()?.0.lock();
+        let run = refusals.get(&self.stream)?;
+        let follows = run.next_sequence == self.base_sequence && run.batches < RUN_MAX;
+        if follows && !partition.knows_producer(self.producer_id) {
+            return Some(run.error);
+        }
+        refusals.remove(&self.stream);
+        None
     }
 }
