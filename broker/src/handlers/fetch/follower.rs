@@ -244,6 +244,10 @@ impl Fetch {
 
     async fn read_due(&mut self, throttled: &mut Vec<Key>) {
         while self.size < self.limits.max_bytes || self.size == 0 {
+            // The next fetch may have brought new positions during a wait for the disk.
+            if self.session.is_overtaken(self.epoch) {
+                return;
+            }
             let Some((key, position, partition)) = self.session.next_due() else { return };
             let is_throttled =
                 partition.as_ref().is_ok_and(|known| known.is_throttled_for(self.follower));
