@@ -153,7 +153,7 @@ impl Broker {
         }
         let logs = logs::open_logs(&cluster.stored_config, cluster.cluster_id, disks).await?;
         coordination::end_previous_registration(&config, &coordinator).await?;
-        ensemble_members::follow(&config, &client, &background);
+        ensemble_members::follow(&config, &logs, &client, &background);
         // The next phase creates an empty log for each replica that has none.
         let kept = KeptLogs::of(&logs);
         commit_driver::start(logs.flusher(), &background);

@@ -9,7 +9,7 @@
 //! version=1
 //! configured=a:2181,b:2181,c:2181
 //! members=d:2181,e:2181,f:2181
-//! crc32c=0a1b2c3d
+//! crc32c=33570e22
 //! ```
 
 use std::io;
@@ -24,6 +24,7 @@ use ottla_metadata::config::broker::BrokerConfig;
 use ottla_protocol::crc32c;
 use ottla_storage::dir::ownership::COORDINATORS_FILE;
 use ottla_storage::disk::files::{FileSystem, Syncing};
+use ottla_storage::log_manager::LogManager;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
@@ -42,12 +43,17 @@ pub(crate) fn remembered(config: &BrokerConfig) -> Vec<String> {
     sorted(config.log_dirs.iter().filter_map(read).flatten().collect())
 }
 
-/// The caller holds the locks of the log directories.
-pub(crate) fn follow(config: &BrokerConfig, client: &Client, background: &Shutdown) {
+/// Writes only to the directories that `logs` has opened and locked.
+pub(crate) fn follow(
+    config: &BrokerConfig,
+    logs: &LogManager,
+    client: &Client,
+    background: &Shutdown,
+) {
     let contents = watch::Sender::new(None);
     // A task for each directory, so that a disk that hangs delays only its own file.
-    for dir in &config.log_dirs {
-        let writing = keep_file(dir.join(COORDINATORS_FILE), contents.subscribe());
+    for dir in logs.dirs().iter().filter(|dir| dir.offline_reason().is_none()) {
+        let writing = keep_file(dir.path().join(COORDINATORS_FILE), contents.subscribe());
         let stop = background.clone();
         background.spawn(async move {
             tokio::select! {
@@ -144,6 +150,13 @@ fn decode(text: &str, configured: &[String]) -> Option<Vec<String>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_file_of_version_1_is_read() {
+        let text = include_str!("../../../tests/released/coordinator-members");
+        let configured = ["a:2181", "b:2181", "c:2181"].map(str::to_owned);
+        assert_eq!(decode(text, &configured).unwrap(), ["d:2181", "e:2181", "f:2181"]);
+    }
 
     #[test]
     fn a_file_counts_only_if_it_is_whole_and_for_the_same_configured_addresses() {

@@ -21,6 +21,7 @@
 //! | `journal.pending` | batches of logs that a replay could not write to | `journal` |
 //! | `journal.damaged`, `journal.kept` | a damaged journal file, for operators | `journal` |
 //! | `adopted-from-kafka` | left by `ottla adopt`: Kafka's logs may be opened | `ownership` |
+//! | `coordinator-members` | the ensemble's addresses, if they have changed | `ownership` |
 //! | `space-reserve` | holds disk space for when the disk is full | [`disk::reserve`] |
 //! | `trash-0.ottla-delete/` | discarded logs and parts of logs, for a while | [`disk::trash`] |
 //! | `<topic>-<partition>/` | a log | |
