@@ -18,9 +18,9 @@
 //! 5. A registration does not prove that a broker runs: its session outlives it. So members that
 //!    leave become eligible also if the rest is not a majority of the replicas. They stay so until
 //!    the leader, which commits nothing meanwhile, shows that it runs by clearing the ELR.
-//! 6. A leader whose disk hangs or is full hands over to an ISR member with a much better disk, and
-//!    leaves the ISR. Such a follower leaves too, unless `min.insync.replicas` needs it. Among
-//!    equal candidates for any election, those with such disks come last.
+//! 6. A leader whose disk hangs or is full hands over to an ISR member with a much better disk. Such
+//!    a replica leaves the ISR, unless `min.insync.replicas` needs it. Among equal candidates for
+//!    any election, those with such disks come last.
 //!
 //! Unless rule 3 finds an ISR member that has been running, the controller compares the replicas'
 //! logs before it writes the decision (`recoveries`).
@@ -151,10 +151,9 @@ impl<'a, P: Fn(BrokerId) -> Option<Presence>> PartitionElection<'a, P> {
         }
         let is_better = |b| in_sync.contains(&b) && self.disk(leader).yields_to(self.disk(b));
         if let Some(next) = self.first_replica(is_better) {
-            let others = self.members(|b| b != leader && self.stays_in_sync(b));
-            let others = self.without_failing(others, next, rules);
-            let elr = self.eligible(&others, rules);
-            return Some(self.decision(ElectionKind::BetterDisk, Some(next), others, elr));
+            let kept = self.without_failing(in_sync, next, rules);
+            let elr = self.eligible(&kept, rules);
+            return Some(self.decision(ElectionKind::BetterDisk, Some(next), kept, elr));
         }
         let kept = self.members(|b| b == leader || self.stays_in_sync(b));
         let kept = self.without_failing(kept, leader, rules);

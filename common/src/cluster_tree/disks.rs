@@ -56,6 +56,8 @@ impl DiskCondition {
     pub fn may_join(self, leader: Self, is_needed: bool) -> bool {
         match self {
             Self::Recovering => is_needed || leader != Self::Healthy,
+            // Its reserve still takes offset commits and transaction markers.
+            Self::Full if is_needed => true,
             _ => !self.yields_to(leader),
         }
     }
@@ -106,5 +108,17 @@ impl DiskReport {
 
     pub fn decode(data: &[u8]) -> Result<Self, InvalidValue> {
         decode(data)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::DiskCondition::{Full, Healthy, Hung};
+
+    #[test]
+    fn a_follower_on_a_full_disk_joins_only_an_isr_that_needs_it() {
+        assert!(Full.may_join(Healthy, true));
+        assert!(!Full.may_join(Healthy, false));
+        assert!(!Hung.may_join(Healthy, true));
     }
 }
