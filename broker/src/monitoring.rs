@@ -22,7 +22,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::future::BoxFuture;
-use ottla_common::cluster_tree::DiskCondition;
 use ottla_common::http::monitoring::{Pages, encode_durations};
 use ottla_common::metrics::Durations;
 use ottla_common::net::SharedLimits;
@@ -105,10 +104,6 @@ impl Pages for BrokerPages {
     fn health(&self) -> Result<(), String> {
         if !self.parts.replicas.logs().has_online_dir() {
             return Err("no log directory is online".to_owned());
-        }
-        let dirs = self.parts.replicas.logs().dirs();
-        if dirs.iter().all(|dir| dir.health().condition() == DiskCondition::Hung) {
-            return Err(self.faults().join("; "));
         }
         Ok(())
     }

@@ -118,6 +118,11 @@ pub async fn survey(addresses: &[String], login: &CoordinatorLogin) -> Option<Ve
                 None if address.is_empty() => Err(any_failure?.clone()),
                 None => ask_in_time(address, login).await,
             };
+            // A wildcard address, such as `0.0.0.0`, leads to the member on this machine.
+            let answer = answer.and_then(|answer| match answer.status.member_id {
+                other if other != id => Err(format!("coordinator {other} answers instead")),
+                _ => Ok(answer),
+            });
             let is_fine = answer.as_ref().is_ok_and(|answer| !answer.status.figures.is_stalled);
             let address = if address.is_empty() { &member.peer_address } else { address };
             let (address, failure) = (address.clone(), answer.err());

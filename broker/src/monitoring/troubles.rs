@@ -78,7 +78,7 @@ impl CoordinatorSurvey {
             *begun_at = Some(Instant::now());
         }
         let (admin, warnings) = (parts.admin.clone(), self.warnings.clone());
-        let addresses = parts.config.coordinator.addresses.clone();
+        let addresses = admin.coordinator_addresses();
         let asking = tasks::spawn(async move {
             // If no member answers, the age of the metadata says so.
             let troubled = survey(&addresses, admin.coordinator_login()).await.unwrap_or_default();

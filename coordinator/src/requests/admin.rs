@@ -218,7 +218,7 @@ impl Service {
         };
         MemberFigures {
             role: role.to_owned(),
-            is_stalled: false,
+            is_stalled: self.ensemble.is_stalled(),
             term: log.term,
             first: zxid(log.first_index),
             committed: zxid(log.committed_index),

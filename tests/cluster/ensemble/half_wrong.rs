@@ -8,6 +8,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ottla_broker::broker::{Broker, RunningBroker};
+use ottla_client::admin::Admin;
+use ottla_client::cluster::{Cluster, ClusterOptions};
 use ottla_common::coordination::client::{Client, ClientConfig};
 use ottla_common::coordination::protocol::CreateMode;
 use ottla_common::shutdown::Shutdown;
@@ -17,6 +19,7 @@ use ottla_coordinator::config::members::{ConfiguredMember, PeerKey};
 use ottla_coordinator::server::{RunningServer, Server};
 use ottla_coordinator::storage::files::{FileOperation, Files, Verdict};
 use ottla_metadata::config::BrokerConfig;
+use ottla_operations::why::{Subject, WhyOptions, explain};
 use ottla_storage::dir::ownership::COORDINATORS_FILE;
 use ottla_tests::ports::free_port;
 use ottla_tests::process::{ottla_binary, printed, run};
@@ -152,6 +155,7 @@ impl Members {
             ("node.id", "1"),
             ("log.dirs", folder.to_str().unwrap()),
             ("listeners", "PLAINTEXT://127.0.0.1:0"),
+            ("http.listen", "127.0.0.1:0"),
             ("coordinator.connect", address.as_str()),
         ]);
         let starting = Broker::start(config.unwrap(), Shutdown::new());
@@ -182,6 +186,40 @@ async fn a_member_whose_disk_hangs_gives_up_its_clients_until_it_has_caught_up()
         .await;
     assert!(members.page(hung, "/metrics").await.contains("\nottla_coordinator_stalled 0"));
     assert_eq!((moving.expired_sessions(), staying.expired_sessions()), (0, 0));
+    members.stop_all().await;
+}
+
+/// Waits until the broker's `/health` and `ottla why` both have these words about a member.
+async fn until_named(broker: &RunningBroker, member: u64, in_health: &str, in_why: &str) {
+    let name = format!("coordinator {member} at ");
+    until("/health names the member", async || {
+        let health = get(broker.http_address.unwrap(), "/health").await;
+        health.lines().any(|line| line.contains(&name) && line.contains(in_health))
+    })
+    .await;
+    let bootstrap = [broker.addresses["PLAINTEXT"].to_string()];
+    let admin = Admin::new(Cluster::connect(&bootstrap, ClusterOptions::default()).await.unwrap());
+    until("`ottla why` names the member", async || {
+        let answer = explain(&admin, &Subject::Cluster, &WhyOptions::default()).await;
+        answer.finding.sentence.contains(&format!("Coordinator {member} {in_why}"))
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broker_names_a_member_that_is_stalled_or_dead() {
+    let mut members = Members::start(&[1, 2, 3]).await;
+    let leader = members.leader().await;
+    let (broker, hung) = (members.broker(leader).await, leader % 3 + 1);
+    let writer = members.client(leader).await;
+    members.hung.store(1 << hung, Ordering::Relaxed);
+    until("the others take a write", async || writer.ensure("/news").await.is_ok()).await;
+    until_named(&broker, hung, "is stalled", "is stalled").await;
+
+    members.hung.store(0, Ordering::Relaxed);
+    members.stop(hung).await;
+    until_named(&broker, hung, "does not answer", "is down").await;
+    broker.stop().await;
     members.stop_all().await;
 }
 
