@@ -79,6 +79,8 @@ pub struct MetadataImage {
     pub trashed_names: OrdSet<(String, TopicId)>,
     /// The topics that have come back from the trash, by name.
     pub restored_topics: OrdMap<Arc<str>, RestoredTopic>,
+    /// The registered brokers of a version that drops the markers for deleted topics.
+    pub brokers_dropping_outcomes: OrdSet<BrokerId>,
     pub features: FinalizedLevels,
     /// Topic names with which a new name could collide.
     pub colliding_names: CollidingNames,

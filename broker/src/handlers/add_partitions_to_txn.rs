@@ -91,6 +91,7 @@ fn apply(
             shard.verify_partitions(
                 &TransactionalProducer { transactional_id: &id, producer },
                 &partitions,
+                &context.parts.image.load(),
             )
         });
         return Box::pin(async move {

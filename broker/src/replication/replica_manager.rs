@@ -509,9 +509,8 @@ impl ReplicaManager {
             partitions.clear();
         }
         let new_logs = NewLogs { name: &topic.name, id: topic.id, config: &log_config, partitions };
-        let lacks_markers = known.is_none()
-            && !image.restored_topics.get(&topic.name).is_some_and(|it| it.keeps_transactions)
-            && self.logs.has_trashed(topic.id);
+        let is_restored = known.is_none() && self.logs.has_trashed(topic.id);
+        let restored = image.restored_topics.get(&topic.name).copied().unwrap_or_default();
         let mut opened = self.logs.get_or_create_all(&new_logs, wall_time_ms());
         let mut all_applied = true;
         let mut partitions = Vec::with_capacity(topic.partitions.len());
@@ -540,7 +539,7 @@ impl ReplicaManager {
                 configs.apply(partition, placed.replicas.len());
                 self.throttle(partition, &current.overrides);
                 all_applied &= self.apply_state(partition, placed, broker_epoch, intake);
-                if lacks_markers {
+                if is_restored && !restored.gets_markers(placed.unclean_epoch) {
                     partition.abort_open_transactions();
                 }
             }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use ottla_common::types::TopicPartition;
 use ottla_machine::Producer;
+use ottla_metadata::image::MetadataImage;
 use ottla_protocol::error_code::ErrorCode;
 
 use super::requests::TransactionalProducer;
@@ -68,9 +69,15 @@ impl TransactionShard {
         &self,
         change: &TransactionalProducer<'_>,
         partitions: &[TopicPartition],
+        image: &MetadataImage,
     ) -> Result<Vec<ErrorCode>, ErrorCode> {
         let known = self.transactions.get(change.transactional_id);
         let transaction = known.ok_or(ErrorCode::InvalidProducerIdMapping)?;
-        transaction.verify_partitions(change.producer, partitions)
+        let codes = transaction.verify_partitions(change.producer, partitions)?;
+        // A restore may have replaced the topic since the partition was added.
+        if partitions.iter().any(|name| transaction.owed.holds_up(name, image)) {
+            return Err(ErrorCode::ConcurrentTransactions);
+        }
+        Ok(codes)
     }
 }

@@ -537,7 +537,7 @@ fn invalid_requests_are_refused() {
     }
     let change =
         TransactionalProducer { transactional_id: "id", producer: Producer { id: 1, epoch: 0 } };
-    let verified = world.shard.verify_partitions(&change, &[partition(1)]);
+    let verified = world.shard.verify_partitions(&change, &[partition(1)], &world.image);
     assert_eq!(verified, Err(ErrorCode::InvalidProducerIdMapping));
     assert!(world.log.is_empty() && world.shard.describe("id").is_none());
 }

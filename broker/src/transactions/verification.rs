@@ -157,9 +157,10 @@ impl Verifier {
         let VerificationRequest { transactional_id, producer, partitions, adds } = *request;
         let change = TransactionalProducer { transactional_id, producer };
         if !adds {
-            let verified = self
-                .transactions
-                .read(state_partition, |shard| shard.verify_partitions(&change, partitions))?;
+            let image = self.image.load();
+            let verified = self.transactions.read(state_partition, |shard| {
+                shard.verify_partitions(&change, partitions, &image)
+            })?;
             return verified.wait().await?;
         }
         let added = self.transactions.write(state_partition, |shard, turn| {

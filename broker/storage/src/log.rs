@@ -418,8 +418,11 @@ impl Log {
         self.transactions.open_count()
     }
 
+    /// Whether the log would notice a gap in the producer's sequence numbers.
     pub fn knows_producer(&self, producer_id: i64) -> bool {
-        self.writer.lock().producers().knows(producer_id)
+        let (config, mut writer) = (self.config(), self.writer.lock());
+        let gaps_before_offset = writer.gaps_before_offset(&config);
+        writer.producers().knows(producer_id, gaps_before_offset)
     }
 
     /// For monitoring. A transaction is late after `max_age_ms`. Never waits for an append.

@@ -20,7 +20,7 @@ pub struct TrashedTopic {
     pub configs: BTreeMap<String, String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mirror: Option<MirroredTopic>,
-    /// False if an older version has deleted the topic: it drops the markers of transactions.
+    /// False if an older version ran at the deletion: it drops the markers of transactions.
     #[serde(default)]
     pub keeps_transactions: bool,
 }
@@ -79,6 +79,12 @@ pub struct RestoredTopic {
 impl RestoredTopic {
     pub fn path(topic: &str) -> String {
         format!("{}/restored", TopicAssignment::path(topic))
+    }
+
+    /// Whether the open transactions of a partition will end. One that was restored from an
+    /// incomplete copy may lack markers that count as written.
+    pub fn gets_markers(&self, unclean_epoch: Option<i32>) -> bool {
+        self.keeps_transactions && unclean_epoch != Some(self.leader_epoch)
     }
 
     pub fn encode(&self) -> Vec<u8> {

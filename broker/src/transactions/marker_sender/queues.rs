@@ -236,7 +236,7 @@ impl MarkerQueues {
         for (partition, code) in std::mem::take(&mut delivery.partitions).into_iter().zip(codes) {
             match MarkerResult::of(*code) {
                 MarkerResult::Written => written.push(partition),
-                // A later epoch has written here, so the transaction is not open.
+                // A later epoch has written here, so the log will never take this marker.
                 _ if *code == ErrorCode::InvalidProducerEpoch && delivery.scope.late.is_some() => {
                     written.push(partition);
                 }

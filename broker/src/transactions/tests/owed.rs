@@ -133,6 +133,22 @@ fn a_restored_topic_gets_its_own_outcome_before_that_of_a_later_transaction() {
 }
 
 #[test]
+fn a_partition_that_was_added_before_a_restore_is_not_verified_until_it_has_its_marker() {
+    let (mut world, producer) = begun();
+    world.set_topics(Some(NEW), &[OLD]);
+    let producer = world.end("id", producer, ABORT).unwrap();
+    world.send_markers();
+    world.add("id", producer, &[0]).unwrap();
+    world.set_topics(Some(OLD), &[NEW]);
+    let change = TransactionalProducer { transactional_id: "id", producer };
+    let verify =
+        |world: &World| world.shard.verify_partitions(&change, &[partition(0)], &world.image);
+    assert_eq!(verify(&world), Err(ErrorCode::ConcurrentTransactions));
+    assert_eq!(world.send_markers(), [(OLD, false)]);
+    assert_eq!(verify(&world), Ok(vec![ErrorCode::None]));
+}
+
+#[test]
 fn a_late_marker_whose_answer_was_lost_is_handed_out_again() {
     let (mut world, producer) = begun();
     world.set_topics(None, &[OLD]);

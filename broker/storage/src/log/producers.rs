@@ -131,8 +131,9 @@ impl ProducerStateManager {
         self.state.expire(now_ms, producer_id_expiration_ms);
     }
 
-    pub(crate) fn knows(&self, producer_id: i64) -> bool {
-        self.state.producers().entries().contains_key(&producer_id)
+    pub(crate) fn knows(&self, producer_id: i64, gaps_before_offset: Option<i64>) -> bool {
+        let entry = self.state.producers().entries().get(&producer_id);
+        entry.is_some_and(|entry| !gaps_before_offset.is_some_and(|at| entry.wrote_only_before(at)))
     }
 
     pub(crate) fn describe(&self) -> Vec<ProducerDescription> {

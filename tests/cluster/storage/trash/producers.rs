@@ -1,6 +1,6 @@
 //! Transactions and idempotent producers whose topic is deleted, replaced or missing for a while.
 
-use ottla_common::cluster_tree::TopicAssignment;
+use ottla_common::cluster_tree::{BrokerRegistration, TopicAssignment};
 use ottla_common::coordination::protocol::{CreateMode, Op};
 use ottla_protocol::messages::produce::ProduceRequest;
 use ottla_protocol::messages::produce::request::{PartitionProduceData, TopicProduceData};
@@ -111,10 +111,64 @@ async fn an_abort_reaches_a_topic_whose_znodes_were_missing() {
     brokers.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transaction_is_aborted_if_an_older_broker_may_have_dropped_its_marker() {
+    let (brokers, admin) = cluster(1).await;
+    let _producer = in_transaction(&admin).await;
+    let (tree, path) = (tree(&brokers).await, BrokerRegistration::path(BrokerId(1)));
+    let own = BrokerRegistration::decode(&tree.get(&path).await.unwrap().unwrap().0).unwrap();
+    let image = &brokers.broker(1).parts().image;
+    let register = async |keeps_outcomes| {
+        let registration = BrokerRegistration { keeps_outcomes, ..own.clone() };
+        tree.set(&path, registration.encode(), None).await.unwrap();
+        let is_known = || image.load().brokers_dropping_outcomes.is_empty() == keeps_outcomes;
+        until("the broker knows its version", is_known).await;
+    };
+    register(false).await;
+    delete(&admin).await;
+    register(true).await;
+    assert_eq!(restore(&admin, RestoreOptions::default()).await, Ok(vec![]));
+    until_all_have(&brokers, 0, 13).await;
+    assert!(has_aborted(&brokers));
+    brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transaction_is_aborted_in_an_incomplete_copy_which_may_lack_its_marker() {
+    let (brokers, admin) = cluster(1).await;
+    let _producer = in_transaction(&admin).await;
+    delete(&admin).await;
+    let image = &brokers.broker(1).parts().image;
+    let (id, record) = image.load().trash.get_min().cloned().unwrap();
+    let mut behind = (*record.value).clone();
+    behind.partitions[0].lagging = vec![BrokerId(1)];
+    tree(&brokers).await.set(&TrashedTopic::path(id), behind.encode(), None).await.unwrap();
+    until("the broker has the record", || *image.load().trash[&id].value == behind).await;
+    let lossy = RestoreOptions { allow_loss: true, ..RestoreOptions::default() };
+    assert_eq!(restore(&admin, lossy).await, Ok(vec![0]));
+    until_all_have(&brokers, 0, 13).await;
+    assert!(has_aborted(&brokers));
+    brokers.stop().await;
+}
+
+async fn until_led(brokers: &Brokers) {
+    let parts = brokers.broker(1).parts();
+    until("the broker leads", || {
+        let id = parts.image.load().topic(TOPIC).map(|topic| topic.id);
+        let held = parts.replicas.partition(TOPIC, 0);
+        held.is_ok_and(|it| it.is_leader() && Some(it.topic_id()) == id)
+    })
+    .await;
+}
+
 /// Writes one record as an idempotent producer.
 async fn write(brokers: &Brokers, base_sequence: i32) -> ErrorCode {
-    let replicas = &brokers.broker(1).parts().replicas;
-    until("the broker leads", || replicas.partition(TOPIC, 0).is_ok_and(|it| it.is_leader())).await;
+    until_led(brokers).await;
+    let response = brokers.client(1).await.unwrap().call(9, &sequenced(base_sequence)).await;
+    ErrorCode::from_code(response.unwrap().responses[0].partition_responses[0].error_code)
+}
+
+fn sequenced(base_sequence: i32) -> ProduceRequest {
     let options =
         BatchOptions { producer_id: 7_000, producer_epoch: 0, base_sequence, ..Default::default() };
     let mut batch = BatchBuilder::new(options);
@@ -122,14 +176,29 @@ async fn write(brokers: &Brokers, base_sequence: i32) -> ErrorCode {
     let records = Some(batch.build().unwrap().into());
     let partition_data = vec![PartitionProduceData { records, ..Default::default() }];
     let topic = TopicProduceData { name: TOPIC.into(), partition_data, ..Default::default() };
-    let request = ProduceRequest {
-        acks: -1,
-        timeout_ms: 60_000,
-        topic_data: vec![topic],
-        ..Default::default()
+    ProduceRequest { acks: -1, timeout_ms: 60_000, topic_data: vec![topic], ..Default::default() }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_batch_that_may_skip_sequence_numbers_does_not_overtake_a_refused_one() {
+    let (brokers, admin) = cluster(1).await;
+    assert_eq!(write(&brokers, 0).await, ErrorCode::None);
+    delete(&admin).await;
+    admin.create_topic(&NewTopic::new(TOPIC, 1, 1)).await.unwrap();
+    assert_eq!(write(&brokers, 1).await, ErrorCode::None);
+    delete(&admin).await;
+    let mut client = brokers.client(1).await.unwrap();
+    let mut send = async |sequence| {
+        let response = client.call(9, &sequenced(sequence)).await.unwrap();
+        ErrorCode::from_code(response.responses[0].partition_responses[0].error_code)
     };
-    let response = brokers.client(1).await.unwrap().call(9, &request).await.unwrap();
-    ErrorCode::from_code(response.responses[0].partition_responses[0].error_code)
+    assert_eq!(send(2).await, ErrorCode::UnknownTopicOrPartition);
+    assert_eq!(restore(&admin, RestoreOptions::default()).await, Ok(vec![]));
+    until_led(&brokers).await;
+    assert_eq!(send(3).await, ErrorCode::UnknownTopicOrPartition);
+    assert_eq!((send(2).await, send(3).await), (ErrorCode::None, ErrorCode::None));
+    until_all_have(&brokers, 0, 13).await;
+    brokers.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

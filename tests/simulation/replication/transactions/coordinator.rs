@@ -31,7 +31,7 @@ pub(super) struct CoordinatorLeader {
     shard: TransactionShard,
     settings: Arc<TransactionSettings>,
     /// The cluster's metadata, which here holds only `transaction.version`.
-    image: Arc<MetadataImage>,
+    pub(super) image: Arc<MetadataImage>,
     timers: Timers<TransactionTimer>,
     now_ms: u64,
     /// The end of the log when this leader began.

@@ -113,8 +113,8 @@ impl Servers {
             return self.add(transactional_id, producer, &[at]);
         }
         let change = TransactionalProducer { transactional_id, producer };
-        let verified =
-            self.coordinator.shard().verify_partitions(&change, &[partition_name(at)])?;
+        let (shard, image) = (self.coordinator.shard(), &self.coordinator.image);
+        let verified = shard.verify_partitions(&change, &[partition_name(at)], image)?;
         match verified.into_iter().find(|code| !code.is_none()) {
             Some(code) => Err(code),
             None => Ok(()),

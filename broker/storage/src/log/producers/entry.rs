@@ -177,7 +177,12 @@ impl ProducerEntry {
                 || is_before(last.last_sequence, header.base_sequence)
         };
         !header.is_transactional()
-            && self.last_batch().is_some_and(|last| last.last_offset < offset && is_ahead(last))
+            && self.wrote_only_before(offset)
+            && self.last_batch().is_some_and(is_ahead)
+    }
+
+    pub(crate) fn wrote_only_before(&self, offset: i64) -> bool {
+        self.last_batch().is_some_and(|last| last.last_offset < offset)
     }
 
     /// Whether a producer of this epoch may still write.

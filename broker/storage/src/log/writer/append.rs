@@ -148,7 +148,7 @@ impl LogWriter {
 
     /// Where [`LogConfig::sequence_gaps_before_epoch`] begins. `None` once the log starts there or
     /// later: producers from before cannot be told from others then.
-    fn gaps_before_offset(&self, config: &LogConfig) -> Option<i64> {
+    pub(crate) fn gaps_before_offset(&self, config: &LogConfig) -> Option<i64> {
         let last_epoch = config.sequence_gaps_before_epoch?.saturating_sub(1);
         let offsets = self.offsets.get();
         let (_, offset) = self.epochs.end_offset_for(last_epoch, offsets.end)?;
