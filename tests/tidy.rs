@@ -5,6 +5,8 @@
 
 #[path = "tidy/orders.rs"]
 mod orders;
+#[path = "tidy/three_ways.rs"]
+mod three_ways;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -49,13 +51,16 @@ const FORBIDDEN_CRATES: [(&str, &[&str]); 7] = [
 /// The folders in which the name of a public type stands once: those of the crates, and the two of
 /// the tests that have many types.
 const TYPE_FOLDERS: &[&str] = &[
+    "common/client/src/",
     "common/protocol/codegen/",
     "common/protocol/src/",
+    "common/schemas/src/",
     "common/src/",
     "coordinator/src/",
     "broker/adopt/src/",
     "broker/groups/src/",
     "broker/metadata/src/",
+    "broker/registry/src/",
     "broker/share/src/",
     "broker/storage/src/",
     "broker/src/",
@@ -215,7 +220,7 @@ fn modules_use_only_those_below_them() {
             continue;
         }
         let Some(below) = reachable(order, module) else {
-            problems.push(format!("{}: add the module {module} to tests/tidy.rs", source.path));
+            problems.push(format!("{}: add {module} to tests/tidy/orders.rs", source.path));
             continue;
         };
         // The number of `super::` that lead from this file to the root of its crate.

@@ -7,6 +7,8 @@
 //! coordinator's tree, or ask another broker first, are futures, and the connection's next request
 //! waits for them.
 //!
+//! Two APIs also carry Ottla's own requests; `additions` picks their handlers.
+//!
 //! On a SASL listener, `login` takes a connection's requests until its client has logged in.
 
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
@@ -15,6 +17,7 @@ pub mod shared;
 
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
+mod additions;
 mod alter_client_quotas;
 mod alter_configs;
 mod alter_partition_reassignments;
@@ -165,7 +168,7 @@ pub const APIS: &[Api] = &[
     api(ApiKey::SaslHandshake, 0..=1, |c, b| plain(c, b, sasl_handshake::handle)),
     api(ApiKey::ApiVersions, 0..=5, |c, b| plain(c, b, api_versions::handle)),
     api(ApiKey::CreateTopics, 2..=7, |c, b| changing(c, b, create_topics::handle)),
-    api(ApiKey::DeleteTopics, 1..=6, |c, b| changing(c, b, delete_topics::handle)),
+    api(ApiKey::DeleteTopics, 1..=6, |c, b| changing(c, b, additions::delete_topics)),
     api(ApiKey::DeleteRecords, 0..=2, |c, b| later(c, b, delete_records::handle)),
     api(ApiKey::InitProducerId, 0..=5, |c, b| staged_later(c, b, init_producer_id::handle)),
     api(ApiKey::OffsetForLeaderEpoch, 2..=4, |c, b| plain(c, b, offset_for_leader_epoch::handle)),
@@ -215,7 +218,7 @@ pub const APIS: &[Api] = &[
     }),
     api(ApiKey::DescribeQuorum, 0..=2, |c, b| later(c, b, describe_quorum::handle)),
     api(ApiKey::UpdateFeatures, 0..=2, |c, b| later(c, b, update_features::handle)),
-    api(ApiKey::DescribeCluster, 0..=2, |c, b| staged_later(c, b, describe_cluster::handle)),
+    api(ApiKey::DescribeCluster, 0..=2, |c, b| staged_later(c, b, additions::describe_cluster)),
     api(ApiKey::DescribeProducers, 0..=0, |c, b| plain(c, b, describe_producers::handle)),
     api(ApiKey::UnregisterBroker, 0..=0, |c, b| later(c, b, unregister_broker::handle)),
     api(ApiKey::DescribeTransactions, 0..=0, |c, b| staged(c, b, describe_transactions::handle)),

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 pub(crate) use catch_up::zxid;
-pub use dialler::{Dialler, PeerError};
+pub(crate) use dialler::{Dialler, PeerError};
 
 /// For how long requests to a broker fail after a failed connect. Those that waited for the connect
 /// would otherwise try again one after the other, each for the whole timeout.

@@ -25,7 +25,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_common::clock::wall_time_ms;
 use ottla_common::log_throttle::KeyedLogThrottle;
-use ottla_common::net::host_of;
+use ottla_common::net::{host_of, host_port};
 use ottla_common::tasks;
 use ottla_machine::Record;
 use ottla_metadata::config::BrokerConfig;
@@ -175,10 +175,7 @@ impl Schemas {
         let scheme = if registry.protocol.has_tls() { "https" } else { "http" };
         let is_any = address.ip().is_unspecified();
         let (host, port) = (host_of(registry.listen.as_ref()?), address.port());
-        let url = match if is_any { known_as } else { host } {
-            host if host.contains(':') => format!("{scheme}://[{host}]:{port}"),
-            host => format!("{scheme}://{host}:{port}"),
-        };
+        let url = format!("{scheme}://{}", host_port(if is_any { known_as } else { host }, port));
         Some(registry.advertised_url.clone().unwrap_or(url))
     }
 

@@ -1,5 +1,5 @@
-//! Generates Rust code from the files in `schema/`; see `codegen/`. `src/kafka/messages.rs` and
-//! `src/kafka/error_code.rs` include the output.
+//! Generates Rust code from the files in `schema/`; see `codegen/`. `src/messages.rs` and
+//! `src/error_code.rs` include the output.
 
 use std::path::Path;
 use std::process::ExitCode;

@@ -323,16 +323,6 @@ impl Settings {
         })
     }
 
-    /// Parses the value with [`parse_size_bytes`].
-    pub fn size_bytes(
-        &self,
-        key: &str,
-        default: u64,
-        bounds: RangeInclusive<u64>,
-    ) -> Result<u64, ConfigError> {
-        self.read(key, default, |text| within(parse_size_bytes(text)?, &bounds))
-    }
-
     /// Parses the value, or returns `default` if it is not set. An error of `parse` says which
     /// values it accepts.
     pub fn read<T>(
@@ -385,34 +375,6 @@ fn within<T: PartialOrd + Display>(value: T, bounds: &RangeInclusive<T>) -> Resu
         return Ok(value);
     }
     Err(format!("expected {} to {}", bounds.start(), bounds.end()))
-}
-
-/// Parses a number of bytes: `1048576`, `1MiB`, `1M` or `1mb`. All units are powers of 1024, as in
-/// Java's heap options.
-pub fn parse_size_bytes(text: &str) -> Result<u64, String> {
-    let (number, unit) = split_unit(text);
-    let shift = match unit.to_ascii_lowercase().as_str() {
-        "" | "b" => 0,
-        "k" | "kb" | "kib" => 10,
-        "m" | "mb" | "mib" => 20,
-        "g" | "gb" | "gib" => 30,
-        "t" | "tb" | "tib" => 40,
-        _ => return Err("expected a size such as 1048576 or 1MiB".to_owned()),
-    };
-    scale(number, 1 << shift).ok_or_else(|| "expected a size such as 1048576 or 1MiB".to_owned())
-}
-
-fn split_unit(text: &str) -> (&str, &str) {
-    let text = text.trim();
-    let (number, unit) = match text.find(|c: char| !c.is_ascii_digit()) {
-        Some(end) => text.split_at(end),
-        None => (text, ""),
-    };
-    (number, unit.trim())
-}
-
-fn scale(number: &str, factor: u64) -> Option<u64> {
-    number.parse::<u64>().ok()?.checked_mul(factor)
 }
 
 /// A key and its value, or the reason why the line is malformed.
@@ -669,7 +631,7 @@ mod tests {
 
     #[test]
     fn values_are_checked_and_errors_say_what_is_expected() {
-        let read = settings("port=99999\nsize=64MiB\nflag=maybe\nlist=a, b,,c");
+        let read = settings("port=99999\nflag=maybe\nlist=a, b,,c");
         let error = read.number::<u16>("port", 1, 0..=9000).unwrap_err();
         assert_eq!(
             error.to_string(),
@@ -678,22 +640,9 @@ mod tests {
         let error = read.number("port", 1, 0..=65535).unwrap_err();
         assert!(error.to_string().contains("expected 0 to 65535"), "{error}");
         assert_eq!(read.number("absent", 7, 0..=9).unwrap(), 7);
-        assert_eq!(read.size_bytes("size", 0, 0..=u64::MAX).unwrap(), 64 << 20);
         assert!(read.boolean("flag", true).is_err());
         assert_eq!(read.list("list", ""), ["a", "b", "c"]);
         assert_eq!(read.list("absent", "x,y"), ["x", "y"]);
         assert_eq!(read.required("absent").unwrap_err().to_string(), "absent must be set");
-    }
-
-    #[test]
-    fn sizes_have_units() {
-        for (text, bytes) in
-            [("0", 0), ("12", 12), ("1k", 1024), ("2 MB", 2 << 20), ("1TiB", 1 << 40)]
-        {
-            assert_eq!(parse_size_bytes(text), Ok(bytes), "{text}");
-        }
-        for bad in ["", "x", "-1", "1.5s", "1y", "99999999999999999999", "18446744073709551615k"] {
-            assert!(parse_size_bytes(bad).is_err(), "{bad}");
-        }
     }
 }

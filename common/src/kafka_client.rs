@@ -26,9 +26,6 @@ pub use sasl::{SASL_KEYS, SaslLogin, SaslMechanism};
 pub use security::ClientSecurity;
 pub use versions::ApiVersionRanges;
 
-/// Ottla's tagged field in the ApiVersions response: the URL of the broker's schema registry.
-pub const REGISTRY_URL_TAG: u32 = 10_081;
-
 /// The settings of a client's connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientOptions {

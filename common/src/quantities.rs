@@ -6,9 +6,10 @@ pub fn count_text(count: impl Into<i128>) -> String {
     grouped(count.into())
 }
 
-/// `1 record`, `2,000 records`.
+/// `1 record`, `2,000 records`. Clamps negative values to 0: two offsets that were read at
+/// different times can have a negative difference.
 pub fn count_of(count: impl TryInto<i128>, noun: &str) -> String {
-    counted(count.try_into().unwrap_or(i128::MAX), noun)
+    counted(count.try_into().unwrap_or(i128::MAX).max(0), noun)
 }
 
 fn counted(count: i128, noun: &str) -> String {
@@ -61,8 +62,8 @@ mod tests {
     fn counts_have_separators_and_plurals() {
         assert_eq!([0, 999, 1000, 1_234_567].map(count_text), ["0", "999", "1,000", "1,234,567"]);
         assert_eq!(count_text(i64::MIN), "-9,223,372,036,854,775,808");
-        let counts = [1, 999, 123_456].map(|count| count_of(count, "key"));
-        assert_eq!(counts, ["1 key", "999 keys", "123,456 keys"]);
+        let counts = [-3, 1, 999, 123_456].map(|count| count_of(count, "key"));
+        assert_eq!(counts, ["0 keys", "1 key", "999 keys", "123,456 keys"]);
     }
 
     #[test]

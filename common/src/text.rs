@@ -174,7 +174,7 @@ impl<R: Read> Read for TextStream<R> {
 }
 
 /// Whether a character can end a line, command a terminal, or reorder the text around it.
-pub(crate) fn is_unprintable(c: char) -> bool {
+pub fn is_unprintable(c: char) -> bool {
     c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 

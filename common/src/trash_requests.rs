@@ -8,15 +8,13 @@
 
 use std::collections::BTreeMap;
 
+use ottla_protocol::additions::{PURGE_TAG, TRASH_TAG};
 use ottla_protocol::messages::delete_topics::{DeleteTopicsRequest, DeleteTopicsResponse};
 use ottla_protocol::wire::UnknownTaggedField;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::types::TopicId;
-
-const MESSAGE_TAG: u32 = 10_000;
-const PURGE_TAG: u32 = 10_001;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -109,17 +107,13 @@ pub fn set_purge(request: &mut DeleteTopicsRequest) {
     request.unknown_tagged_fields = vec![field];
 }
 
-pub fn is_purge(request: &DeleteTopicsRequest) -> bool {
-    request.unknown_tagged_fields.iter().any(|field| field.tag == PURGE_TAG)
-}
-
 fn fields(message: &impl Serialize) -> Vec<UnknownTaggedField> {
     // Structs, numbers, and maps whose keys are text: nothing that JSON cannot hold.
     let data = serde_json::to_vec(message).unwrap_or_default().into();
-    vec![UnknownTaggedField { tag: MESSAGE_TAG, data }]
+    vec![UnknownTaggedField { tag: TRASH_TAG, data }]
 }
 
 fn message<T: DeserializeOwned>(fields: &[UnknownTaggedField]) -> Option<serde_json::Result<T>> {
-    let field = fields.iter().find(|field| field.tag == MESSAGE_TAG)?;
+    let field = fields.iter().find(|field| field.tag == TRASH_TAG)?;
     Some(serde_json::from_slice(&field.data))
 }

@@ -93,7 +93,8 @@ groups:
         annotations:
           summary: "Group {{ $labels.group }} has unread records of {{ $labels.topic }} and commits nothing"
       - alert: OttlaOpenFilesNearLimit
-        expr: process_open_fds{job=~"ottla-.*"} / process_max_fds > 0.8
+        # From 60 % on, a broker may be refusing clients.
+        expr: process_open_fds{job=~"ottla-.*"} / process_max_fds > 0.6
         for: 5m
         labels:
           severity: warning

@@ -313,3 +313,24 @@ async fn described(client: &mut RawClient, id: &str) -> (i16, String, usize) {
     let state = &response.transaction_states[0];
     (state.error_code, state.transaction_state.to_string(), state.topics.len())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_new_transactional_ids_count_towards_the_allowance_of_producer_ids() {
+    let node = Node::start(&[("producer.ids.per.hour.max", "2")]).await.unwrap();
+    let mut client = TransactionalProducer::start(&node).await.client;
+    for (id, transaction_timeout_ms, expected) in [
+        ("y", i32::MAX, ErrorCode::InvalidTransactionTimeout),
+        ("y", 60_000, ErrorCode::None),
+        ("z", 60_000, ErrorCode::ThrottlingQuotaExceeded),
+        ("x", 60_000, ErrorCode::None),
+    ] {
+        let init = InitProducerIdRequest {
+            transactional_id: Some(id.into()),
+            transaction_timeout_ms,
+            ..InitProducerIdRequest::default()
+        };
+        let response = ask(&mut client, 5, &init, |response| response.error_code).await;
+        assert_eq!(ErrorCode::from_code(response.error_code), expected, "{id}");
+    }
+    node.stop().await;
+}

@@ -55,6 +55,32 @@ const CLIENT: Order = &[
     ("admin", &["producer"]),
 ];
 
+const OPERATIONS: Order = &[
+    ("error", &[]),
+    ("acls", &["error"]),
+    ("configs", &["error"]),
+    ("history", &["error"]),
+    ("producers", &["error"]),
+    ("quotas", &["error"]),
+    ("rates", &["error"]),
+    ("record_offsets", &["error"]),
+    ("registry", &["error"]),
+    ("topics", &["error"]),
+    ("users", &["error"]),
+    ("lag", &["record_offsets"]),
+    ("offset_reset", &["lag"]),
+    ("mirror", &["history"]),
+    ("topic_clients", &["history"]),
+    ("search", &["registry"]),
+    ("reassignment", &["topics"]),
+    ("drain", &["configs", "reassignment"]),
+    ("balance", &["drain"]),
+    ("replication_factor", &["balance"]),
+    ("status", &["drain"]),
+    ("health", &["status"]),
+    ("why", &["health", "lag", "mirror", "registry"]),
+];
+
 const COORDINATOR: Order = &[
     ("limits", &[]),
     ("error", &["limits"]),
@@ -192,6 +218,7 @@ const CONSOLE: Order = &[
 
 pub(crate) const MODULES: &[(&str, Order)] = &[
     ("common/client/src/", CLIENT),
+    ("common/operations/src/", OPERATIONS),
     ("common/src/", COMMON),
     ("coordinator/src/", COORDINATOR),
     ("broker/storage/src/", STORAGE),

@@ -94,6 +94,8 @@ pub(crate) fn registrar(
             open_listeners: protected_mode.open_listeners(),
             reports_logs: true,
             knows_mirrors: true,
+            keeps_outcomes: true,
+            watches_disks: true,
             registered_at_ms: wall_time_ms(),
             ..BrokerRegistration::default()
         },

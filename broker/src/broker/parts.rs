@@ -171,7 +171,7 @@ pub(crate) fn for_registry(parts: &Parts) -> RegistryParts {
         audit: parts.audit.clone(),
         metrics: parts.metrics.clone(),
         problems: parts.problems.clone(),
-        descriptors: parts.limits.descriptors.clone(),
+        descriptors: parts.descriptors.clone(),
     }
 }
 

@@ -18,10 +18,11 @@ use ottla_common::coordination::protocol::{CoordinationError, NODE_DATA_SIZE_MAX
 use ottla_common::types::{BrokerId, TopicId};
 use ottla_metadata::config::broker::LogsConfig;
 use ottla_metadata::image::{MetadataImage, PartitionImage, TopicImage};
-use ottla_protocol::error_code::ErrorCode;
 use tracing::{info, warn};
 
-use super::admin::{AdminError, ClusterAdmin, create_node, is_refused_first, unknown_topic};
+use super::admin::{
+    AdminError, ClusterAdmin, create_node, is_refused_first, kept_changing, unknown_topic,
+};
 use super::writes::topic_check;
 
 /// How often a write is made again because the image was behind the tree.
@@ -175,12 +176,6 @@ impl ClusterAdmin {
     }
 }
 
-pub(super) fn kept_changing() -> AdminError {
-    let text = "Another writer has changed the topic, and this broker has not received the change \
-                yet. Try again.";
-    AdminError::new(ErrorCode::RequestTimedOut, text)
-}
-
 pub(super) fn config_removal(name: &str, image: &MetadataImage) -> Option<Op> {
     let path = ConfigOverrides::path(ConfigKind::Topics, name);
     image.topic_configs.contains_key(name).then_some(Op::DeleteRecursive { path, version: None })
@@ -217,6 +212,6 @@ fn record_of(topic: &TopicImage, image: &MetadataImage) -> TrashedTopic {
         partitions: topic.partitions.iter().map(partition).collect(),
         configs: (*image.topic_overrides(&topic.name)).clone(),
         mirror: image.mirrors.topic(&topic.name).map(|mirror| (**mirror).clone()),
-        keeps_transactions: true,
+        keeps_transactions: image.brokers_dropping_outcomes.is_empty(),
     }
 }

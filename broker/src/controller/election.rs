@@ -18,9 +18,9 @@
 //! 5. A registration does not prove that a broker runs: its session outlives it. So members that
 //!    leave become eligible also if the rest is not a majority of the replicas. They stay so until
 //!    the leader, which commits nothing meanwhile, shows that it runs by clearing the ELR.
-//! 6. A leader whose disk hangs or is full hands over to an ISR member with a much better disk. Such
-//!    a replica leaves the ISR, unless `min.insync.replicas` needs it. Among equal candidates for
-//!    any election, those with such disks come last.
+//! 6. A leader whose disk hangs or is full hands over to an ISR member with a much better disk.
+//!    Such a replica leaves the ISR, unless `min.insync.replicas` needs it. Among equal candidates
+//!    for any election, those with such disks come last.
 //!
 //! Unless rule 3 finds an ISR member that has been running, the controller compares the replicas'
 //! logs before it writes the decision (`recoveries`).

@@ -20,8 +20,8 @@ use ottla_metadata::image::MetadataImage;
 use ottla_protocol::error_code::ErrorCode;
 use tracing::{info, warn};
 
-use super::admin::{AdminError, ClusterAdmin, create_node, partition_nodes};
-use super::deletion::{ATTEMPTS_MAX, EXACT_ATTEMPTS, config_removal, forgetting, kept_changing};
+use super::admin::{AdminError, ClusterAdmin, create_node, kept_changing, partition_nodes};
+use super::deletion::{ATTEMPTS_MAX, EXACT_ATTEMPTS, config_removal, forgetting};
 use super::writes::broker_epoch_check;
 
 /// The logs of a deleted topic in the trash of the brokers that have answered.
@@ -240,7 +240,7 @@ fn restoration_of(topic_id: TopicId, topic: &TrashedTopic, image: &MetadataImage
     let keeps_transactions = match &topic.mirror {
         // Only the source's markers end the transactions in a copy.
         Some(mirror) if !mirror.state.is_open() => image.mirrors.link(&mirror.link).is_some(),
-        _ => topic.keeps_transactions,
+        _ => topic.keeps_transactions && image.brokers_dropping_outcomes.is_empty(),
     };
     RestoredTopic {
         leader_epoch: epochs.chain(in_use).max().unwrap_or(0).saturating_add(1),

@@ -21,8 +21,8 @@
 //!
 //! Missing: nothing.
 
-use ottla_common::kafka_client::REGISTRY_URL_TAG;
 use ottla_metadata::features::FEATURES;
+use ottla_protocol::additions::REGISTRY_URL_TAG;
 use ottla_protocol::messages::api_versions::response::{
     ApiVersion, FinalizedFeatureKey, SupportedFeatureKey,
 };

@@ -8,19 +8,15 @@
 //! - A name that the client may not describe is TOPIC_AUTHORIZATION_FAILED whether or not it
 //!   exists, and is not revealed for an ID.
 //! - TOPIC_DELETION_DISABLED if `delete.topic.enable` is false.
-//! - Tagged fields of Ottla skip the trash, or ask for something in it; see [`trash`].
 //!
 //! Version notes: 4 flexible; 5 error messages, quota violations are errors (KIP-599); 6 topics by
 //! ID (KIP-516).
 //!
 //! Missing: the request's timeout is ignored, as in CreateTopics.
 
-mod trash;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ottla_common::trash_requests::{TrashRequest, is_purge};
 use ottla_common::types::TopicId;
 use ottla_metadata::image::TopicImage;
 use ottla_protocol::ErrorCode;
@@ -38,17 +34,18 @@ use crate::controller::admin::AdminError;
 const TOPIC_IDS_FROM: i16 = 6;
 
 /// The first version that returns an error when the quota is exceeded.
-const STRICT_FROM: i16 = 5;
+pub(super) const STRICT_FROM: i16 = 5;
 
 pub(crate) async fn handle(context: Context, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
-    if let Some(asked) = TrashRequest::of(&request) {
-        let reply = match asked {
-            Ok(asked) => trash::serve(&context, asked).await,
-            Err(error) => Err(trash::invalid(&error)),
-        };
-        return reply.map_or_else(refusal, |reply| reply.wrap());
-    }
-    let purge = is_purge(&request);
+    delete_all(context, request, false).await
+}
+
+/// With `purge`, the brokers keep no copy of the logs.
+pub(super) async fn delete_all(
+    context: Context,
+    request: DeleteTopicsRequest,
+    purge: bool,
+) -> DeleteTopicsResponse {
     let asked = if context.version() >= TOPIC_IDS_FROM {
         request.topics
     } else {
@@ -90,18 +87,7 @@ pub(crate) async fn handle(context: Context, request: DeleteTopicsRequest) -> De
     DeleteTopicsResponse { responses, ..DeleteTopicsResponse::default() }
 }
 
-/// The response to a request for the trash that has failed.
-fn refusal(error: AdminError) -> DeleteTopicsResponse {
-    let result = DeletableTopicResult {
-        name: Some("".into()),
-        error_code: error.code.code(),
-        error_message: Some(error.message.into()),
-        ..DeletableTopicResult::default()
-    };
-    DeleteTopicsResponse { responses: vec![result], ..DeleteTopicsResponse::default() }
-}
-
-fn check_enabled(context: &Context) -> Result<(), AdminError> {
+pub(super) fn check_enabled(context: &Context) -> Result<(), AdminError> {
     if context.parts.config.topics.delete_topic_enable {
         return Ok(());
     }
@@ -127,7 +113,11 @@ async fn delete(
 }
 
 /// Delete on the cluster stands for Describe and Delete on every topic.
-fn authorize(context: &Context, operation: Operation, name: &str) -> Result<(), AdminError> {
+pub(super) fn authorize(
+    context: &Context,
+    operation: Operation,
+    name: &str,
+) -> Result<(), AdminError> {
     let is_allowed = context.is_authorized_unaudited(Operation::Delete, Resource::Cluster)
         || context.is_authorized(operation, Resource::Topic(name));
     let (code, message) = Resource::Topic(name).denial();
@@ -140,7 +130,7 @@ fn visible_name(context: &Context, id: TopicId) -> Option<&Arc<str>> {
     may_see(context, name).then_some(name)
 }
 
-fn may_see(context: &Context, name: &str) -> bool {
+pub(super) fn may_see(context: &Context, name: &str) -> bool {
     context.is_authorized_unaudited(Operation::Delete, Resource::Cluster)
         || context.is_authorized_unaudited(Operation::Describe, Resource::Topic(name))
 }

@@ -2,11 +2,12 @@
 //!
 //! Behaviour:
 //! - Gives an idempotent producer a new, unique ID with producer epoch 0. The producer's previous
-//!   ID does not matter: it is never used again. Beyond `producer.ids.per.hour.max`, the answer
-//!   is THROTTLING_QUOTA_EXCEEDED.
+//!   ID does not matter: it is never used again.
 //! - A producer with a transactional ID gets the producer ID that belongs to it, with the next
 //!   epoch, which fences earlier instances. Its open transaction is aborted first:
 //!   CONCURRENT_TRANSACTIONS until that is done.
+//! - Idempotent producers and new transactional IDs beyond `producer.ids.per.hour.max` get
+//!   THROTTLING_QUOTA_EXCEEDED.
 //! - A producer ID without an epoch, or the reverse, is INVALID_REQUEST.
 //! - Needs Write on the transactional ID. Without such an ID, needs IdempotentWrite on the cluster
 //!   or Write on any topic.
@@ -16,6 +17,8 @@
 //!
 //! Missing: two-phase commits, which need version 6.
 
+use std::sync::Arc;
+
 use ottla_common::clock::monotonic_ms;
 use ottla_machine::Producer;
 use ottla_protocol::ErrorCode;
@@ -23,9 +26,9 @@ use ottla_protocol::messages::init_producer_id::{InitProducerIdRequest, InitProd
 
 use super::Served;
 use super::shared::authorization::{Operation, Resource};
-use super::shared::context::Context;
+use super::shared::context::{Context, Parts};
 use super::shared::transactions::{WhileEnding, error_code, reply_when_committed};
-use crate::network::{Close, Reply};
+use crate::network::{Close, ConnectionInfo, Reply};
 use crate::transactions::InitTransactions;
 
 /// The first version with PRODUCER_FENCED.
@@ -53,13 +56,23 @@ async fn new_producer(
     }
     current_producer(request)?;
     let (parts, connection) = (&context.parts, &context.connection);
+    take_from_allowance(parts, connection)?;
+    let id = parts.producer_ids.next().await.inspect_err(|_| give_back(parts, connection))?;
+    Ok(Producer { id: id.0, epoch: 0 })
+}
+
+fn take_from_allowance(parts: &Parts, connection: &ConnectionInfo) -> Result<(), ErrorCode> {
     let (principal, ip) = (&connection.identity().principal, connection.peer.ip());
     if !parts.quotas.producer_ids.take(principal, ip, monotonic_ms()) {
         parts.metrics.refused_producer_ids.add(1);
         return Err(ErrorCode::ThrottlingQuotaExceeded);
     }
-    let id = parts.producer_ids.next().await?;
-    Ok(Producer { id: id.0, epoch: 0 })
+    Ok(())
+}
+
+fn give_back(parts: &Parts, connection: &ConnectionInfo) {
+    let (principal, ip) = (&connection.identity().principal, connection.peer.ip());
+    parts.quotas.producer_ids.give_back(principal, ip, monotonic_ms());
 }
 
 fn init_transactions(context: &Context, request: InitProducerIdRequest) -> Result<Reply, Close> {
@@ -75,13 +88,18 @@ fn init_transactions(context: &Context, request: InitProducerIdRequest) -> Resul
         Err(error) => return context.reply(respond(Err(error), version)),
     };
     let transactional_id = id.clone();
+    let (parts, connection) = (Arc::clone(&context.parts), Arc::clone(&context.connection));
     let initialized = context.write_transaction(&id, WhileEnding::Refuse, move |shard, turn| {
         let init = InitTransactions {
             transactional_id: &transactional_id,
             timeout_ms: request.transaction_timeout_ms,
             current,
         };
-        shard.init_producer_id(&init, turn)
+        if shard.describe(&transactional_id).is_some() {
+            return shard.init_producer_id(&init, turn);
+        }
+        take_from_allowance(&parts, &connection)?;
+        shard.init_producer_id(&init, turn).inspect_err(|_| give_back(&parts, &connection))
     });
     reply_when_committed(context, initialized, move |producer| respond(producer, version))
 }

@@ -4,7 +4,7 @@
 use ottla_protocol::aborted::AbortedFilter;
 use ottla_protocol::record_batch::{BATCH_HEADER_SIZE, BatchHeader};
 
-use crate::replication::partition::{Isolation, Partition, Purpose, ReadRequest, Reader};
+use crate::replication::partition::{Isolation, Partition, ReadPurpose, ReadRequest, Reader};
 
 /// How many batch headers one series may cost in a scrape.
 const HEADERS_MAX: usize = 256;
@@ -38,8 +38,9 @@ impl Count {
         let offset = self.position;
         let request =
             ReadRequest::new(Reader::Consumer(Isolation::ReadCommitted), offset, REGION_BYTES);
-        let read =
-            partition.read_blocking(ReadRequest { purpose: Purpose::Headers, ..request }).ok()?;
+        let read = partition
+            .read_blocking(ReadRequest { purpose: ReadPurpose::Headers, ..request })
+            .ok()?;
         let headers = read.bytes();
         let mut aborted = AbortedFilter::new(read.aborted?);
         for header in headers.chunks(BATCH_HEADER_SIZE) {

@@ -15,14 +15,13 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use ottla_common::types::{BrokerId, Zxid};
 use ottla_metadata::image::MetadataImage;
+use ottla_protocol::additions::CATCH_UP_TAG;
 use ottla_protocol::messages::describe_cluster::DescribeClusterRequest;
 use ottla_protocol::wire::UnknownTaggedField;
 use tokio::time::{Instant, timeout};
 use tracing::debug;
 
 use super::{Peers, Slot};
-
-const ZXID_TAG: u32 = 10_003;
 
 /// How long to wait for a broker that is behind. Normally its notification from the coordinator is
 /// only moments away; a broker that needs longer is suspended or cut off.
@@ -34,12 +33,12 @@ const SILENT_PEER_PAUSE: Duration = Duration::from_secs(10);
 
 fn set_zxid(request: &mut DescribeClusterRequest, zxid: Zxid) {
     let data = Bytes::copy_from_slice(&zxid.0.to_be_bytes());
-    request.unknown_tagged_fields = vec![UnknownTaggedField { tag: ZXID_TAG, data }];
+    request.unknown_tagged_fields = vec![UnknownTaggedField { tag: CATCH_UP_TAG, data }];
 }
 
 /// The zxid that the image must reach before the request is answered.
 pub(crate) fn zxid(request: &DescribeClusterRequest) -> Option<Zxid> {
-    let field = request.unknown_tagged_fields.iter().find(|field| field.tag == ZXID_TAG)?;
+    let field = request.unknown_tagged_fields.iter().find(|field| field.tag == CATCH_UP_TAG)?;
     field.data.as_ref().try_into().ok().map(|bytes| Zxid(i64::from_be_bytes(bytes)))
 }
 

@@ -1,7 +1,7 @@
 //! Connections to other brokers, authenticated on both sides with the cluster's secret.
 
-use ottla_common::cluster_tree::Endpoint;
 use ottla_common::kafka_client::{ClientError, ClientOptions, Connection};
+use ottla_common::net::host_port;
 use ottla_common::types::BrokerId;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::error_code::ErrorCode;
@@ -53,7 +53,8 @@ impl Dialler {
         let endpoint = endpoint.ok_or(PeerError::NotThere(peer))?;
         let client_id = format!("broker-{}-{purpose}", self.broker_id);
         let options = ClientOptions { client_id, ..self.options.clone() };
-        let connection = Connection::connect(&address(endpoint), &options).await?;
+        let connection =
+            Connection::connect(&host_port(&endpoint.host, endpoint.port), &options).await?;
         self.prove(&connection, peer, Secret::of(image)?).await?;
         Ok(connection)
     }
@@ -95,9 +96,4 @@ fn accepted(error_code: i16, message: Option<String>) -> Result<(), PeerError> {
         ErrorCode::None => Ok(()),
         code => Err(PeerError::Refused { code, message: message.unwrap_or_default() }),
     }
-}
-
-fn address(endpoint: &Endpoint) -> String {
-    let Endpoint { host, port, .. } = endpoint;
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }

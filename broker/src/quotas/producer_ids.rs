@@ -27,6 +27,15 @@ enum Holder {
     Address(IpAddr),
 }
 
+impl Holder {
+    fn of(principal: &Principal, ip: IpAddr) -> Self {
+        match principal.is_anonymous() {
+            true => Self::Address(ip),
+            false => Self::Principal(principal.to_string()),
+        }
+    }
+}
+
 impl fmt::Display for Holder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -59,10 +68,7 @@ impl ProducerIdQuota {
 
     /// Counts a new ID, unless the client has used up its allowance. Warns from half of it on.
     pub(crate) fn take(&self, principal: &Principal, ip: IpAddr, now_ms: u64) -> bool {
-        let holder = match principal.is_anonymous() {
-            true => Holder::Address(ip),
-            false => Holder::Principal(principal.to_string()),
-        };
+        let holder = Holder::of(principal, ip);
         let (limit, allowance) = (self.per_hour, f64::from(self.per_hour));
         let wanted = {
             let mut table = self.taken.lock();
@@ -86,6 +92,14 @@ impl ProducerIdQuota {
         }
         !is_refused
     }
+
+    /// Undoes a [`ProducerIdQuota::take`] that has led to no ID. Otherwise the retries of clients
+    /// during an outage would use up their allowance.
+    pub(crate) fn give_back(&self, principal: &Principal, ip: IpAddr, now_ms: u64) {
+        let mut table = self.taken.lock();
+        let taken = table.get(Holder::of(principal, ip), now_ms);
+        taken.count = (taken.count - 1.0).max(0.0);
+    }
 }
 
 #[cfg(test)]
@@ -106,6 +120,8 @@ mod tests {
         assert_eq!(granted(&quota, &Principal::user("bob"), 0, 0), 10);
         assert_eq!(granted(&quota, &alice, 0, HOUR_MS / 2), 5, "refusals are not counted");
         assert_eq!(granted(&quota, &alice, 0, 9 * HOUR_MS), 10);
+        quota.give_back(&alice, HOSTS[0].into(), 9 * HOUR_MS);
+        assert_eq!(granted(&quota, &alice, 0, 9 * HOUR_MS), 1);
     }
 
     #[test]

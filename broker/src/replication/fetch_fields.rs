@@ -16,16 +16,14 @@
 
 use bytes::Bytes;
 use ottla_common::types::BrokerId;
+use ottla_protocol::additions::{
+    ANSWERED_AT_TAG, CLEANED_OFFSET_TAG, FLUSHED_OFFSET_TAG, SUCCESSORS_TAG,
+};
 use ottla_protocol::messages::fetch::request::{FetchPartition, ForgottenTopic};
 use ottla_protocol::messages::fetch::{FetchRequest, FetchResponse};
 use ottla_protocol::wire::UnknownTaggedField;
 
 use super::leadership::succession::Successor;
-
-const FLUSHED_OFFSET_TAG: u32 = 10_000;
-const ANSWERED_AT_TAG: u32 = 10_001;
-const SUCCESSORS_TAG: u32 = 10_002;
-const CLEANED_OFFSET_TAG: u32 = 10_003;
 
 fn data_of(fields: &[UnknownTaggedField], tag: u32) -> Option<&[u8]> {
     fields.iter().find(|field| field.tag == tag).map(|field| field.data.as_ref())

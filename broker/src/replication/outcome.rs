@@ -119,19 +119,19 @@ pub struct ReadRequest {
     /// Return the first batch even if it is larger than `max_bytes`.
     pub min_one_batch: bool,
     pub reader: Reader,
-    pub purpose: Purpose,
+    pub purpose: ReadPurpose,
 }
 
 impl ReadRequest {
     /// A read for the broker itself, of at least one batch.
     pub(crate) const fn new(reader: Reader, offset: i64, max_bytes: usize) -> Self {
-        let purpose = Purpose::Records;
+        let purpose = ReadPurpose::Records;
         Self { offset, end_offset: i64::MAX, max_bytes, min_one_batch: true, reader, purpose }
     }
 }
 
 #[derive(Clone, Copy, Debug)]
-pub enum Purpose {
+pub enum ReadPurpose {
     /// To answer a Fetch. The replica checks its role and epochs, and large reads stay in the file.
     Fetch(Fetcher),
     /// To look at the records. Any replica answers, so the caller checks the role that it needs.

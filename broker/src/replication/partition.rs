@@ -46,7 +46,7 @@ use super::waiting::Waiters;
 
 pub use super::outcome::{
     AppendRefused, AppendRequest, Appended, Fetcher, FoundOffset, Isolation, PartitionRead,
-    Purpose, ReadRefused, ReadRequest, Reader, TransactionMarker,
+    ReadPurpose, ReadRefused, ReadRequest, Reader, TransactionMarker,
 };
 pub use following::FollowError;
 use mirroring::Intake;

@@ -15,6 +15,7 @@ use bytes::{Buf, BufMut, Bytes};
 use ottla_common::types::{BrokerId, TopicId, Uuid};
 use ottla_metadata::watcher::ImageHandle;
 use ottla_protocol::ApiRequest;
+use ottla_protocol::additions::REGISTRY_LOG_TAG;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::describe_cluster::DescribeClusterRequest;
 use ottla_protocol::wire::UnknownTaggedField;
@@ -25,8 +26,6 @@ use tracing::debug;
 use crate::peers::{PeerError, Peers};
 use crate::replication::partition::{Isolation, Partition, ReadRequest, Reader, Verification};
 use crate::replication::replica_manager::ReplicaManager;
-
-const TAG: u32 = 10_081;
 
 const READ_SIZE: usize = 1 << 20;
 
@@ -103,7 +102,8 @@ impl Leader {
         let fields = vec![request.to_field()];
         let asking = DescribeClusterRequest { unknown_tagged_fields: fields, ..Default::default() };
         let response = self.ask(leader, &asking).await?;
-        let field = response.unknown_tagged_fields.into_iter().find(|field| field.tag == TAG);
+        let field =
+            response.unknown_tagged_fields.into_iter().find(|field| field.tag == REGISTRY_LOG_TAG);
         field.and_then(|field| decode(field.data)).unwrap_or(Err(ErrorCode::UnsupportedVersion))
     }
 
@@ -194,7 +194,8 @@ impl Leader {
 impl LogRequest {
     /// The request in a DescribeCluster, if it has one.
     pub(crate) fn of(request: &DescribeClusterRequest) -> Option<Self> {
-        let field = request.unknown_tagged_fields.iter().find(|field| field.tag == TAG)?;
+        let field =
+            request.unknown_tagged_fields.iter().find(|field| field.tag == REGISTRY_LOG_TAG)?;
         let mut data = field.data.clone();
         let topic_id = Uuid(data.try_get_u128().ok()?.to_be_bytes());
         let origin = Origin { topic_id, leader_epoch: data.try_get_i32().ok()? };
@@ -213,7 +214,7 @@ impl LogRequest {
         data.put_i64(self.offset);
         data.put_i32(self.claimant.map_or(-1, |broker| broker.0));
         data.put_slice(&self.batch);
-        UnknownTaggedField { tag: TAG, data: data.into() }
+        UnknownTaggedField { tag: REGISTRY_LOG_TAG, data: data.into() }
     }
 }
 
@@ -224,7 +225,7 @@ fn encode(result: Result<LogChunk, ErrorCode>) -> UnknownTaggedField {
     data.put_i64(chunk.next_offset);
     data.put_i64(chunk.end_offset);
     data.put_slice(&chunk.batches);
-    UnknownTaggedField { tag: TAG, data: data.into() }
+    UnknownTaggedField { tag: REGISTRY_LOG_TAG, data: data.into() }
 }
 
 fn decode(mut data: Bytes) -> Option<Result<LogChunk, ErrorCode>> {

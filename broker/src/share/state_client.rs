@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use ottla_common::backoff::Backoff;
 use ottla_common::types::{BrokerId, SHARE_GROUP_STATE, TopicId};
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::watcher::ImageHandle;
@@ -27,9 +28,8 @@ use crate::peers::Peers;
 
 /// No attempt begins later than this after the first.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(5);
-
-/// The delay between attempts doubles from the first of these to the second.
-const RETRY_DELAYS: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(250));
+const RETRY_DELAY_MIN_MS: u64 = 5;
+const RETRY_DELAY_MAX_MS: u64 = 250;
 
 /// How long another broker may take. After that, the metadata may name a new coordinator.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(7);
@@ -120,7 +120,8 @@ impl StateClient {
         calls: &[(PartitionId, C)],
     ) -> Vec<Result<C::Answer, Refusal>> {
         let mut answers: Vec<_> = calls.iter().map(|_| Err(NOT_AVAILABLE)).collect();
-        let (began, mut delay) = (Instant::now(), RETRY_DELAYS.0);
+        let began = Instant::now();
+        let mut backoff = Backoff::new(RETRY_DELAY_MIN_MS, RETRY_DELAY_MAX_MS);
         while !calls.is_empty() {
             let image = self.image_with_topic().await;
             let mut by_broker: BTreeMap<BrokerId, Vec<_>> = BTreeMap::new();
@@ -136,8 +137,7 @@ impl StateClient {
             if !answers.iter().any(is_open) || began.elapsed() >= RETRY_TIME_MAX {
                 break;
             }
-            sleep(delay).await;
-            delay = (delay * 2).min(RETRY_DELAYS.1);
+            sleep(backoff.next_without_jitter()).await;
         }
         answers
     }

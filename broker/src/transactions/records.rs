@@ -13,6 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_common::types::TopicPartition;
 use ottla_machine::{Producer, Record};
+use ottla_protocol::additions::{LAST_EPOCH_TAG, OWED_TAG};
 use ottla_protocol::messages::records::transaction_log::{
     PartitionsSchema, TransactionLogKey, TransactionLogValue,
 };
@@ -21,9 +22,6 @@ use ottla_protocol::wire::{Decode, KafkaString, Reader, UnknownTaggedField, Wire
 use super::owed::OwedMarkers;
 use super::state::TransactionState;
 use super::transaction::Transaction;
-
-const LAST_EPOCH_TAG: u32 = 10_004;
-const OWED_TAG: u32 = 10_005;
 
 /// A decoded record.
 #[derive(Clone, Debug, PartialEq, Eq)]

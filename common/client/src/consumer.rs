@@ -27,7 +27,7 @@ use crate::cluster::{Cluster, Isolation};
 pub use fetched::FetchedPartition;
 pub use fetched::{Visible, visible};
 use fetcher::{Command, Fetcher, Outcome};
-pub use session::{FetchPosition, FetchSession, LAST_VERSION_BY_NAME};
+pub use session::{FetchPosition, FetchSession, LAST_VERSION_BY_NAME, fetch_topics};
 pub use single_fetch::{raw_fetch, single_fetch};
 
 /// The position at which to start reading.

@@ -184,7 +184,8 @@ mod tests {
     fn sizes_have_units() {
         let texts = ["1000", "64k", "2MB", "1.5 GiB", "50MB/s"];
         assert_eq!(texts.map(size_bytes), [1000, 64 << 10, 2 << 20, 3 << 29, 50 << 20].map(Ok));
-        for wrong in ["", "MB", "1.5", "1,000", "-1", "7d"] {
+        assert_eq!(["0", "2 MB", "1TiB"].map(size_bytes), [0, 2 << 20, 1 << 40].map(Ok));
+        for wrong in ["", "MB", "1.5", "1,000", "-1", "7d", "18446744073709551615k"] {
             assert!(size_bytes(wrong).is_err(), "{wrong}");
         }
     }

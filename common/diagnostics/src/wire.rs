@@ -2,12 +2,11 @@
 //! and a [`HistoryReport`] in the response, as JSON. Kafka skips the field, and a response has it
 //! only if the request had.
 
+use ottla_protocol::additions::HISTORY_TAG;
 use ottla_protocol::messages::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
 use ottla_protocol::wire::UnknownTaggedField;
 
 use crate::report::{HistoryQuery, HistoryReport};
-
-const HISTORY_TAG: u32 = 10_020;
 
 /// Parsed, a list of names takes up to eight times its size. This is enough for 4,000 topics with
 /// the longest names.

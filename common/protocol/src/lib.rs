@@ -4,7 +4,7 @@
 //! `schema/`. [`wire`] has the primitives of the encoding, [`frame`] delimits messages on a
 //! connection, [`request`] and [`response`] add the headers, and [`error_code`] lists the error
 //! codes. [`record_batch`], [`records`] and [`compression`] encode what topics hold,
-//! and [`metadata_age`] is Ottla's addition to DescribeCluster.
+//! and [`additions`] lists Ottla's own requests and tagged fields.
 //! Connections are in `ottla_common::kafka_client`.
 //!
 //! A frame is received as one `Bytes`, which decoded strings, bytes and records share. It is sent
@@ -14,6 +14,7 @@
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
 pub mod aborted;
+pub mod additions;
 pub mod compression;
 pub mod crc32c;
 pub mod delivery_time;

@@ -8,10 +8,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::additions::METADATA_AGE_TAG;
 use super::messages::describe_cluster::DescribeClusterResponse;
 use super::wire::UnknownTaggedField;
-
-const AGE_TAG: u32 = 10_000;
 
 /// Sets the age: the time since the broker last renewed its session with the coordinators, or
 /// `None` if the metadata is up to date. Replaces all unknown tagged fields of the response, so add
@@ -19,14 +18,18 @@ const AGE_TAG: u32 = 10_000;
 pub fn set(response: &mut DescribeClusterResponse, age: Option<Duration>) {
     let field = |age: Duration| {
         let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
-        UnknownTaggedField { tag: AGE_TAG, data: Bytes::copy_from_slice(&age_ms.to_be_bytes()) }
+        UnknownTaggedField {
+            tag: METADATA_AGE_TAG,
+            data: Bytes::copy_from_slice(&age_ms.to_be_bytes()),
+        }
     };
     response.unknown_tagged_fields = age.into_iter().map(field).collect();
 }
 
 /// The age; `None` if the metadata is up to date or the broker does not report it.
 pub fn get(response: &DescribeClusterResponse) -> Option<Duration> {
-    let field = response.unknown_tagged_fields.iter().find(|field| field.tag == AGE_TAG)?;
+    let field =
+        response.unknown_tagged_fields.iter().find(|field| field.tag == METADATA_AGE_TAG)?;
     let age_ms = field.data.as_ref().try_into().ok()?;
     Some(Duration::from_millis(u64::from_be_bytes(age_ms)))
 }

@@ -4,19 +4,18 @@
 //! It is tagged field 10000: the names, separated by commas. Clients skip tagged fields that they
 //! do not know.
 
+use super::additions::OPEN_LISTENERS_TAG;
 use super::messages::describe_cluster::response::DescribeClusterBroker;
 use super::wire::UnknownTaggedField;
 
-const TAG: u32 = 10_000;
-
 /// The tagged fields of a broker with these open listeners.
 pub fn fields(names: &[String]) -> impl Iterator<Item = UnknownTaggedField> {
-    let field = || UnknownTaggedField { tag: TAG, data: names.join(",").into() };
+    let field = || UnknownTaggedField { tag: OPEN_LISTENERS_TAG, data: names.join(",").into() };
     (!names.is_empty()).then(field).into_iter()
 }
 
 pub fn get(broker: &DescribeClusterBroker) -> Vec<String> {
-    let field = broker.unknown_tagged_fields.iter().find(|field| field.tag == TAG);
+    let field = broker.unknown_tagged_fields.iter().find(|field| field.tag == OPEN_LISTENERS_TAG);
     let text = field.map(|field| String::from_utf8_lossy(&field.data)).unwrap_or_default();
     text.split_terminator(',').map(str::to_owned).collect()
 }

@@ -396,15 +396,6 @@ pub struct PatchedHeader {
 }
 
 impl PatchedHeader {
-    /// Copies the header at the beginning of `batch`. Fails like [`BatchHeader::parse`].
-    pub fn new(batch: &[u8]) -> Result<Self, BatchError> {
-        BatchHeader::parse(batch)?;
-        let needed = BATCH_HEADER_SIZE;
-        let available = batch.len();
-        let header = batch.first_chunk().ok_or(BatchError::Truncated { needed, available })?;
-        Ok(Self { bytes: *header })
-    }
-
     pub fn as_bytes(&self) -> &[u8; BATCH_HEADER_SIZE] {
         &self.bytes
     }
@@ -444,13 +435,6 @@ pub fn set_partition_leader_epoch(
     partition_leader_epoch: i32,
 ) -> Result<(), BatchError> {
     put_partition_leader_epoch(header_bytes(batch)?, partition_leader_epoch);
-    Ok(())
-}
-
-/// Like [`PatchedHeader::set_log_append_time`], in place. Fails if `batch` is shorter than a
-/// header.
-pub fn set_log_append_time(batch: &mut [u8], time_ms: i64) -> Result<(), BatchError> {
-    put_log_append_time(header_bytes(batch)?, time_ms);
     Ok(())
 }
 
@@ -589,7 +573,7 @@ mod tests {
     #[test]
     fn patching_the_header_keeps_the_crc_valid() {
         let bytes = batch(0, 2, b"some records");
-        let mut patched = PatchedHeader::new(&bytes).unwrap();
+        let mut patched = RecordBatch::parse_one(bytes.clone().into()).unwrap().patched_header();
         patched.set_base_offset(1_234);
         patched.set_partition_leader_epoch(9);
         assert_eq!(patched.header().crc, BatchHeader::parse(&bytes).unwrap().crc);
@@ -604,9 +588,9 @@ mod tests {
         assert_eq!(read.patched_header().as_bytes()[..], whole[..BATCH_HEADER_SIZE]);
 
         let mut in_place = bytes;
+        put_log_append_time(header_bytes(&mut in_place).unwrap(), 77_777);
         set_base_offset(&mut in_place, 1_234).unwrap();
         set_partition_leader_epoch(&mut in_place, 9).unwrap();
-        set_log_append_time(&mut in_place, 77_777).unwrap();
         assert_eq!(in_place, whole);
     }
 
@@ -625,7 +609,7 @@ mod tests {
     fn setting_the_log_append_time_does_not_hide_corruption() {
         let mut bytes = batch(0, 2, b"some records");
         *bytes.last_mut().unwrap() ^= 1;
-        set_log_append_time(&mut bytes, 5).unwrap();
+        put_log_append_time(header_bytes(&mut bytes).unwrap(), 5);
         let read = RecordBatch::parse_one(Bytes::from(bytes)).unwrap();
         assert!(matches!(read.validate(), Err(BatchError::CrcMismatch { .. })));
     }

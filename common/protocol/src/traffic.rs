@@ -10,10 +10,9 @@ use std::ops::AddAssign;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::additions::TRAFFIC_TAG;
 use super::messages::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
 use super::wire::UnknownTaggedField;
-
-const TRAFFIC_TAG: u32 = 10_001;
 
 /// Counters that only grow while their topic or client is active.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

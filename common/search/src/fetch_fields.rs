@@ -9,14 +9,13 @@
 //!   those that may match, without markers and, with `read_committed`, without aborted records.
 
 use bytes::{Buf, BufMut, Bytes};
+use ottla_protocol::additions::SEARCH_TAG;
 use ottla_protocol::messages::fetch::FetchRequest;
 use ottla_protocol::messages::fetch::request::FetchPartition;
 use ottla_protocol::messages::fetch::response::PartitionData;
 use ottla_protocol::wire::UnknownTaggedField;
 
 use crate::Filter;
-
-const SEARCH_TAG: u32 = 10_010;
 
 /// Changes when a filter gets another meaning. A broker that has another version drops no record.
 const LANGUAGE_VERSION: u8 = 1;

@@ -44,6 +44,10 @@ pub struct BrokerRegistration {
     pub reports_logs: bool,
     /// Whether it knows mirrored topics. A broker that does not would write to them.
     pub knows_mirrors: bool,
+    /// Whether its transaction coordinator keeps the outcomes that deleted topics are owed.
+    pub keeps_outcomes: bool,
+    /// Whether it writes a [`DiskReport`](super::DiskReport), and heeds those of others.
+    pub watches_disks: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,6 +86,10 @@ struct BrokerJson {
     reports_logs: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     knows_mirrors: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    keeps_outcomes: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    watches_disks: bool,
 }
 
 impl BrokerRegistration {
@@ -113,6 +121,8 @@ impl BrokerRegistration {
             open_listeners: self.open_listeners.clone(),
             reports_logs: self.reports_logs,
             knows_mirrors: self.knows_mirrors,
+            keeps_outcomes: self.keeps_outcomes,
+            watches_disks: self.watches_disks,
         })
     }
 
@@ -130,6 +140,8 @@ impl BrokerRegistration {
             open_listeners: json.open_listeners,
             reports_logs: json.reports_logs,
             knows_mirrors: json.knows_mirrors,
+            keeps_outcomes: json.keeps_outcomes,
+            watches_disks: json.watches_disks,
         })
     }
 }

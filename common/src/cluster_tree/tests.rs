@@ -12,6 +12,8 @@ fn a_broker_registration_has_kafkas_json() {
     let mut broker = BrokerRegistration {
         reports_logs: false,
         knows_mirrors: false,
+        keeps_outcomes: false,
+        watches_disks: false,
         endpoints: vec![
             Endpoint {
                 listener: "INTERNAL".to_owned(),

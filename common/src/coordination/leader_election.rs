@@ -80,23 +80,6 @@ impl Leadership {
         Op::Check { path: self.path.clone(), version: None, czxid: Some(self.czxid) }
     }
 
-    /// Completes when the leadership is over, as far as this client can tell.
-    pub async fn lost(&self) {
-        let mut changes = Subscription::open(&self.client, &self.path);
-        loop {
-            match self.client.exists(&self.path).await {
-                Ok(Some(stat)) if stat.czxid == self.czxid => {}
-                // The coordinator is unreachable, which does not end the leadership.
-                Err(error)
-                    if error.refusal().is_none() && error != CoordinationClientError::Closed => {}
-                _ => return,
-            }
-            if changes.next().await.is_none() {
-                return;
-            }
-        }
-    }
-
     /// Gives up the leadership.
     pub async fn resign(self) -> Result<(), CoordinationClientError> {
         let delete = Op::Delete { path: self.path.clone(), version: None };

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use ottla_protocol::additions::REGISTRY_URL_TAG;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::frame::EncodedFrame;
 use ottla_protocol::messages::ApiKey;
@@ -23,11 +24,11 @@ use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::timeout;
 
+use super::ClientOptions;
 use super::error::ClientError;
 use super::security::explain_tls_failure;
 use super::transport::{End, Shared, Unanswered};
 use super::versions::ApiVersionRanges;
-use super::{ClientOptions, REGISTRY_URL_TAG};
 use crate::tls::Stream;
 
 /// A connection to a broker. Clones share it. It closes when the last clone is dropped or after any

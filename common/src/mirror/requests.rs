@@ -5,14 +5,13 @@
 //! Any broker serves every request. `Describe` and `List` need Describe on the cluster, all
 //! others Alter.
 
+use ottla_protocol::additions::MIRROR_TAG;
 use ottla_protocol::messages::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
 use ottla_protocol::wire::UnknownTaggedField;
 use serde::{Deserialize, Serialize};
 
 use super::status::{LinkStatus, OpenedTopic};
 use super::{LinkSettings, NameFilter, SourceProperties};
-
-const MIRROR_TAG: u32 = 10_200;
 
 /// Enough for a chain of certificates, or for 3,000 topics with the longest names.
 const REQUEST_SIZE_MAX: usize = 768 << 10;

@@ -515,7 +515,6 @@ impl Raft {
             acked_ms: progress.acked_ms,
             is_alive: progress.is_alive(self.now_ms, self.config.election_timeout_ms),
         });
-        let transfer = self.leading.as_ref().and_then(|leading| leading.transfer.as_ref());
         RaftStatus {
             role,
             hard_state: self.hard,
@@ -526,7 +525,6 @@ impl Raft {
             last_index: self.log.last_index(),
             last_term: self.log.last_term(),
             membership: self.membership().clone(),
-            transferring_to: transfer.map(|transfer| transfer.to),
             progress: progress.collect(),
         }
     }

@@ -1,4 +1,5 @@
-//! The commands of `ottla`, one file for each. Those that handle records are in `ottla_cli_records`.
+//! The commands of `ottla`, one file for each. Those that handle records are in
+//! `ottla_cli_records`.
 
 pub(crate) mod acls;
 mod adopt;

@@ -4,8 +4,8 @@
 //! tool prints.
 //!
 //! Nothing here runs for each record or request, so this crate needs no optimization: such code is
-//! in `ottla_cli_records`, and the servers of `ottla dev` start in `ottla_cli_servers`. A command builds
-//! its own runtime ([`context::block_on`]), because the servers have theirs.
+//! in `ottla_cli_records`, and the servers of `ottla dev` start in `ottla_cli_servers`. A command
+//! builds its own runtime ([`context::block_on`]), because the servers have theirs.
 
 mod acl_flags;
 mod commands;

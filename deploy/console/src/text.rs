@@ -1,10 +1,10 @@
 //! Numbers, sizes, times and shell commands as text for people. Pure.
 
-use std::borrow::Cow;
 use std::fmt::Write as _;
 
 use ottla_common::quantities::duration_text;
 pub(crate) use ottla_common::quantities::{count_of, size_text as size};
+pub(crate) use ottla_common::text::is_unprintable;
 use ottla_common::text::printable;
 
 pub(crate) fn count(number: i64) -> String {
@@ -59,12 +59,6 @@ pub(crate) fn sentence(message: &str) -> String {
     let first = characters.next().map(|first| first.to_uppercase().to_string());
     let end = if message.ends_with(['.', '?', '!']) { "" } else { "." };
     format!("{}{}{end}", first.unwrap_or_default(), characters.as_str())
-}
-
-/// Whether a character can end a line, command a terminal, or reorder the text around it.
-pub(crate) fn is_unprintable(c: char) -> bool {
-    let mut bytes = [0; 4];
-    !matches!(c, ' '..='~') && matches!(printable(c.encode_utf8(&mut bytes)), Cow::Owned(_))
 }
 
 /// One word for a shell.

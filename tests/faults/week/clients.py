@@ -261,6 +261,7 @@ class Member(Application):
     def join(self):
         config = {**client_config(self.site), "group.id": self.protocol, "fetch.wait.max.ms": 300}
         if self.protocol == "share":
+            del config["allow.auto.create.topics"]
             self.consumer = ShareConsumer(config)
         else:
             session = {"session.timeout.ms": 10_000} if self.protocol == "classic" else {}

@@ -21,8 +21,8 @@ from .watch import Watch
 
 # How long a fault lasts at least. With operations it outlasts a broker's session.
 HOLD_S, HOLD_ALONE_S = 8, 3
-# Operations begin up to this long before or after the fault.
-SPREAD_S = 1
+# An operation begins with the fault, or up to this long after it.
+SPREAD_S = 2
 
 
 class Week:
@@ -75,22 +75,24 @@ class Week:
                    for name in episode["operations"]}
         commands = {name: [] for name in running}
 
-        def part(name, delay_s=0, ran=None):
+        def part(name, delay_s=None, ran=None):
             def proceed():
-                time.sleep(delay_s)
+                if delay_s is not None:
+                    site.fault_begins.wait()
+                    time.sleep(delay_s)
                 site.thread.commands = [] if ran is None else ran
                 next(running[name], None)
 
             return proceed
 
         def fault():
-            time.sleep(SPREAD_S if running else 0)
             self.suffer(episode["fault"], chance, HOLD_S if running else HOLD_ALONE_S, outcome)
 
         site.ottla("topics", "elect", clients.STEADY)
         self.together({name: part(name, ran=commands[name]) for name in running})
         self.together({"before the fault": site.until_healthy})
-        work = {name: part(name, chance.uniform(0, 2 * SPREAD_S), commands[name]) for name in running}
+        site.fault_begins.clear()
+        work = {name: part(name, SPREAD_S * chance.random() ** 3, commands[name]) for name in running}
         self.together({**work, episode["fault"]: fault})
         self.together({"after the fault": site.until_healthy})
         self.together({**{name: part(name) for name in running}, **{each.name: each.verify for each in self.applications}})

@@ -79,7 +79,7 @@ def controller(site):
 
 @contextlib.contextmanager
 def killed(site, server):
-    site.note(f"killing {server.name}")
+    site.announce(f"killing {server.name}")
     server.kill()
     yield
     server.start()
@@ -87,7 +87,7 @@ def killed(site, server):
 
 @contextlib.contextmanager
 def frozen(site, server):
-    site.note(f"suspending {server.name}")
+    site.announce(f"suspending {server.name}")
     server.signal(signal.SIGSTOP)
     yield
     server.signal(signal.SIGCONT)
@@ -95,7 +95,7 @@ def frozen(site, server):
 
 @contextlib.contextmanager
 def cut_off(site, server):
-    site.note(f"cutting off {server.name}")
+    site.announce(f"cutting off {server.name}")
     isolation.cut(server.number)
     if server.page("/health") is not None:
         raise Failed(f"{server.name} answers although it is cut off")
@@ -105,7 +105,7 @@ def cut_off(site, server):
 
 @contextlib.contextmanager
 def slow_syncs(site, server, seconds):
-    site.note(f"delaying the syncs of {server.name} by {seconds} s")
+    site.announce(f"delaying the syncs of {server.name} by {seconds} s")
     calls = "fsync,fdatasync,syncfs"
     tracer = attach(server.process.pid, "-e", f"trace={calls}", "-e", f"inject={calls}:delay_enter={seconds}s")
     if tracer is None:
@@ -145,7 +145,7 @@ def kill_all(site, chance):
     """all servers are killed, and one broker does not return"""
     with site.claim(site.servers) as servers:
         lost = site.brokers[chance.choice(BROKERS)]
-        site.note(f"killing all servers; {lost.name} stays down")
+        site.announce(f"killing all servers; {lost.name} stays down")
         # The coordinators come first, so that they notice nothing.
         for server in servers:
             server.kill()
@@ -204,7 +204,7 @@ class Filler(Application):
 def full_disk(site, chance):
     """a broker's disk is full"""
     with a_leader(site, chance) as [broker]:
-        site.note(f"filling the disk of {broker.name}")
+        site.announce(f"filling the disk of {broker.name}")
         size, used, _ = shutil.disk_usage(broker.folder)
         isolation.resize(broker.folder, used + (64 << 20))
         filler = Filler(site, broker.folder)
@@ -221,13 +221,13 @@ def full_disk(site, chance):
 
 class Crowd(Application):
     """Wave after wave of producers whose large requests arrive side by side. Together they exceed the memory for
-    requests twice. Their topic does not exist."""
+    requests eight times. Their topic does not exist."""
 
-    COUNT, SIZE, PIECE = 150, 900_000, 60_000
+    COUNT, SIZE, PIECE = 600, 900_000, 60_000
 
     def __init__(self, site, broker):
         super().__init__(site, "the crowd")
-        self.port, self.waves = broker.port, 0
+        self.port = broker.port
         header = struct.pack(">hhih5s", 0, 3, 0, 5, b"crowd")
         produce = struct.pack(">hhiih7siii", -1, 1, 1000, 1, 7, b"nowhere", 1, 0, self.SIZE)
         self.request = memoryview(struct.pack(">i", len(header + produce) + self.SIZE) + header + produce + bytes(self.SIZE))
@@ -241,7 +241,7 @@ class Crowd(Application):
                 connection.setblocking(False)
                 waiting.register(connection, selectors.EVENT_READ)
                 unsent[connection] = self.request
-            # A broker may also close a connection that it cannot serve.
+            answered = 0
             while waiting.get_map():
                 if time.monotonic() > deadline:
                     raise Failed(f"{len(waiting.get_map())} of {self.COUNT} requests got no answer")
@@ -251,15 +251,20 @@ class Crowd(Application):
                 time.sleep(0.05)
                 for key, _ in waiting.select(0):
                     waiting.unregister(key.fileobj)
-        self.waves += 1
-        self.stopping.wait(2)
+                    with contextlib.suppress(OSError):
+                        answered += bool(key.fileobj.recv(1))
+        self.site.note(f"{answered} of the crowd's {self.COUNT} requests were answered")
+        # A broker closes a connection that sends too slowly, and a busy machine may have some of those.
+        if answered < self.COUNT / 2:
+            raise Failed(f"the broker closed {self.COUNT - answered} of {self.COUNT} connections without an answer")
+        self.stopping.wait(4)
 
 
 @fault()
 def crowd(site, chance):
-    """150 clients send 0.9 MB each to one broker, beside 300 idle ones"""
+    """600 clients send 0.9 MB each to one broker, beside 300 idle ones"""
     with a_leader(site, chance) as [broker], contextlib.ExitStack() as idle:
-        site.note(f"a crowd comes to {broker.name}")
+        site.announce(f"a crowd comes to {broker.name}")
         for _ in range(300):
             idle.enter_context(socket.create_connection(("127.0.0.1", broker.port)))
         clients = Crowd(site, broker).start()
@@ -281,7 +286,7 @@ def kill_coordinator(site, _chance):
 def lose_coordinator(site, _chance):
     """the coordinators' leader is lost with its disk"""
     with site.claim(site.leading_member) as [member]:
-        site.note(f"killing {member.name} for good")
+        site.announce(f"killing {member.name} for good")
         member.kill()
         yield
         site.add_member()

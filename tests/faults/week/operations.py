@@ -127,7 +127,8 @@ def reassign(site, name, chance):
 def drain(site, name, _chance):
     """A fourth broker gets replicas, is drained, and leaves."""
     spare, writer = site.add_spare_broker(), busy_topic(site, name)
-    move(site, name, [[spare.node, 1, 2], [3, spare.node, 1]])
+    # With two replicas there is a broker to drain to, whichever the fault takes.
+    move(site, name, [[spare.node, 1], [3, spare.node]])
     yield
     site.insist("cluster", "drain", spare.node, "--no-wait")
     site.insist("cluster", "undrain", spare.node)
@@ -241,7 +242,7 @@ def change_schemas(site, name, _chance):
     site.insist("schemas", "register", name, files[0])
     site.insist("schemas", "compatibility", name, "--set", "NONE")
     site.insist("schemas", "register", name, files[1])
-    site.insist("schemas", "delete", name, "--version", 1, "--yes", unless="(?i)deleted|not found")
+    site.insist("schemas", "delete", name, "--version", 1, unless="(?i)deleted|not found")
     yield
     site.until(lambda: [row["version"] for row in site.insist("schemas", "list", name)] == [2], "only version 2 is left")
 

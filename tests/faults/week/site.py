@@ -22,12 +22,12 @@ MEMORY_MIB = 256
 SETTINGS = [
     "default.replication.factor=3", "min.insync.replicas=2", "auto.create.topics.enable=false",
     # What a broker takes by default on a machine with MEMORY_MIB.
-    f"queued.max.request.bytes={MEMORY_MIB << 20 >> 2}",
+    f"queued.max.request.bytes={MEMORY_MIB << 20 >> 2}", f"socket.request.max.bytes={MEMORY_MIB << 20 >> 3}",
     "offsets.topic.num.partitions=3", "transaction.state.log.num.partitions=3",
     "share.coordinator.state.topic.num.partitions=3", "group.initial.rebalance.delay.ms=0",
     "group.share.min.heartbeat.interval.ms=1000", "group.share.heartbeat.interval.ms=1000",
     "group.share.min.record.lock.duration.ms=5000", "group.share.record.lock.duration.ms=5000",
-    "group.share.max.delivery.count.limit=25", "group.share.delivery.count.limit=25"]
+    "group.share.delivery.count.limit=10"]
 
 
 class Server(Process):
@@ -90,6 +90,8 @@ class Site:
         # When a planned restart last took a broker away. Beside a fault, that may have cost the majority.
         self.disturbed_at = 0
         self.is_abandoned, self.source, self.thread = False, None, threading.local()
+        # Lets the operations of an episode begin.
+        self.fault_begins = threading.Event()
         self.members = {node: Server(self, "coordinator", node) for node in (1, 2, 3)}
         self.brokers = {node: Server(self, "broker", node) for node in BROKERS}
         for member in self.members.values():
@@ -119,6 +121,8 @@ class Site:
     def start(self):
         for server in self.servers():
             server.start()
+        for server in self.servers():
+            server.until_it_listens(server.port)
         self.until_healthy()
 
     def start_source(self):
@@ -138,6 +142,12 @@ class Site:
     def note(self, text):
         now = time.time()
         self.story.write(f"{time.strftime('%H:%M:%S', time.gmtime(now))}.{int(now % 1 * 1000):03} {text}\n")
+
+    def announce(self, fault):
+        """Called just before a fault. The first commands of the operations get the time to be under way."""
+        self.fault_begins.set()
+        time.sleep(0.05)
+        self.note(fault)
 
     def until(self, condition, what, pause_s=0.3):
         def holds():

@@ -68,16 +68,7 @@ fn describe_topic_key(
     if let Some(name) = keys::broker_synonyms_of_topic_key(key.name).first() {
         synonyms.extend(synonym_values(name, layers));
     }
-    ConfigEntry {
-        name: key.name.to_owned(),
-        value,
-        source: source_of(&synonyms),
-        read_only: false,
-        sensitive: key.is_sensitive(),
-        synonyms,
-        kind: Some(key.kind),
-        doc: Some(key.doc),
-    }
+    writable_entry(key, value, synonyms)
 }
 
 /// All configs of a group, sorted by name. The default is the broker config with the prefix
@@ -97,16 +88,7 @@ pub fn describe_group(group: &Overrides, layers: &BrokerLayers<'_>) -> Vec<Confi
         let value = group.get(key.name).cloned().or_else(|| broker_value(&broker_name, layers));
         let value = value.or_else(|| key.default.map(str::to_owned));
         synonyms.extend(synonym_values(&broker_name, layers));
-        ConfigEntry {
-            name: key.name.to_owned(),
-            value,
-            source: source_of(&synonyms),
-            read_only: false,
-            sensitive: key.is_sensitive(),
-            synonyms,
-            kind: Some(key.kind),
-            doc: Some(key.doc),
-        }
+        writable_entry(key, value, synonyms)
     });
     entries.collect()
 }
@@ -148,6 +130,19 @@ fn describe_broker_key(name: &str, value: Option<String>, synonyms: Vec<Synonym>
         synonyms,
         kind: key.map(|key| key.kind),
         doc: exact.map(|key| key.doc),
+    }
+}
+
+fn writable_entry(key: &ConfigKey, value: Option<String>, synonyms: Vec<Synonym>) -> ConfigEntry {
+    ConfigEntry {
+        name: key.name.to_owned(),
+        value,
+        source: source_of(&synonyms),
+        read_only: false,
+        sensitive: key.is_sensitive(),
+        synonyms,
+        kind: Some(key.kind),
+        doc: Some(key.doc),
     }
 }
 

@@ -222,9 +222,17 @@ impl ImageBuilder {
             true => self.image.log_reports.reporters.insert(id),
             false => self.image.log_reports.reporters.remove(&id),
         };
+        match registration.watches_disks {
+            true => self.image.log_reports.unwatched.remove(&id),
+            false => self.image.log_reports.unwatched.insert(id),
+        };
         match registration.knows_mirrors {
             true => self.image.mirrors.unaware_brokers.remove(&id),
             false => self.image.mirrors.unaware_brokers.insert(id),
+        };
+        match registration.keeps_outcomes {
+            true => self.image.brokers_dropping_outcomes.remove(&id),
+            false => self.image.brokers_dropping_outcomes.insert(id),
         };
         let broker = BrokerImage {
             id,
@@ -356,7 +364,9 @@ impl ImageBuilder {
             Some(TreePath::Broker(id)) => {
                 self.image.brokers.remove(&id);
                 self.image.log_reports.reporters.remove(&id);
+                self.image.log_reports.unwatched.remove(&id);
                 self.image.mirrors.unaware_brokers.remove(&id);
+                self.image.brokers_dropping_outcomes.remove(&id);
                 self.image.features.broker_removed(id);
                 self.delta.brokers = true;
             }

@@ -19,6 +19,8 @@ pub struct LogReports {
     pub pages: BTreeMap<(BrokerId, u32), Arc<LogReport>>,
     /// Of the brokers that have a disk that is not healthy.
     pub disks: BTreeMap<BrokerId, Arc<DiskReport>>,
+    /// The live brokers of a version that does not watch its disks.
+    pub unwatched: BTreeSet<BrokerId>,
 }
 
 impl LogReports {
@@ -43,7 +45,13 @@ impl MetadataImage {
     }
 
     /// What a broker has reported, since it registered, about the disk that holds a replica.
+    ///
+    /// No report counts while some broker does not watch its disks. Those may be no better, and as
+    /// a leader it would take back each follower that the controller removes, again and again.
     pub fn disk_of(&self, broker: BrokerId, topic: TopicId, partition: i32) -> DiskCondition {
+        if !self.log_reports.unwatched.is_empty() {
+            return DiskCondition::default();
+        }
         let is_current = |report: &&Arc<DiskReport>| {
             self.brokers.get(&broker).is_some_and(|it| it.broker_epoch == report.broker_epoch)
         };
@@ -59,5 +67,36 @@ impl MetadataImage {
         };
         self.log_reports.pages.iter().any(is_held)
             || (self.topic(name).is_none() && self.flaws.concern(&TopicAssignment::path(name)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_common::cluster_tree::{BrokerRegistration, TroubledDisk};
+    use ottla_common::coordination::protocol::{Change, ChangeKind, Stat};
+    use ottla_common::types::{Uuid, Zxid};
+
+    use super::*;
+
+    #[test]
+    fn a_disk_report_counts_only_while_all_brokers_watch_their_disks() {
+        let mut image = MetadataImage::default();
+        let mut condition_after = |kind, path, data| {
+            let zxid = Zxid(image.zxid.0 + 1);
+            let stat = Stat { czxid: zxid, mzxid: zxid, ..Stat::default() };
+            image = image.next(zxid, &[Change { kind, path, data, stat }]).0;
+            image.disk_of(BrokerId(1), Uuid([1; 16]), 0)
+        };
+        let path = |id| BrokerRegistration::path(BrokerId(id));
+        let broker = |watches_disks| BrokerRegistration { watches_disks, ..Default::default() };
+        condition_after(ChangeKind::DataSet, path(1), broker(true).encode());
+        let disks = vec![TroubledDisk { condition: DiskCondition::Full, partitions: None }];
+        let (report_path, report) = (DiskReport::path(BrokerId(1)), DiskReport::new(1, disks));
+        let conditions = [
+            condition_after(ChangeKind::DataSet, report_path, report.encode()),
+            condition_after(ChangeKind::DataSet, path(2), broker(false).encode()),
+            condition_after(ChangeKind::Deleted, path(2), Vec::new()),
+        ];
+        assert_eq!(conditions, [DiskCondition::Full, DiskCondition::Healthy, DiskCondition::Full]);
     }
 }

@@ -223,7 +223,7 @@ impl SharePartition {
             let (base_offset, last_offset) = (batch.header.base_offset, batch.header.last_offset());
             let records = match batch.is_void {
                 true => last_offset + 1..=last_offset + 1,
-                // Not every member acknowledges an offset without a record, which then holds its key.
+                // Some members never acknowledge an offset without a record. It would hold its key.
                 false if span.key.is_some() && next <= span.last_offset => {
                     basket.next_records(&chunk, batch, next.max(base_offset))?
                 }

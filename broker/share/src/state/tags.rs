@@ -10,14 +10,12 @@
 //! - 10102, in a partition of a read or a write, 8 bytes: the sequence number of the call.
 
 use bytes::Bytes;
+use ottla_protocol::additions::EXTENSION_TAG;
+pub(crate) use ottla_protocol::additions::{NOT_BEFORE_TAG, SEQUENCE_TAG};
 use ottla_protocol::varint::{put_varlong, take_varlong};
 use ottla_protocol::wire::{UnknownTaggedField, WireError};
 
 use super::{DelayRule, Due, Extension, Frontier, Zone};
-
-const EXTENSION_TAG: u32 = 10_100;
-pub(crate) const NOT_BEFORE_TAG: u32 = 10_101;
-pub(crate) const SEQUENCE_TAG: u32 = 10_102;
 
 const VERSION: u8 = 0;
 

@@ -32,7 +32,7 @@ use crate::replication::follower_session::{FollowerSession, Key, Listed, Positio
 use crate::replication::leadership::Ends;
 use crate::replication::leadership::succession::FETCH_WAIT_MAX_MS;
 use crate::replication::partition::leading::FollowerPosition;
-use crate::replication::partition::{Fetcher, Partition, Purpose, ReadRequest, Reader};
+use crate::replication::partition::{Fetcher, Partition, ReadPurpose, ReadRequest, Reader};
 use crate::replication::throttle::Throttle;
 
 /// The longest that a follower's fetch waits.
@@ -262,7 +262,7 @@ impl Fetch {
                 max_bytes: usize::try_from(position.max_bytes).unwrap_or(0).min(left),
                 min_one_batch: self.size == 0,
                 reader: Reader::Follower,
-                purpose: Purpose::Fetch(Fetcher {
+                purpose: ReadPurpose::Fetch(Fetcher {
                     follower_allowed: false,
                     current_leader_epoch: position.current_leader_epoch,
                     last_fetched_epoch: position.last_fetched_epoch,

@@ -23,7 +23,7 @@ use crate::handlers::shared::topics::node_endpoints;
 use crate::network::Close;
 use crate::replication::fetch_sessions::{FetchContext, PartitionNews, TopicKey, WantedPartition};
 use crate::replication::partition::{
-    Fetcher, Partition, PartitionRead, Purpose, ReadRefused, ReadRequest, Reader,
+    Fetcher, Partition, PartitionRead, ReadPurpose, ReadRefused, ReadRequest, Reader,
 };
 use crate::replication::read_replica::preferred;
 use crate::replication::waiting::FetchWaiter;
@@ -132,7 +132,7 @@ impl ConsumerFetch {
             max_bytes: if nearer.is_some() { 0 } else { partition_max.min(left) },
             min_one_batch: is_first && nearer.is_none(),
             reader: Reader::Consumer(self.limits.isolation),
-            purpose: Purpose::Fetch(Fetcher {
+            purpose: ReadPurpose::Fetch(Fetcher {
                 follower_allowed: self.context.version() >= FOLLOWER_READS_FROM,
                 current_leader_epoch: wanted.current_leader_epoch,
                 last_fetched_epoch: wanted.last_fetched_epoch,

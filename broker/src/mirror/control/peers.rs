@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use ottla_common::mirror::status::ClampedOffset;
 use ottla_common::types::{BrokerId, TopicId, Zxid};
+use ottla_protocol::additions::MIRROR_PEER_TAG;
 use ottla_protocol::messages::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
 use ottla_protocol::wire::UnknownTaggedField;
 use serde::de::DeserializeOwned;
@@ -17,8 +18,6 @@ use tokio::time::{sleep, timeout};
 use super::reports::{LinkReport, SealedPartition};
 use crate::mirror::Mirrors;
 use crate::mirror::following::offsets::{self, CopyEnds};
-
-const PEER_TAG: u32 = 10_201;
 
 /// How long a broker works on a request, and how long the sender waits for it.
 const SERVE_TIMEOUT: Duration = Duration::from_secs(8);
@@ -77,11 +76,11 @@ impl PeerRequest {
 
 fn fields(message: &impl Serialize) -> Vec<UnknownTaggedField> {
     let data = serde_json::to_vec(message).unwrap_or_default().into();
-    vec![UnknownTaggedField { tag: PEER_TAG, data }]
+    vec![UnknownTaggedField { tag: MIRROR_PEER_TAG, data }]
 }
 
 fn message<T: DeserializeOwned>(fields: &[UnknownTaggedField]) -> Option<T> {
-    serde_json::from_slice(&fields.iter().find(|field| field.tag == PEER_TAG)?.data).ok()
+    serde_json::from_slice(&fields.iter().find(|field| field.tag == MIRROR_PEER_TAG)?.data).ok()
 }
 
 impl Mirrors {

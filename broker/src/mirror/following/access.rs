@@ -63,9 +63,9 @@ async fn read_acls(source: &Source) -> Result<Vec<AclBinding>, ClientError> {
     Ok(acls.into_iter().flatten().filter(|acl| acl.validate().is_ok()).collect())
 }
 
-/// Makes a refusal name the permission that the request needs.
+/// Makes a denial name the permission that the request needs.
 fn needing(permission: &str, error: ClientError) -> ClientError {
-    let Some(code) = error.code() else { return error };
+    let Some(code @ ErrorCode::ClusterAuthorizationFailed) = error.code() else { return error };
     ClientError::Refused { subject: permission.to_owned(), code, message: None }
 }
 
@@ -188,4 +188,19 @@ fn quota_hash(owner: &QuotaEntity, key: &str, value: f64) -> u64 {
 fn hash(parts: &[&str]) -> u64 {
     let sum = digest(&SHA256, parts.join("\0").as_bytes());
     sum.as_ref().first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refused_login_is_not_reported_as_a_missing_permission() {
+        let text = |code| {
+            let error = ClientError::Refused { subject: "login".into(), code, message: None };
+            needing("Describe", error).to_string()
+        };
+        assert!(text(ErrorCode::ClusterAuthorizationFailed).contains("Describe"));
+        assert!(!text(ErrorCode::SaslAuthenticationFailed).contains("Describe"));
+    }
 }

@@ -20,10 +20,10 @@ use ottla_storage::log::Log;
 use ottla_storage::log::key_lookup::IndexShape;
 use ottla_storage::log::reader::{LogReadError, LogReadRequest};
 
-use super::{Isolation, Partition, PartitionRead, Purpose, ReadRefused, ReadRequest, Reader};
+use super::{Isolation, Partition, PartitionRead, ReadPurpose, ReadRefused, ReadRequest, Reader};
 use crate::replication::divergence::LogEnd;
 
-/// The most that a read of [`Purpose::Headers`] returns. Each costs a system call.
+/// The most that a read of [`ReadPurpose::Headers`] returns. Each costs a system call.
 const HEADERS_MAX: usize = 8;
 
 impl Partition {
@@ -74,7 +74,7 @@ impl Partition {
         request: ReadRequest,
     ) -> Result<Option<PartitionRead>, ReadRefused> {
         let ReadRequest { offset, reader, purpose, .. } = request;
-        if let Purpose::Fetch(fetcher) = purpose {
+        if let ReadPurpose::Fetch(fetcher) = purpose {
             let epoch = fetcher.current_leader_epoch;
             match reader {
                 Reader::Consumer(_) => self.check_serves(epoch, fetcher.follower_allowed)?,
@@ -97,7 +97,7 @@ impl Partition {
             next_offset: offset,
             ..PartitionRead::default()
         };
-        if let Purpose::Fetch(fetcher) = purpose {
+        if let ReadPurpose::Fetch(fetcher) = purpose {
             let end = LogEnd { offset, epoch: fetcher.last_fetched_epoch };
             if reader != Reader::Follower && self.is_ahead_of_copy(end) {
                 return Ok(Some(read));
@@ -163,15 +163,15 @@ impl Partition {
         read.records = match (found.region, purpose) {
             // Copying small regions is cheaper than sending from the file, and keeps few files open
             // for a reply with many partitions.
-            (Some(region), Purpose::Fetch(_)) if region.length > COPIED_SIZE_MAX => {
+            (Some(region), ReadPurpose::Fetch(_)) if region.length > COPIED_SIZE_MAX => {
                 log.cache_region(&region)?;
                 Records::File(region)
             }
-            (Some(region), Purpose::Headers) => headers(log, region)?.into(),
+            (Some(region), ReadPurpose::Headers) => headers(log, region)?.into(),
             (Some(region), _) => log.copy_region(&region)?.into(),
             // The reader is at the end of the committed records, but more have been appended: flush
             // them, so that they can be committed.
-            (None, Purpose::Fetch(_)) if offset < log.log_end_offset() => {
+            (None, ReadPurpose::Fetch(_)) if offset < log.log_end_offset() => {
                 self.request_flush();
                 Records::default()
             }

@@ -62,8 +62,8 @@ impl Partition {
         self.bytes_between(offset, upper_bound).max(1)
     }
 
-    /// Estimates the bytes between two offsets. Does not wait for the disk: a segment whose index is
-    /// not in the page cache counts whole.
+    /// Estimates the bytes between two offsets. Does not wait for the disk: a segment whose index
+    /// is not in the page cache counts whole.
     pub(crate) fn bytes_between(&self, offset: i64, end_offset: i64) -> u64 {
         cached_only(|| self.log().bytes_between(offset, end_offset))
     }

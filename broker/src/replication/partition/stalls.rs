@@ -1,5 +1,5 @@
-//! Keeps a disk that hangs from holding up the rest of the broker. An append runs on a worker of the
-//! runtime and holds the role's lock, and on a frozen file system it does not return.
+//! Keeps a disk that hangs from holding up the rest of the broker. An append runs on a worker of
+//! the runtime and holds the role's lock, and on a frozen file system it does not return.
 
 use std::io;
 use std::time::Duration;
@@ -51,7 +51,8 @@ impl Partition {
     }
 
     /// Locks the role for a change to `state`. Fails if that would wait for a stalled disk. The
-    /// partition then keeps its role, as if the image were late, but a replaced leader stops serving.
+    /// partition then keeps its role, as if the image were late, but a replaced leader stops
+    /// serving.
     pub(super) fn lock_role(
         &self,
         state: &PartitionImage,

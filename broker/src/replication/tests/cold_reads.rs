@@ -8,7 +8,7 @@ use ottla_protocol::record_batch::{BATCH_HEADER_SIZE, batches};
 use ottla_protocol::wire::Records;
 
 use super::*;
-use crate::replication::partition::{Fetcher, Purpose, ReadRequest};
+use crate::replication::partition::{Fetcher, ReadPurpose, ReadRequest};
 
 const BATCHES: i64 = 20;
 
@@ -72,7 +72,7 @@ fn records_from(offset: i64) -> ReadRequest {
 fn fetch_from(offset: i64) -> ReadRequest {
     let fetcher =
         Fetcher { follower_allowed: false, current_leader_epoch: 0, last_fetched_epoch: -1 };
-    ReadRequest { purpose: Purpose::Fetch(fetcher), ..records_from(offset) }
+    ReadRequest { purpose: ReadPurpose::Fetch(fetcher), ..records_from(offset) }
 }
 
 #[tokio::test]
@@ -137,6 +137,6 @@ fn a_read_ends_with_the_batch_of_its_last_offset_or_returns_only_headers() {
             batches(read.bytes()).map(|read| read.unwrap().header.base_offset).collect();
         assert_eq!(bases, expected, "up to {end_offset}");
     }
-    let request = ReadRequest { purpose: Purpose::Headers, ..records_from(2 * BATCHES - 6) };
+    let request = ReadRequest { purpose: ReadPurpose::Headers, ..records_from(2 * BATCHES - 6) };
     assert_eq!(partition.read_blocking(request).unwrap().bytes().len(), 3 * BATCH_HEADER_SIZE);
 }

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use ottla_common::types::{TopicId, TopicPartition, Uuid};
+use ottla_protocol::additions::{LATE_TAG, TOPIC_ID_TAG};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::write_txn_markers::request::{
     WritableTxnMarker, WritableTxnMarkerTopic,
@@ -22,9 +23,6 @@ use ottla_protocol::messages::write_txn_markers::{
 use ottla_protocol::wire::UnknownTaggedField;
 
 use super::queues::Delivery;
-
-const TOPIC_ID_TAG: u32 = 10_000;
-const LATE_TAG: u32 = 10_001;
 
 /// The conditions under which a leader writes a marker to a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -176,7 +176,16 @@ impl<'a> Discard<'a> {
             }
             Ok(to)
         };
-        without_room(keep().map_err(StorageError::io("write to", trash.path())))
+        let kept = keep().map_err(StorageError::io("write to", trash.path()));
+        // A truncation that fails halfway takes the whole log directory offline.
+        let is_begun = matches!(self.reason, Reason::Truncation { .. } | Reason::StartOver { .. });
+        match kept {
+            Err(error) if is_begun && error.is_too_many_open() => {
+                warn!(%error, "cannot write to the trash: discarding truncated records for good");
+                Ok(None)
+            }
+            kept => without_room(kept),
+        }
     }
 
     fn report(&self, offsets: &Range<i64>, bytes: u64, kept: Option<&Path>) {

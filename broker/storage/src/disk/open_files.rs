@@ -315,8 +315,11 @@ mod tests {
     #[test]
     fn unsynced_files_are_a_crowd_once_the_process_has_run_out_of_descriptors() {
         let files = OpenFiles::new(2, 100);
-        let written = |_| opened(&files, 1).into_iter().inspect(|slot| slot.note_write(|| ()));
-        let slots: Vec<_> = (0..10).flat_map(written).collect();
+        let slots = opened(&files, 10);
+        for slot in &slots {
+            let _file = files.get(slot, open).unwrap();
+            slot.note_write(|| ());
+        }
         assert!(!files.is_crowded());
         assert!(files.with_room(|| Err::<File, _>(rustix::io::Errno::MFILE.into())).is_err());
         assert!(files.is_crowded());

@@ -276,3 +276,28 @@ fn a_spare_replica_leaves_the_trash_before_an_older_deleted_topic() {
     assert!(trash.free_oldest().is_some() && manager.has_trashed(ID));
     assert!(trash.free_oldest().is_some() && !manager.has_trashed(ID));
 }
+
+/// A process that has run out of file descriptors when it copies records to the trash.
+#[derive(Debug)]
+struct NoDescriptorForCopies;
+
+impl FaultHook for NoDescriptorForCopies {
+    fn before(&self, operation: FileOperation, path: &Path, _: usize) -> Verdict {
+        let is_copy = path.extension().is_some_and(|extension| extension == "kept");
+        match is_copy && matches!(operation, FileOperation::Open) {
+            true => Verdict::Fail(rustix::io::Errno::MFILE.into()),
+            false => Verdict::Proceed,
+        }
+    }
+}
+
+#[test]
+fn a_truncation_without_a_file_descriptor_for_the_trash_keeps_its_directory_online() {
+    let dir = folder();
+    let manager = open_on(dir.path(), FileSystem::with_hook(Arc::new(NoDescriptorForCopies)));
+    let log = create(&manager, 0, ID);
+    (0..2).for_each(|_| _ = append(&log, plain(1, NOW_MS)).unwrap());
+    log.truncate_to(1).unwrap();
+    assert_eq!(offsets_of(&log), [0]);
+    log.dir().check_online().unwrap();
+}

@@ -20,8 +20,15 @@ pub struct FetchPosition {
     pub max_bytes: i32,
 }
 
+impl FetchPosition {
+    /// For a request that names its topics, and accepts any leader epoch.
+    pub fn by_name(offset: i64, max_bytes: i32) -> Self {
+        Self { topic_id: TopicId::ZERO, leader_epoch: -1, offset, max_bytes }
+    }
+}
+
 /// The topics of a request. The broker fills its response in this order.
-pub(super) fn fetch_topics<'a>(
+pub fn fetch_topics<'a>(
     positions: impl IntoIterator<Item = (&'a TopicPartition, FetchPosition)>,
 ) -> Vec<FetchTopic> {
     let mut topics: Vec<FetchTopic> = Vec::new();
@@ -114,12 +121,7 @@ mod tests {
     #[test]
     fn a_request_names_what_has_changed() {
         let wanted = |offsets: &[(i32, i64)]| {
-            let at = |offset| FetchPosition {
-                topic_id: TopicId::ZERO,
-                leader_epoch: 0,
-                offset,
-                max_bytes: 1,
-            };
+            let at = |offset| FetchPosition::by_name(offset, 1);
             offsets
                 .iter()
                 .map(|(number, offset)| (TopicPartition::new("t", *number), at(*offset)))

@@ -1,7 +1,7 @@
 //! One fetch that does not wait for records, for operations that look at a few batches.
 
 use ottla_common::kafka_client::ClientError;
-use ottla_common::types::{BrokerId, TopicId, TopicPartition};
+use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::fetch::FetchRequest;
 use ottla_protocol::messages::fetch::response::PartitionData;
@@ -40,12 +40,7 @@ pub async fn raw_fetch(
     isolation: Isolation,
     partition_bytes: i32,
 ) -> Result<Vec<(TopicPartition, PartitionData)>, ClientError> {
-    let at = |offset| FetchPosition {
-        topic_id: TopicId::ZERO,
-        leader_epoch: -1,
-        offset,
-        max_bytes: partition_bytes,
-    };
+    let at = |offset| FetchPosition::by_name(offset, partition_bytes);
     let topics = fetch_topics(positions.iter().map(|(name, offset)| (name, at(*offset))));
     let request = FetchRequest {
         max_bytes: RESPONSE_BYTES_MAX,

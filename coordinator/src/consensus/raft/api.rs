@@ -217,8 +217,6 @@ pub struct RaftStatus {
     pub last_term: u64,
     /// The newest membership in the log.
     pub membership: Membership,
-    /// The new leader, while leadership is being transferred.
-    pub transferring_to: Option<MemberId>,
     /// On the leader: the replication progress of each other member.
     pub progress: Vec<ProgressStatus>,
 }

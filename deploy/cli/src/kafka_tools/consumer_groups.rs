@@ -14,8 +14,8 @@ use ottla_common::types::TopicPartition;
 
 use super::client_options::CommonArguments;
 use super::groups::{is_consumer_group, kind_text};
-use super::{exception_message, exception_of, exception_with_message};
-use crate::output::{Misuse, Output, client_error, misuse};
+use super::{exception_message, exception_of, exception_with_message, print};
+use crate::output::{Misuse, client_error, misuse};
 use crate::partitions::selected_partitions;
 
 /// The valid values of `--state`: all states of classic and consumer groups.
@@ -137,10 +137,6 @@ impl ResetFlags {
             || self.by_duration.is_some()
             || self.from_file.is_some()
     }
-}
-
-fn print(line: impl Display) -> anyhow::Result<()> {
-    Output { json: false }.line(line)
 }
 
 /// Prints an error to standard output. Like Kafka's tool, the command still exits with 0.

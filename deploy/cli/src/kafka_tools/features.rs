@@ -2,7 +2,6 @@
 //! prints the texts of Kafka's tool, so that existing scripts work.
 
 use std::collections::BTreeMap;
-use std::fmt::Display;
 
 use clap::{Args, Parser, Subcommand};
 use ottla_client::cluster::Cluster;
@@ -11,9 +10,9 @@ use ottla_protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResp
 use ottla_protocol::messages::update_features::UpdateFeaturesRequest;
 use ottla_protocol::messages::update_features::request::FeatureUpdateKey;
 
-use super::AlreadyPrinted;
 use super::client_options::CommonArguments;
-use crate::output::{Output, misuse, refuse};
+use super::{AlreadyPrinted, print};
+use crate::output::{misuse, refuse};
 
 /// The upgrade types of UpdateFeatures.
 const UPGRADE: i8 = 1;
@@ -86,10 +85,6 @@ fn parse(text: &str) -> anyhow::Result<(&str, i16)> {
         Ok(level) => Ok((name.trim(), level)),
         Err(_) => Err(misuse(format!("{cannot}unable to parse {level} as a short."))),
     }
-}
-
-fn print(line: impl Display) -> anyhow::Result<()> {
-    Output { json: false }.line(line)
 }
 
 pub(crate) async fn run(arguments: &Features) -> anyhow::Result<()> {

@@ -1,7 +1,5 @@
 //! `kafka-metadata-quorum describe`. In this cluster, the coordinators are the metadata quorum.
 
-use std::fmt::Display;
-
 use clap::{Args, Parser, Subcommand};
 use ottla_client::admin::Admin;
 use ottla_common::clock::wall_time_ms;
@@ -14,8 +12,8 @@ use ottla_protocol::messages::describe_quorum::{
 };
 
 use super::client_options::CommonArguments;
-use super::print_table;
-use crate::output::{Output, misuse};
+use super::{print, print_table};
+use crate::output::misuse;
 
 /// This tool describes the quorum that keeps the cluster's metadata.
 #[derive(Debug, Parser)]
@@ -44,10 +42,6 @@ struct Describe {
     /// Print times as durations before now.
     #[arg(long)]
     human_readable: bool,
-}
-
-fn print(line: impl Display) -> anyhow::Result<()> {
-    Output { json: false }.line(line)
 }
 
 pub(crate) async fn run(arguments: &MetadataQuorum) -> anyhow::Result<()> {

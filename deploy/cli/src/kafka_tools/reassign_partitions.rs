@@ -13,9 +13,9 @@ use ottla_operations::reassignment::{self, Plan, Progress, log_dirs, throttles};
 use serde::Deserialize;
 
 use super::client_options::CommonArguments;
-use super::{AlreadyPrinted, check_options};
+use super::{AlreadyPrinted, check_options, print};
 use crate::files;
-use crate::output::{Output, id_list, misuse};
+use crate::output::{id_list, misuse};
 
 /// This tool helps to move topic partitions between replicas.
 #[derive(Debug, Parser)]
@@ -152,10 +152,6 @@ async fn clear_throttles(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
     let topics = plan.topics();
     let s = if topics.len() == 1 { "" } else { "s" };
     print(format_args!("Clearing topic-level throttles on topic{s} {}", topics.join(",")))
-}
-
-fn print(line: impl std::fmt::Display) -> anyhow::Result<()> {
-    Output { json: false }.line(line)
 }
 
 async fn print_proposal(arguments: &ReassignPartitions, admin: &Admin) -> anyhow::Result<()> {

@@ -1,7 +1,6 @@
 //! `kafka-storage`. Kafka's log directories must be formatted before a broker starts; ours need no
 //! preparation, and `format` says so.
 
-use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Parser, Subcommand};
@@ -9,7 +8,8 @@ use ottla_common::config::Settings;
 use ottla_common::types::Uuid;
 use ottla_metadata::config::broker::BrokerConfig;
 
-use crate::output::{Output, misuse};
+use super::print;
+use crate::output::misuse;
 
 /// This tool shows what a broker's log directories hold. They need no formatting.
 #[derive(Debug, Parser)]
@@ -71,10 +71,6 @@ pub(crate) fn run(arguments: &Storage) -> anyhow::Result<()> {
         Command::Format(arguments) => format(arguments),
         Command::RandomUuid => print(Uuid::random()?),
     }
-}
-
-fn print(line: impl Display) -> anyhow::Result<()> {
-    Output { json: false }.line(line)
 }
 
 fn log_dirs(file: &Path) -> anyhow::Result<Vec<PathBuf>> {

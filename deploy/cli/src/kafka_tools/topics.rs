@@ -2,7 +2,6 @@
 //! Kafka's tool, so that existing scripts keep working.
 
 use std::collections::BTreeMap;
-use std::fmt::Display;
 
 use anyhow::bail;
 use clap::Parser;
@@ -16,9 +15,9 @@ use ottla_operations::topics::{self, Partition, Topic, leader};
 use ottla_protocol::error_code::ErrorCode;
 
 use super::client_options::CommonArguments;
-use super::{AlreadyPrinted, TopicPattern, check_options, message_of};
+use super::{AlreadyPrinted, TopicPattern, check_options, message_of, print};
 use crate::key_values::config_pairs;
-use crate::output::{Output, id_list, misuse, refuse};
+use crate::output::{id_list, misuse, refuse};
 
 const COLLISION_WARNING: &str = "WARNING: Due to limitations in metric names, topics with a period \
      ('.') or underscore ('_') could collide. To avoid issues it is best to use either, but not \
@@ -170,10 +169,6 @@ pub(crate) async fn run(arguments: &Topics) -> anyhow::Result<()> {
     };
     print(format_args!("Error while executing topic command : {message}"))?;
     Err(AlreadyPrinted.into())
-}
-
-fn print(line: impl Display) -> anyhow::Result<()> {
-    Output { json: false }.line(line)
 }
 
 /// `1:2,3:4`: the brokers of each partition.

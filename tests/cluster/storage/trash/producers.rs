@@ -30,8 +30,8 @@ async fn in_transaction(admin: &Admin) -> Producer {
 }
 
 fn has_aborted(brokers: &Brokers) -> bool {
-    let log = brokers.broker(1).parts().replicas.partition(TOPIC, 0).unwrap().log();
-    let index = std::fs::metadata(log.folder().join("00000000000000000000.txnindex"));
+    let folder = brokers.folder(1).join("0").join(format!("{TOPIC}-0"));
+    let index = std::fs::metadata(folder.join("00000000000000000000.txnindex"));
     index.is_ok_and(|index| index.len() > 0)
 }
 
@@ -104,7 +104,7 @@ async fn an_abort_reaches_a_topic_whose_znodes_were_missing() {
     producer.abort_transaction().await.unwrap();
     initialized(&admin).await;
     for (data, path) in nodes {
-        tree.create(&path, data, CreateMode::Persistent).await.unwrap();
+        tree.create(&path, data.to_vec(), CreateMode::Persistent).await.unwrap();
     }
     until_all_have(&brokers, 0, 13).await;
     assert!(has_aborted(&brokers));

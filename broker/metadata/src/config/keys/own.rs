@@ -30,7 +30,7 @@ config_keys! {
     pub(crate) const USER_LIMITS: OttlaOptional;
 
     Int "producer.ids.per.hour.max" = "100000", AtLeast(1), ReadOnly, Works:
-        "New idempotent producers an hour on each broker, for a user or an address without login.";
+        "New producer IDs an hour on each broker, for a user or for an address without a login.";
     Long "schema.registry.user.bytes.max" = "134217728", AtLeast(1), ReadOnly, Works:
         "Memory of the schemas, configs and modes that one logged-in user may add to the registry.";
 }

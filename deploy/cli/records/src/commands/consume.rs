@@ -17,11 +17,10 @@ use ottla_client::consumer::{FetchedPartition, Position};
 use ottla_client::membership::GroupProtocol;
 use ottla_client::share_consumer::Acknowledgement;
 use ottla_client::units::duration_ms;
-use ottla_common::types::TopicPartition;
-use ottla_protocol::record_batch::BatchHeader;
-use ottla_protocol::records::{RecordLimits, RecordView};
+use ottla_protocol::records::RecordLimits;
 
 use super::decoding::Decoding;
+pub(crate) use super::decoding::Shown;
 use super::encoding::Encoding;
 use crate::context::Context;
 use crate::flag_values::time;
@@ -243,15 +242,6 @@ pub(crate) struct Finished {
     pub timed_out: bool,
     /// The time until the group had assigned partitions.
     pub join_time: Duration,
-}
-
-/// A record to print, with its partition and batch.
-pub(crate) struct Shown<'a> {
-    pub partition: &'a TopicPartition,
-    pub batch: &'a BatchHeader,
-    pub record: RecordView<'a>,
-    /// In a share group; 1 for the first delivery.
-    pub delivery_count: Option<i16>,
 }
 
 /// Runs `ottla consume`.

@@ -6,12 +6,22 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::FutureExt;
 use ottla_common::tasks;
+use ottla_common::types::TopicPartition;
 use ottla_operations::registry::{Decoded, Decoder, Part, RegistryClient};
+use ottla_protocol::record_batch::BatchHeader;
 use ottla_protocol::records::RecordView;
 use tokio::runtime::Handle;
 
-use super::consume::Shown;
 use crate::output::printable;
+
+/// A record to print, with its partition and batch.
+pub(crate) struct Shown<'a> {
+    pub partition: &'a TopicPartition,
+    pub batch: &'a BatchHeader,
+    pub record: RecordView<'a>,
+    /// In a share group; 1 for the first delivery.
+    pub delivery_count: Option<i16>,
+}
 
 type WriteRecord<'a> = &'a dyn Fn(&mut dyn Write, &Shown<'_>) -> io::Result<()>;
 

@@ -7,12 +7,12 @@ use std::time::Duration;
 use anyhow::{bail, ensure};
 use ottla_adopt::comparison::{AdoptedLog, ServedLog, adopted_logs};
 use ottla_client::cluster::Cluster;
+use ottla_client::consumer::{FetchPosition, LAST_VERSION_BY_NAME, fetch_topics};
 use ottla_common::coordination::client::Client;
 use ottla_common::quantities::count_of;
-use ottla_common::types::BrokerId;
+use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::fetch::FetchRequest;
-use ottla_protocol::messages::fetch::request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::fetch::response::PartitionData;
 use ottla_protocol::record_batch::batches;
 use serde_json::json;
@@ -24,8 +24,6 @@ use crate::context::Context;
 const PATIENCE: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_millis(300);
 
-/// The last version that names topics.
-const FETCH_VERSION: i16 = 12;
 const PARTITIONS_PER_FETCH: usize = 500;
 const FETCH_BYTES: usize = 8 << 20;
 
@@ -86,7 +84,8 @@ async fn compare<'a>(
             let (asked, later) = rest.split_at(fitting(rest));
             rest = later;
             let connection = cluster.connection(leader).await?;
-            let response = connection.dispatch(FETCH_VERSION, &request(asked)).await?.await?;
+            let response =
+                connection.dispatch(LAST_VERSION_BY_NAME, &request(asked)).await?.await?;
             let answers = response.responses.iter().flat_map(|topic| {
                 topic.partitions.iter().map(|it| ((topic.topic.as_str(), it.partition_index), it))
             });
@@ -112,19 +111,15 @@ fn fitting(logs: &[&AdoptedLog]) -> usize {
 }
 
 fn request(logs: &[&AdoptedLog]) -> FetchRequest {
-    let topics = logs.chunk_by(|one, other| one.topic == other.topic).map(|logs| {
-        let partitions = logs.iter().map(|log| FetchPartition {
-            partition: log.partition,
-            fetch_offset: log.last.map_or(log.end, |last| last.last_offset),
-            partition_max_bytes: log
-                .last
-                .map_or(1, |last| last.size.try_into().unwrap_or(i32::MAX)),
-            ..FetchPartition::default()
-        });
-        let (topic, partitions) = (logs[0].topic.as_str().into(), partitions.collect());
-        FetchTopic { topic, partitions, ..FetchTopic::default() }
+    let name = |log: &&AdoptedLog| TopicPartition::new(log.topic.as_str(), log.partition);
+    let names: Vec<_> = logs.iter().map(name).collect();
+    let positions = logs.iter().map(|log| match log.last {
+        Some(last) => {
+            FetchPosition::by_name(last.last_offset, last.size.try_into().unwrap_or(i32::MAX))
+        }
+        None => FetchPosition::by_name(log.end, 1),
     });
-    FetchRequest { topics: topics.collect(), ..FetchRequest::default() }
+    FetchRequest { topics: fetch_topics(names.iter().zip(positions)), ..FetchRequest::default() }
 }
 
 /// The difference, and whether waiting may help.

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::bail;
 use clap::Args;
-use ottla_common::clock::Clock;
+use ottla_common::clock::wall_time_ms;
 use ottla_common::quantities::size_text;
 use ottla_common::tasks;
 use ottla_common::types::MemberId;
@@ -59,10 +59,6 @@ pub(crate) struct RestoreArguments {
     client: String,
 }
 
-fn now_ms() -> i64 {
-    Clock::system().wall_time_ms()
-}
-
 /// Creates a new ensemble from the data of one member.
 pub(crate) async fn new_ensemble(
     context: &Context,
@@ -78,7 +74,7 @@ pub(crate) async fn new_ensemble(
         confirm(&format!("Create a new ensemble from member {id}?"))?;
     }
     // `found` writes the new ensemble's data into the folder, and moves the old data aside.
-    let founding = move || origin.found(id, member, now_ms());
+    let founding = move || origin.found(id, member, wall_time_ms());
     let new = tasks::spawn_blocking(founding).await??;
     print_created(context, &new, id, &dir, &members)
 }
@@ -191,8 +187,8 @@ pub(crate) async fn restore(context: &Context, arguments: RestoreArguments) -> a
     let member = Member { peer_address: peer, client_address: client, ..Member::default() };
     let (id, folder) = (MemberId(id), dir.clone());
     let restoring = move || {
-        let origin = RecoverySource::backup(&file, &folder, now_ms())?;
-        origin.found(id, member, now_ms())
+        let origin = RecoverySource::backup(&file, &folder, wall_time_ms())?;
+        origin.found(id, member, wall_time_ms())
     };
     let new = tasks::spawn_blocking(restoring).await??;
     print_created(context, &new, id, &dir, &Membership::default())

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use ottla_common::mirror::requests::{MirrorReply, MirrorRequest};
 use ottla_protocol::ErrorCode;
-use ottla_protocol::messages::describe_cluster::DescribeClusterResponse;
+use ottla_protocol::messages::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
 use serde_json::json;
 
 use crate::controller::admin::AdminError;
@@ -16,7 +16,8 @@ use crate::handlers::Served;
 use crate::handlers::shared::authorization::{Operation, Resource};
 use crate::handlers::shared::context::Context;
 
-pub(super) fn handle(context: Context, request: Result<MirrorRequest, &'static str>) -> Served {
+pub(super) fn handle(context: Context, request: &DescribeClusterRequest) -> Served {
+    let request = MirrorRequest::of(request).unwrap_or(Err("The request concerns no mirror."));
     Served::Later(Box::pin(async move {
         let response = match serve(&context, request).await {
             Ok(reply) => reply.wrap(),

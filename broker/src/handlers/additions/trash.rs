@@ -17,12 +17,14 @@ use ottla_common::trash_requests::{
 use ottla_common::types::{BrokerId, TopicId};
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::delete_topics::response::DeletableTopicResult;
+use ottla_protocol::messages::delete_topics::{DeleteTopicsRequest, DeleteTopicsResponse};
 use serde_json::json;
 use tracing::debug;
 
-use super::{STRICT_FROM, authorize, check_enabled, may_see};
 use crate::controller::admin::AdminError;
 use crate::controller::restoration::{Holdings, not_in_trash};
+use crate::handlers::delete_topics::{STRICT_FROM, authorize, check_enabled, may_see};
 use crate::handlers::shared::authorization::{Operation, Resource};
 use crate::handlers::shared::context::{Context, Parts};
 use crate::peers::PeerError;
@@ -30,10 +32,27 @@ use crate::peers::PeerError;
 /// A broker that takes longer to list its trash counts as down.
 const PEER_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(crate) async fn serve(
-    context: &Context,
-    request: TrashRequest,
-) -> Result<TrashReply, AdminError> {
+pub(super) async fn handle(context: Context, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
+    let invalid = |text: String| AdminError::new(ErrorCode::InvalidRequest, text);
+    let reply = match TrashRequest::of(&request) {
+        Some(Ok(asked)) => serve(&context, asked).await,
+        Some(Err(error)) => Err(invalid(format!("Invalid request for the trash: {error}"))),
+        None => Err(invalid("The request does not concern the trash.".to_owned())),
+    };
+    reply.map_or_else(refusal, |reply| reply.wrap())
+}
+
+fn refusal(error: AdminError) -> DeleteTopicsResponse {
+    let result = DeletableTopicResult {
+        name: Some("".into()),
+        error_code: error.code.code(),
+        error_message: Some(error.message.into()),
+        ..DeletableTopicResult::default()
+    };
+    DeleteTopicsResponse { responses: vec![result], ..DeleteTopicsResponse::default() }
+}
+
+async fn serve(context: &Context, request: TrashRequest) -> Result<TrashReply, AdminError> {
     let mut reply = TrashReply::default();
     match request {
         TrashRequest::List { name } => reply.topics = list(context, name.as_deref()).await,
@@ -185,8 +204,4 @@ async fn own_holdings(
     };
     let found = tasks::spawn_blocking(move || ids.into_iter().map(of_topic).collect());
     found.await.unwrap_or_default()
-}
-
-pub(crate) fn invalid(error: &serde_json::Error) -> AdminError {
-    AdminError::new(ErrorCode::InvalidRequest, format!("Invalid request for the trash: {error}"))
 }

@@ -14,12 +14,17 @@ use ottla_diagnostics::report::{
     IncidentKind, IncidentReport, Point, ReplicaReport,
 };
 use ottla_diagnostics::series::Growth;
+use ottla_diagnostics::wire;
 use ottla_metadata::ensemble::{TroubledMember, survey};
+use ottla_protocol::messages::describe_cluster::DescribeClusterRequest;
 use ottla_storage::dir::log_dirs::LogDir;
 
+use super::traffic;
+use crate::handlers::Served;
 use crate::handlers::shared::authorization::{Operation, Resource};
 use crate::handlers::shared::context::Context;
 use crate::history::now_ms;
+use crate::network::{Close, Reply};
 use crate::replication::partition::Partition;
 use crate::sampling::{key_of, sample, sample_syncs};
 
@@ -38,7 +43,31 @@ struct Asker<'a> {
     is_privileged: bool,
 }
 
-pub(super) fn report(context: &Context, query: &HistoryQuery) -> HistoryReport {
+pub(super) fn handle(context: Context, request: DescribeClusterRequest) -> Served {
+    let Some(query) = wire::query(&request) else { return traffic::handle(&context, &request) };
+    if !query.coordinators {
+        return Served::Now(reply(&context, &request, &report(&context, &query)));
+    }
+    Served::Later(Box::pin(async move {
+        let coordinators = coordinators(&context).await;
+        reply(&context, &request, &HistoryReport { coordinators, ..report(&context, &query) })
+    }))
+}
+
+fn reply(
+    context: &Context,
+    request: &DescribeClusterRequest,
+    report: &HistoryReport,
+) -> Result<Reply, Close> {
+    // One request may ask for both history and traffic.
+    let mut response = traffic::describe(context, request);
+    if response.error_code == 0 {
+        wire::add(&mut response, report);
+    }
+    context.reply(response)
+}
+
+fn report(context: &Context, query: &HistoryQuery) -> HistoryReport {
     let asker = Asker {
         context,
         query,
@@ -80,13 +109,12 @@ pub(super) fn report(context: &Context, query: &HistoryQuery) -> HistoryReport {
 }
 
 /// The coordinators that are silent or stalled, for a client that may describe the cluster.
-pub(super) async fn coordinators(context: &Context) -> Option<Vec<CoordinatorReport>> {
+async fn coordinators(context: &Context) -> Option<Vec<CoordinatorReport>> {
     if !context.is_authorized_unaudited(Operation::Describe, Resource::Cluster) {
         return None;
     }
     let admin = &context.parts.admin;
-    let troubled =
-        survey(&context.parts.config.coordinator.addresses, admin.coordinator_login()).await?;
+    let troubled = survey(&admin.coordinator_addresses(), admin.coordinator_login()).await?;
     let report =
         |TroubledMember { id, address, failure }| CoordinatorReport { id: id.0, address, failure };
     Some(troubled.into_iter().map(report).collect())

@@ -1,0 +1,150 @@
+//! Everything that Ottla adds to Kafka's protocol and stored records: the numbers of its tagged
+//! fields, and the table of its own requests. Kafka and its clients skip these fields.
+//!
+//! A tag is unique within the struct that carries it. Released numbers never change. The module
+//! that writes a field describes its bytes.
+
+use super::messages::ApiKey;
+use super::wire::UnknownTaggedField;
+
+// ApiVersions response.
+/// The URL of the broker's schema registry.
+pub const REGISTRY_URL_TAG: u32 = 10_081;
+
+// DescribeCluster. The answer to an own request has the tag of the request.
+/// In the response: the age of the metadata, while the coordinators are unreachable.
+pub const METADATA_AGE_TAG: u32 = 10_000;
+/// In each broker of the response: its listeners that need no login.
+pub const OPEN_LISTENERS_TAG: u32 = 10_000;
+pub const TRAFFIC_TAG: u32 = 10_001;
+pub const CATCH_UP_TAG: u32 = 10_003;
+pub const HISTORY_TAG: u32 = 10_020;
+pub const REGISTRY_LOG_TAG: u32 = 10_081;
+pub const MIRROR_TAG: u32 = 10_200;
+pub const MIRROR_PEER_TAG: u32 = 10_201;
+
+// DeleteTopics.
+pub const TRASH_TAG: u32 = 10_000;
+pub const PURGE_TAG: u32 = 10_001;
+
+// Fetch.
+/// In each partition of a follower's request: how far its log is on disk.
+pub const FLUSHED_OFFSET_TAG: u32 = 10_000;
+/// In the response, and in the follower's next request: when the leader answered.
+pub const ANSWERED_AT_TAG: u32 = 10_001;
+/// In each forgotten topic: the newer leaders for which the follower has left.
+pub const SUCCESSORS_TAG: u32 = 10_002;
+/// In each partition: how far the follower, or all replicas, have compacted.
+pub const CLEANED_OFFSET_TAG: u32 = 10_003;
+/// In the request and in each partition: the filter, the end and the progress of a search.
+pub const SEARCH_TAG: u32 = 10_010;
+
+// WriteTxnMarkers request.
+/// In each topic: its ID.
+pub const TOPIC_ID_TAG: u32 = 10_000;
+/// In a late marker: the leader epoch before which its transaction began.
+pub const LATE_TAG: u32 = 10_001;
+
+// The records of `__transaction_state`.
+/// The producer's previous epoch.
+pub const LAST_EPOCH_TAG: u32 = 10_004;
+/// The markers that partitions have yet to receive.
+pub const OWED_TAG: u32 = 10_005;
+
+// The records of `__share_group_state`, and the requests that read and write them.
+/// The progress of delayed delivery.
+pub const EXTENSION_TAG: u32 = 10_100;
+/// In a batch: the time before which it is not delivered.
+pub const NOT_BEFORE_TAG: u32 = 10_101;
+/// In each partition of a request: the sequence number of the call.
+pub const SEQUENCE_TAG: u32 = 10_102;
+
+/// A request of Ottla's own. It travels in a tagged field of one of Kafka's requests, its carrier,
+/// so a broker that does not know it serves the carrier and answers without the field.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OwnRequest {
+    /// `MirrorRequest` and `MirrorReply`. Needs Describe on the cluster, or Alter for a change.
+    Mirror,
+    /// `PeerRequest` and `PeerReply`: a broker's part in the status or promotion of a mirror.
+    MirrorPeer,
+    /// `LogRequest` and `LogChunk`: reads the schema registry's log, or appends to it.
+    RegistryLog,
+    /// A zxid. The broker answers the carrier once its metadata includes that change.
+    CatchUp,
+    /// `HistoryQuery` and `HistoryReport`. The report has only what the client may describe.
+    History,
+    /// Empty, and `TrafficReport`. Needs Describe on the cluster.
+    Traffic,
+    /// `TrashRequest` and `TrashReply`. Needs the permissions for the deleted topic's name.
+    Trash,
+    /// Empty. Deletes the carrier's topics without the trash, and needs Delete on them.
+    Purge,
+}
+
+/// Who may send a request. From anyone else, the broker ignores the field.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Sender {
+    /// The handler checks the ACLs.
+    Anyone,
+    /// A connection that is authenticated as a broker of this cluster.
+    Broker,
+}
+
+/// The request, its carrier, its tag and its sender. If a carrier has several of these tags, the
+/// first row counts.
+const OWN_REQUESTS: [(OwnRequest, ApiKey, u32, Sender); 8] = [
+    (OwnRequest::Mirror, ApiKey::DescribeCluster, MIRROR_TAG, Sender::Anyone),
+    (OwnRequest::MirrorPeer, ApiKey::DescribeCluster, MIRROR_PEER_TAG, Sender::Broker),
+    (OwnRequest::RegistryLog, ApiKey::DescribeCluster, REGISTRY_LOG_TAG, Sender::Broker),
+    (OwnRequest::CatchUp, ApiKey::DescribeCluster, CATCH_UP_TAG, Sender::Broker),
+    (OwnRequest::History, ApiKey::DescribeCluster, HISTORY_TAG, Sender::Anyone),
+    (OwnRequest::Traffic, ApiKey::DescribeCluster, TRAFFIC_TAG, Sender::Anyone),
+    (OwnRequest::Trash, ApiKey::DeleteTopics, TRASH_TAG, Sender::Anyone),
+    (OwnRequest::Purge, ApiKey::DeleteTopics, PURGE_TAG, Sender::Anyone),
+];
+
+impl OwnRequest {
+    /// The request in the tagged fields of a carrier; `None` for an ordinary request.
+    pub fn find(carrier: ApiKey, fields: &[UnknownTaggedField], is_broker: bool) -> Option<Self> {
+        OWN_REQUESTS.into_iter().find_map(|(request, key, tag, sender)| {
+            let is_sent = key == carrier && fields.iter().any(|field| field.tag == tag);
+            (is_sent && (is_broker || sender == Sender::Anyone)).then_some(request)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn find(carrier: ApiKey, tag: u32, is_broker: bool) -> Option<OwnRequest> {
+        let field = UnknownTaggedField { tag, data: bytes::Bytes::new() };
+        OwnRequest::find(carrier, &[field], is_broker)
+    }
+
+    #[test]
+    fn requests_keep_their_released_tags_and_senders() {
+        let released = [
+            (OwnRequest::Traffic, ApiKey::DescribeCluster, 10_001, true),
+            (OwnRequest::CatchUp, ApiKey::DescribeCluster, 10_003, false),
+            (OwnRequest::History, ApiKey::DescribeCluster, 10_020, true),
+            (OwnRequest::RegistryLog, ApiKey::DescribeCluster, 10_081, false),
+            (OwnRequest::Mirror, ApiKey::DescribeCluster, 10_200, true),
+            (OwnRequest::MirrorPeer, ApiKey::DescribeCluster, 10_201, false),
+            (OwnRequest::Trash, ApiKey::DeleteTopics, 10_000, true),
+            (OwnRequest::Purge, ApiKey::DeleteTopics, 10_001, true),
+        ];
+        for (request, carrier, tag, is_for_clients) in released {
+            assert_eq!(find(carrier, tag, true), Some(request));
+            assert_eq!(find(carrier, tag, false), is_for_clients.then_some(request));
+            assert_eq!(find(ApiKey::Fetch, tag, true), None);
+        }
+    }
+
+    #[test]
+    fn no_row_hides_another() {
+        for (request, carrier, tag, _) in OWN_REQUESTS {
+            assert_eq!(find(carrier, tag, true), Some(request));
+        }
+    }
+}

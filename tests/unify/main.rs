@@ -1,3 +1,0 @@
-//! Selects the features of the whole workspace.
-
-fn main() {}
