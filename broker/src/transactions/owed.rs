@@ -218,3 +218,20 @@ impl OwedMarkers {
         Ok(owed)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use ottla_common::types::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn released_markers_are_read_and_written_alike() {
+        let stored = Bytes::from_static(include_bytes!("../../../tests/released/owed-markers"));
+        let owed = OwedMarkers::decode(stored.clone()).unwrap();
+        let found = owed.iter().map(|(it, all)| (it.creditor, it.is_committed, all.len()));
+        let expected = [(Creditor::Trashed(Uuid([7; 16])), true, 2), (Creditor::Named, false, 1)];
+        assert_eq!(found.collect::<Vec<_>>(), expected);
+        assert_eq!(owed.encode(), stored);
+    }
+}

@@ -250,7 +250,9 @@ impl Log {
             );
             return Err(AppendError::InvalidRecord { message, record_errors: Vec::new() });
         }
-        Ok(self.writer()?.producers().first_write(write)?)
+        let (config, mut writer) = (self.config(), self.writer()?);
+        let gaps_before_offset = writer.gaps_before_offset(&config);
+        Ok(writer.producers().first_write(write, gaps_before_offset)?)
     }
 
     /// Writes whole batches from the leader, after checking their CRCs. A batch that is cut off at

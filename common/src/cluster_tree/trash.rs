@@ -95,3 +95,16 @@ impl RestoredTopic {
         decode_versioned(data)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_released_note_of_a_restore_is_read() {
+        let stored = include_bytes!("../../../tests/released/restored-topic.json");
+        let expected =
+            RestoredTopic { leader_epoch: 4, had_successor: true, keeps_transactions: true };
+        assert_eq!(RestoredTopic::decode(stored).unwrap(), expected);
+    }
+}

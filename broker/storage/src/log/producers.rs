@@ -99,12 +99,20 @@ impl ProducerStateManager {
         Ok(())
     }
 
-    /// See [`ProducerState::first_write`].
+    /// See [`ProducerState::first_write`]. A transaction that has been open since before a restore
+    /// is verified again: it may have ended and wait for its marker, while the producer began the
+    /// next one in the topic that this log replaced.
     pub(crate) fn first_write(
         &mut self,
         write: &PlannedWrite,
+        gaps_before_offset: Option<i64>,
     ) -> Result<FirstWrite, ProducerError> {
-        self.state.first_write(write)
+        Ok(match self.state.first_write(write)? {
+            FirstWrite::Open if !self.knows(write.producer_id, gaps_before_offset) => {
+                self.state.verify(write)
+            }
+            answer => answer,
+        })
     }
 
     /// On becoming leader: another leader may have ended transactions that were verified here.

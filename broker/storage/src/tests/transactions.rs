@@ -79,6 +79,21 @@ fn a_write_that_was_held_back_past_the_abort_opens_nothing() {
 }
 
 #[test]
+fn a_transaction_from_before_a_replaced_topic_is_verified_once_more() {
+    let fixture = Fixture::new(LogConfig::default());
+    let log = fixture.open();
+    append(&log, records(transactional(4, 0, 0), 1, NOW_MS, 10)).unwrap();
+    let next = transactional(4, 0, 1);
+    assert_eq!(verify(&log, next).unwrap(), FirstWrite::Open);
+    let restored = LogConfig { sequence_gaps_before_epoch: Some(1), ..LogConfig::default() };
+    log.set_config(restored.into());
+    log.assign_leader_epoch(1).unwrap();
+    assert_ne!(verify(&log, next).unwrap(), FirstWrite::Open);
+    log.append_as_leader(records(next, 1, NOW_MS, 10), append_of(1, AppendOrigin::Client)).unwrap();
+    assert_eq!(verify(&log, transactional(4, 0, 2)).unwrap(), FirstWrite::Open);
+}
+
+#[test]
 fn a_marker_that_is_repeated_does_not_end_the_next_transaction() {
     let fixture = Fixture::new(LogConfig::default());
     let log = fixture.open();

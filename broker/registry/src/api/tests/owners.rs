@@ -63,3 +63,16 @@ fn clients_without_a_login_own_nothing() {
     let mut values = server.log.iter().filter_map(|record| record.value.as_ref());
     assert!(!values.any(|value| value.contains(crate::names::OWNER_FIELD)));
 }
+
+#[test]
+fn released_records_keep_their_owners() {
+    let lines = include_str!("../../../../../tests/released/owned-schemas.tsv").lines();
+    let records = lines.filter_map(|line| line.split_once('\t'));
+    let record = |(key, value): (&str, &str)| SchemaRecord {
+        key: key.to_owned(),
+        value: Some(value.to_owned()),
+    };
+    let server = Server::of(records.map(record).collect());
+    let owners = server.registry.owners();
+    assert!(owners.bytes_of("User:alice") > 0 && owners.bytes_of("User:bob") > 0);
+}

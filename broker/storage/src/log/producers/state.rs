@@ -135,7 +135,11 @@ impl ProducerState {
                 return Ok(FirstWrite::Open);
             }
         }
-        Ok(FirstWrite::Verify(self.verifications.begin(write)))
+        Ok(self.verify(write))
+    }
+
+    pub(crate) fn verify(&mut self, write: &PlannedWrite) -> FirstWrite {
+        FirstWrite::Verify(self.verifications.begin(write))
     }
 
     pub(crate) fn forget_verifications(&mut self) {
