@@ -254,8 +254,11 @@ def replace_coordinators(site, _name, _chance):
         return [member for member in list(site.members.values()) if member not in site.claimed][:1]
 
     yield
-    for _ in range(3):
+    for turn in range(3):
         site.add_member()
+        # A broker that has been away all the time knows only the last of the old members.
+        if turn == 2:
+            site.until_healthy()
         with site.claim(oldest_unharmed) as [member]:
             site.remove_member(member)
     yield
