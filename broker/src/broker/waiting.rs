@@ -128,8 +128,8 @@ impl CoordinatorWait<'_> {
         };
         warn!(
             "waiting for the coordinator: {reason}. Check that a majority of its members is \
-             running at the addresses in coordinator.connect. If they are, their logs say whether \
-             they refuse this broker"
+             running at the addresses in coordinator.connect, and update it if they were all \
+             replaced. If they run, their logs say whether they refuse this broker"
         );
     }
 }

@@ -176,20 +176,26 @@ impl Campaign {
             .map(|election| election_change(&image, election))
             .chain(completions)
             .collect();
-        log_elections(&elections);
+        // Before the write, which may take effect although its answer is lost.
+        for Election { topic, partition, .. } in
+            elections.iter().filter(|election| election.kind == ElectionKind::Unclean)
+        {
+            warn!(%topic, partition, "unclean election: committed records may be lost");
+        }
         let written = write(&self.client, &controller.term.guard(), changes).await?;
         controller.retry = written.lost.into_iter().flat_map(partitions_of).collect();
-        self.count(&elections, &controller.retry);
+        self.report(&elections, &controller.retry);
         controller.retry.extend(controller.recoveries.waiting());
         controller.previous = Some(image);
         self.image.reached(written.zxid, RETRY_PAUSE).await;
         Ok(())
     }
 
-    /// Counts the elections that were written in the metrics.
-    fn count(&self, elections: &[Election], lost: &BTreeSet<PartitionName>) {
+    /// Logs and counts the elections that were written.
+    fn report(&self, elections: &[Election], lost: &BTreeSet<PartitionName>) {
         let is_made = |e: &&Election| !lost.contains(&(e.topic.clone(), e.partition));
         for election in elections.iter().filter(is_made) {
+            log_election(election);
             if election.state.leader.is_some() && election.kind != ElectionKind::Isr {
                 self.metrics.leader_elections.add(1);
             }
@@ -358,23 +364,18 @@ fn partitions_of(change: TreeChange) -> impl Iterator<Item = PartitionName> {
     change.partitions.into_iter().map(move |partition| (change.topic.clone(), partition))
 }
 
-fn log_elections(elections: &[Election]) {
-    for election in elections {
-        let Election { topic, partition, state, kind, .. } = election;
-        let PartitionState { leader_epoch, isr, elr, .. } = state;
-        let leader = state.leader.map_or(-1, |leader| leader.0);
-        let [isr, elr] = [isr, elr].map(|ids| ids.iter().map(|id| id.0).collect::<Vec<_>>());
-        if *kind == ElectionKind::Nobody {
+fn log_election(election: &Election) {
+    let Election { topic, partition, state, kind, .. } = election;
+    let PartitionState { leader_epoch, isr, elr, .. } = state;
+    let leader = state.leader.map_or(-1, |leader| leader.0);
+    let [isr, elr] = [isr, elr].map(|ids| ids.iter().map(|id| id.0).collect::<Vec<_>>());
+    match kind {
+        ElectionKind::Nobody => {
             info!(%topic, partition, leader_epoch, ?isr, ?elr, "no replica can lead the partition");
-            continue;
         }
-        if *kind == ElectionKind::Isr {
+        ElectionKind::Isr => {
             debug!(%topic, partition, leader, ?isr, ?elr, "removed brokers from the ISR");
-            continue;
         }
-        info!(%topic, partition, leader, leader_epoch, ?isr, ?elr, ?kind, "elected leader");
-        if *kind == ElectionKind::Unclean {
-            warn!(%topic, partition, leader, "unclean election: committed records may be lost");
-        }
+        _ => info!(%topic, partition, leader, leader_epoch, ?isr, ?elr, ?kind, "elected leader"),
     }
 }

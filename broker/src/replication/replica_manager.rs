@@ -604,7 +604,9 @@ impl ReplicaManager {
 
     /// Deletes the log of a replica that was reassigned to other brokers. The topic still exists.
     fn drop_reassigned(&self, name: &TopicPartition, placed: &PartitionImage) {
-        let holders = [&placed.replicas[..], &placed.isr, &placed.elr].concat();
+        let mut holders = [&placed.replicas[..], &placed.isr, &placed.elr].concat();
+        holders.sort_unstable();
+        holders.dedup();
         let reason = Reason::ReplicaRemoved { broker_id: self.broker_id, holders };
         if let Err(error) = self.logs.discard(std::slice::from_ref(name), &reason) {
             error!(partition = %name, %error, "cannot delete a reassigned log");
