@@ -54,12 +54,12 @@ mod tokens;
 mod trash;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write as _;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::acl::{PatternType, ResourcePattern};
+use crate::text::percent_encoded;
 use crate::types::{BrokerId, TopicId, Uuid, Zxid};
 pub use acls::ResourceAcls;
 pub use adoption::AdoptionPhase;
@@ -123,6 +123,20 @@ fn decode<T: DeserializeOwned>(data: &[u8]) -> Result<T, InvalidValue> {
     Ok(serde_json::from_slice(data)?)
 }
 
+/// Defines `encode` and `decode` for a value that is stored as these two functions serialize it.
+macro_rules! codec {
+    ($encode:ident, $decode:ident) => {
+        pub fn encode(&self) -> Vec<u8> {
+            $encode(self)
+        }
+
+        pub fn decode(data: &[u8]) -> Result<Self, $crate::cluster_tree::InvalidValue> {
+            $decode(data)
+        }
+    };
+}
+use codec;
+
 fn invalid_content<T>(text: impl Into<String>) -> Result<T, InvalidValue> {
     Err(InvalidValue::Content(text.into()))
 }
@@ -143,13 +157,7 @@ impl ClusterId {
         Self { version: "1".to_owned(), id: id.into() }
     }
 
-    pub fn encode(&self) -> Vec<u8> {
-        encode(self)
-    }
-
-    pub fn decode(data: &[u8]) -> Result<Self, InvalidValue> {
-        decode(data)
-    }
+    codec!(encode, decode);
 }
 
 /// How often brokers have repaired the tree after it was restored from an older copy. The node does
@@ -170,13 +178,7 @@ impl TreeHistory {
         Self { version: 1, repairs, repaired_from }
     }
 
-    pub fn encode(&self) -> Vec<u8> {
-        encode(self)
-    }
-
-    pub fn decode(data: &[u8]) -> Result<Self, InvalidValue> {
-        decode(data)
-    }
+    codec!(encode, decode);
 }
 
 /// The replica assignment of a topic.
@@ -376,23 +378,12 @@ impl ControllerEpoch {
 /// Encodes an entity's name as a path segment: percent-encodes bytes that a path cannot hold, like
 /// Kafka's `Sanitizer`, but keeps [`DEFAULT_ENTITY`].
 pub(crate) fn entity_to_segment(name: &str) -> String {
-    if name == DEFAULT_ENTITY {
-        return name.to_owned();
+    match name {
+        DEFAULT_ENTITY => name.to_owned(),
+        // As whole segments, `.` and `..` are not allowed in a path.
+        "." | ".." => "%2E".repeat(name.len()),
+        _ => percent_encoded(name),
     }
-    let mut segment = String::with_capacity(name.len());
-    for byte in name.bytes() {
-        match byte {
-            // As whole segments, `.` and `..` are not allowed in a path.
-            b'.' if name == "." || name == ".." => segment.push_str("%2E"),
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' => {
-                segment.push(char::from(byte));
-            }
-            _ => {
-                let _ = write!(segment, "%{byte:02X}");
-            }
-        }
-    }
-    segment
 }
 
 /// Reverses [`entity_to_segment`].
@@ -435,13 +426,7 @@ impl DeletedTopic {
         format!("{}/{topic_id}", Self::PARENT)
     }
 
-    pub fn encode(&self) -> Vec<u8> {
-        encode(self)
-    }
-
-    pub fn decode(data: &[u8]) -> Result<Self, InvalidValue> {
-        decode(data)
-    }
+    codec!(encode, decode);
 }
 
 /// The last block of producer ids that was allocated. The next block begins after it.
@@ -504,13 +489,7 @@ impl FinalizedFeatures {
         Self { version: 1, features }
     }
 
-    pub fn encode(&self) -> Vec<u8> {
-        encode(self)
-    }
-
-    pub fn decode(data: &[u8]) -> Result<Self, InvalidValue> {
-        decode(data)
-    }
+    codec!(encode, decode);
 }
 
 /// A parsed path: which node of the cluster's metadata it is.

@@ -94,10 +94,7 @@ pub enum ConfigError {
 impl ConfigError {
     /// Joins all errors into one, so that they can be corrected together.
     pub fn all(errors: Vec<Self>) -> Result<(), Self> {
-        match errors.is_empty() {
-            true => Ok(()),
-            false => Err(Self::joined(errors)),
-        }
+        if errors.is_empty() { Ok(()) } else { Err(Self::joined(errors)) }
     }
 
     /// Adds the errors of earlier steps to a result. Returns the value only if there are none.

@@ -73,10 +73,8 @@ pub async fn bind(address: &str) -> io::Result<TcpListener> {
         // One socket for both families if the system has IPv6, else one for IPv4.
         let port = port.parse().map_err(|_| named(io::ErrorKind::InvalidInput.into()))?;
         let every = SocketAddr::from(([0_u16; 8], port));
-        return match options.listen_on(every) {
-            Ok(listener) => Ok(listener),
-            Err(_) => options.listen_on(SocketAddr::from(([0_u8; 4], port))).map_err(named),
-        };
+        let every_v4 = SocketAddr::from(([0_u8; 4], port));
+        return options.listen_on(every).or_else(|_| options.listen_on(every_v4)).map_err(named);
     }
     let mut failure = io::Error::from(io::ErrorKind::AddrNotAvailable);
     for address in lookup_host(address).await.map_err(named)? {

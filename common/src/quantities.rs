@@ -1,6 +1,8 @@
 //! Counts, sizes and durations as text for people. The command line, `ottla why` and the console
 //! all print them through this module, so that one figure looks the same everywhere.
 
+use std::fmt::{Debug, UpperExp};
+
 /// `1,234,567`.
 pub fn count_text(count: impl Into<i128>) -> String {
     grouped(count.into())
@@ -52,6 +54,26 @@ pub fn duration_text(ms: u64) -> String {
         (whole @ ..10, tenths @ 1..) => format!("{whole}.{tenths} {unit}"),
         (whole, _) => format!("{whole} {unit}"),
     }
+}
+
+/// `a, b, c and 4 more`, with at most `named_max` names.
+pub fn some_of(names: &[String], named_max: usize) -> String {
+    let named = names.get(..named_max).unwrap_or(names).join(", ");
+    match names.len().saturating_sub(named_max) {
+        0 => named,
+        more => format!("{named} and {more} more"),
+    }
+}
+
+/// Formats a finite number like Java's `Double.toString`: always with a fraction, and in scientific
+/// notation below 10^-3 and from 10^7. An `f32` is not widened, since that would add digits.
+pub fn java_double(value: impl Into<f64> + Copy + Debug + UpperExp) -> String {
+    let size = value.into().abs();
+    if size == 0.0 || (1e-3..1e7).contains(&size) {
+        return format!("{value:?}");
+    }
+    let text = format!("{value:E}");
+    if text.contains('.') { text } else { text.replace('E', ".0E") }
 }
 
 #[cfg(test)]

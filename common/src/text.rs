@@ -8,6 +8,8 @@ use std::borrow::Cow;
 use std::io::{self, Read};
 use std::path::Path;
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+
 const UTF8_MARK: &[u8] = &[0xef, 0xbb, 0xbf];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -211,6 +213,12 @@ pub fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
         }
     }
     line
+}
+
+/// Percent-encodes everything but ASCII letters, digits, `-`, `.` and `_`.
+pub(crate) fn percent_encoded(text: &str) -> String {
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
+    utf8_percent_encode(text, ESCAPED).to_string()
 }
 
 #[cfg(test)]

@@ -12,6 +12,25 @@ pub fn is_valid_name(name: &str) -> bool {
         && name.bytes().all(is_legal)
 }
 
+/// Like [`is_valid_name`], with Kafka's message for an invalid name.
+pub fn check_topic_name(name: &str) -> Result<(), String> {
+    if is_valid_name(name) {
+        return Ok(());
+    }
+    Err(match name {
+        "" => "Topic name is invalid: the empty string is not allowed".to_owned(),
+        "." | ".." => format!("Topic name is invalid: '{name}' is not allowed"),
+        long if long.len() > 249 => format!(
+            "Topic name is invalid: the length of '{long}' is longer than the max allowed length \
+             249"
+        ),
+        other => format!(
+            "Topic name is invalid: '{other}' contains one or more characters other than ASCII \
+             alphanumerics, '.', '_' and '-'"
+        ),
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::is_valid_name;

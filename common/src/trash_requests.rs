@@ -8,10 +8,8 @@
 
 use std::collections::BTreeMap;
 
-use ottla_protocol::additions::{PURGE_TAG, TRASH_TAG};
+use ottla_protocol::additions::{PURGE_TAG, TRASH_TAG, data_of, json_field, json_of, tagged_field};
 use ottla_protocol::messages::delete_topics::{DeleteTopicsRequest, DeleteTopicsResponse};
-use ottla_protocol::wire::UnknownTaggedField;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::types::TopicId;
@@ -82,38 +80,28 @@ pub struct HeldLog {
 
 impl TrashRequest {
     pub fn wrap(&self) -> DeleteTopicsRequest {
-        DeleteTopicsRequest { unknown_tagged_fields: fields(self), ..Default::default() }
+        let unknown_tagged_fields = vec![json_field(TRASH_TAG, self)];
+        DeleteTopicsRequest { unknown_tagged_fields, ..Default::default() }
     }
 
     /// `None` for an ordinary request.
     pub fn of(request: &DeleteTopicsRequest) -> Option<serde_json::Result<Self>> {
-        message(&request.unknown_tagged_fields)
+        Some(serde_json::from_slice(data_of(&request.unknown_tagged_fields, TRASH_TAG)?))
     }
 }
 
 impl TrashReply {
     pub fn wrap(&self) -> DeleteTopicsResponse {
-        DeleteTopicsResponse { unknown_tagged_fields: fields(self), ..Default::default() }
+        let unknown_tagged_fields = vec![json_field(TRASH_TAG, self)];
+        DeleteTopicsResponse { unknown_tagged_fields, ..Default::default() }
     }
 
     /// `None` if the broker has refused the request, or has no trash.
     pub fn of(response: &DeleteTopicsResponse) -> Option<Self> {
-        message(&response.unknown_tagged_fields)?.ok()
+        json_of(&response.unknown_tagged_fields, TRASH_TAG)
     }
 }
 
 pub fn set_purge(request: &mut DeleteTopicsRequest) {
-    let field = UnknownTaggedField { tag: PURGE_TAG, data: bytes::Bytes::new() };
-    request.unknown_tagged_fields = vec![field];
-}
-
-fn fields(message: &impl Serialize) -> Vec<UnknownTaggedField> {
-    // Structs, numbers, and maps whose keys are text: nothing that JSON cannot hold.
-    let data = serde_json::to_vec(message).unwrap_or_default().into();
-    vec![UnknownTaggedField { tag: TRASH_TAG, data }]
-}
-
-fn message<T: DeserializeOwned>(fields: &[UnknownTaggedField]) -> Option<serde_json::Result<T>> {
-    let field = fields.iter().find(|field| field.tag == TRASH_TAG)?;
-    Some(serde_json::from_slice(&field.data))
+    request.unknown_tagged_fields = vec![tagged_field(PURGE_TAG, &[])];
 }

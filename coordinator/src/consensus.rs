@@ -194,23 +194,7 @@ pub struct Proposal(Result<Answer, ProposeError>);
 
 type Answer = oneshot::Receiver<Result<Applied, ProposeError>>;
 
-/// The parts behind an [`Ensemble`], created by `start.rs` for servers and for the simulator.
-#[derive(Clone, Debug)]
-pub struct Parts {
-    pub member_id: MemberId,
-    pub proposal_queue: Arc<ProposalQueue>,
-    pub status: Arc<SharedStatus>,
-    pub live: Arc<LiveState>,
-    pub session_tracker: Arc<SessionTracker>,
-    pub clock: Clock,
-}
-
 impl Ensemble {
-    pub fn new(parts: Parts) -> Self {
-        let Parts { member_id, proposal_queue, status, live, session_tracker, clock } = parts;
-        Self { member_id, proposal_queue, status, live, session_tracker, clock }
-    }
-
     /// Proposes a command. Its position after all earlier proposals of this member is fixed when
     /// this returns, without waiting. The outcome arrives once the command has been applied here.
     pub fn propose(&self, command: Command) -> Proposal {

@@ -14,7 +14,7 @@ mod subscription;
 mod table;
 
 pub use history::{Committed, History};
-pub use live::{ConnectionKind, LiveState, NewConnection, View};
+pub use live::{ConnectionKind, LiveConnection, LiveState, View};
 pub use outbox::{Answer, Closed, Outbox, Outgoing};
 pub use outbox_memory::OutboxMemory;
 pub use subscription::Subscription;

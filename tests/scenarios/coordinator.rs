@@ -39,7 +39,7 @@ use ottla_coordinator::tree::{
     Action, Command, Effect, Identity, Outcome, SnapshotError, StateMachine, acl,
 };
 use ottla_coordinator::watches::{
-    ConnectionId, ConnectionKind, LiveState, NewConnection, Outbox, OutboxMemory, Outgoing,
+    ConnectionId, ConnectionKind, LiveConnection, LiveState, Outbox, OutboxMemory, Outgoing,
     WatchKind,
 };
 use ottla_tests::datadriven::{self, Step, value_in, words};
@@ -134,7 +134,7 @@ impl World {
         self.deadlines.begin(connection, session_timeout_ms, self.now_ms);
         let identities = vec![Identity { scheme: "ip".to_owned(), id: "10.0.0.1".to_owned() }];
         let outbox = Outbox::new(&OutboxMemory::new(usize::MAX));
-        let connection_id = self.live.connect(NewConnection {
+        let connection_id = self.live.connect(LiveConnection {
             kind: ConnectionKind::Native,
             session_id,
             connection_epoch,

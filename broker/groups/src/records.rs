@@ -36,29 +36,17 @@ pub enum GroupRecord {
     },
 }
 
-impl From<ClassicGroupRecord> for GroupRecord {
-    fn from(record: ClassicGroupRecord) -> Self {
-        Self::Classic(record)
-    }
+macro_rules! from_kind {
+    ($($variant:ident($record:ty)),*) => {$(
+        impl From<$record> for GroupRecord {
+            fn from(record: $record) -> Self {
+                Self::$variant(record)
+            }
+        }
+    )*};
 }
-
-impl From<ConsumerGroupRecord> for GroupRecord {
-    fn from(record: ConsumerGroupRecord) -> Self {
-        Self::Consumer(record)
-    }
-}
-
-impl From<ShareGroupRecord> for GroupRecord {
-    fn from(record: ShareGroupRecord) -> Self {
-        Self::Share(record)
-    }
-}
-
-impl From<StreamsGroupRecord> for GroupRecord {
-    fn from(record: StreamsGroupRecord) -> Self {
-        Self::Streams(record)
-    }
-}
+from_kind!(Classic(ClassicGroupRecord), Consumer(ConsumerGroupRecord));
+from_kind!(Share(ShareGroupRecord), Streams(StreamsGroupRecord));
 
 impl GroupRecord {
     /// # Errors

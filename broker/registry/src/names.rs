@@ -66,10 +66,7 @@ pub(crate) fn check_scope(scope: &str) -> Result<(), ApiError> {
 }
 
 pub(crate) fn check_subject(subject: &str) -> Result<(), ApiError> {
-    match is_context(subject) {
-        true => Err(invalid(subject, "it has no name")),
-        false => check_scope(subject),
-    }
+    if is_context(subject) { Err(invalid(subject, "it has no name")) } else { check_scope(subject) }
 }
 
 fn invalid(subject: &str, reason: &str) -> ApiError {

@@ -9,7 +9,6 @@
 use futures_util::StreamExt as _;
 use ottla_common::acl::{AclEntry, AclFilter, ResourcePattern};
 use ottla_common::cluster_tree::ResourceAcls;
-use ottla_common::coordination::client::CoordinationClientError;
 use ottla_common::coordination::protocol::{NODE_DATA_SIZE_MAX, Op, Request, Stat};
 use ottla_common::types::Zxid;
 use ottla_metadata::limits::ACL_WRITES_IN_FLIGHT_MAX;
@@ -74,11 +73,10 @@ impl ClusterAdmin {
         pattern: &ResourcePattern,
         change: &AclChange<'_>,
     ) -> Result<(Zxid, Vec<AclEntry>), AdminError> {
-        let failed = |error: CoordinationClientError| AdminError::from_client(&error);
         let path = ResourceAcls::path(pattern);
         let mut has_lost = false;
         loop {
-            let found = self.client.get(&path).await.map_err(failed)?;
+            let found = self.client.get(&path).await?;
             let stat = found.as_ref().map(|(_, stat)| *stat);
             let mut acls = found.map_or_else(ResourceAcls::default, |(data, _)| {
                 // An unreadable node may have held a denial, so it counts as denying everything.
@@ -92,7 +90,7 @@ impl ClusterAdmin {
             // the first attempt saves these round trips.
             if has_lost && stat.is_none() {
                 for parent in ResourceAcls::parents(pattern) {
-                    self.client.ensure(&parent).await.map_err(failed)?;
+                    self.client.ensure(&parent).await?;
                 }
             }
             let ops = replacement(pattern, &acls, stat)?;
@@ -104,7 +102,7 @@ impl ClusterAdmin {
                 // Retries only if the coordinator refused the write. `is_lost_race` also covers an
                 // unknown outcome, after which a retry could not tell what was changed.
                 Err(error) if error.refusal().is_some() && is_lost_race(&error) => has_lost = true,
-                Err(error) => return Err(failed(error)),
+                Err(error) => return Err(error.into()),
             }
         }
     }

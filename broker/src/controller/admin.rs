@@ -18,6 +18,7 @@ use ottla_common::cluster_tree::{
 use ottla_common::coordination::client::{Client, CoordinationClientError};
 use ottla_common::coordination::login::CoordinatorLogin;
 use ottla_common::coordination::protocol::{Acl, CoordinationError, CreateMode, Op, Stat};
+use ottla_common::topic_name::check_topic_name;
 use ottla_common::types::{BrokerId, TopicId, Uuid, Zxid};
 use ottla_metadata::config::broker::BrokerConfig;
 use ottla_metadata::dynamic_config::DynamicConfig;
@@ -175,8 +176,7 @@ impl ClusterAdmin {
         if refusal.code != factor && refusal.code != assignment {
             return Err(refusal);
         }
-        let names = self.client.children(BrokerDirectories::PARENT).await;
-        let names = names.map_err(|error| AdminError::from_client(&error))?;
+        let names = self.client.children(BrokerDirectories::PARENT).await?;
         let known = names.iter().filter_map(|name| name.parse().ok().map(BrokerId));
         place(&KnownBrokers { image, away: known.filter(|id| !image.is_electable(*id)).collect() })
     }
@@ -216,11 +216,8 @@ impl ClusterAdmin {
         if self.image.load().topic(name).is_some() {
             return Ok(true);
         }
-        let found = async {
-            self.client.sync().await?;
-            self.client.exists(&TopicAssignment::path(name)).await
-        };
-        let found = found.await.map_err(|error| AdminError::from_client(&error))?;
+        self.client.sync().await?;
+        let found = self.client.exists(&TopicAssignment::path(name)).await?;
         if let Some(stat) = found {
             self.shown_at(stat.czxid).await;
         }
@@ -468,25 +465,7 @@ pub(super) fn refuse_if_missing(name: &str, image: &MetadataImage) -> Result<(),
 /// Kafka's rules for topic names.
 fn check_name(name: &str, image: &MetadataImage) -> Result<(), AdminError> {
     let refused = |text: String| Err(AdminError::new(ErrorCode::InvalidTopicException, text));
-    if name.is_empty() {
-        return refused("Topic name is invalid: the empty string is not allowed".to_owned());
-    }
-    if name == "." || name == ".." {
-        return refused(format!("Topic name is invalid: '{name}' is not allowed"));
-    }
-    if name.len() > 249 {
-        return refused(format!(
-            "Topic name is invalid: the length of '{name}' is longer than the max allowed length \
-             249"
-        ));
-    }
-    let legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
-    if !name.chars().all(legal) {
-        return refused(format!(
-            "Topic name is invalid: '{name}' contains one or more characters other than ASCII \
-             alphanumerics, '.', '_' and '-'"
-        ));
-    }
+    check_topic_name(name).or_else(refused)?;
     if image.topics.contains_key(name) {
         return Err(exists(name));
     }

@@ -1,5 +1,6 @@
 //! The error of a change that a client asked for, with the code and message for its response.
 
+use ottla_common::cluster_tree::InvalidValue;
 use ottla_common::coordination::client::CoordinationClientError;
 use ottla_protocol::error_code::ErrorCode;
 use tracing::warn;
@@ -17,6 +18,12 @@ impl AdminError {
         Self { code, message: message.into() }
     }
 
+    /// For a node that holds `what`, and cannot be decoded.
+    pub(super) fn unreadable(what: &str, error: &InvalidValue) -> Self {
+        let text = format!("Cannot read the current {what} from the coordinator: {error}");
+        Self::new(ErrorCode::UnknownServerError, text)
+    }
+
     /// Logs a failed request to the coordinator, and reports it as a timeout whatever its cause.
     pub(crate) fn from_client(error: &CoordinationClientError) -> Self {
         warn!(%error, "write to the coordinator failed");
@@ -25,5 +32,11 @@ impl AdminError {
             "The coordinator did not confirm the change: it may or may not have been made. \
              Check before trying again.",
         )
+    }
+}
+
+impl From<CoordinationClientError> for AdminError {
+    fn from(error: CoordinationClientError) -> Self {
+        Self::from_client(&error)
     }
 }

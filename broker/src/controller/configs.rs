@@ -161,9 +161,9 @@ impl ClusterAdmin {
             }
             _ => None,
         };
+        let unreadable = |error| AdminError::unreadable("configs", &error);
         loop {
-            let found = self.client.get(&path).await;
-            let found = found.map_err(|error| AdminError::from_client(&error))?;
+            let found = self.client.get(&path).await?;
             let current = match &found {
                 Some((data, _)) => ConfigOverrides::decode(data).map_err(unreadable)?.config,
                 None => Overrides::new(),
@@ -183,8 +183,7 @@ impl ClusterAdmin {
                 None => {
                     // The parents may have been lost with the node.
                     for parent in ["/config".to_owned(), format!("/config/{}", kind.name())] {
-                        let ensured = self.client.ensure(&parent).await;
-                        ensured.map_err(|error| AdminError::from_client(&error))?;
+                        self.client.ensure(&parent).await?;
                     }
                     create_node(path, data)
                 }
@@ -226,9 +225,4 @@ pub fn refusal(refusal: Refusal) -> AdminError {
         Refusal::InvalidRequest(_) => ErrorCode::InvalidRequest,
     };
     AdminError::new(code, refusal.message())
-}
-
-fn unreadable(error: ottla_common::cluster_tree::InvalidValue) -> AdminError {
-    let text = format!("Cannot read the current configs from the coordinator: {error}");
-    AdminError::new(ErrorCode::UnknownServerError, text)
 }

@@ -140,7 +140,7 @@ impl ClusterAdmin {
     async fn edit(&self, path: &str, edit: &Editor<'_>) -> Result<(), AdminError> {
         let mut may_be_done = false;
         loop {
-            let found = self.client.get(path).await.map_err(|e| AdminError::from_client(&e))?;
+            let found = self.client.get(path).await?;
             let version = found.as_ref().map(|(_, stat)| stat.version);
             let (value, path) = (found.as_ref().map(|(data, _)| &data[..]), path.to_owned());
             let op = match (edit(value, may_be_done)?, version) {

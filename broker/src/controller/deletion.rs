@@ -51,17 +51,8 @@ impl ClusterAdmin {
         trash_retention_ms(&self.dynamic.at(&image).config.logs, &image)
     }
 
-    /// Deletes a topic into the trash.
-    pub async fn delete_topic(&self, topic: &TopicImage) -> Result<(), AdminError> {
-        self.remove_topic(topic, false).await
-    }
-
-    /// Deletes a topic; with `purge`, for good.
-    pub(crate) async fn remove_topic(
-        &self,
-        topic: &TopicImage,
-        purge: bool,
-    ) -> Result<(), AdminError> {
+    /// Deletes a topic into the trash; with `purge`, for good.
+    pub async fn remove_topic(&self, topic: &TopicImage, purge: bool) -> Result<(), AdminError> {
         let mut topic = Arc::new(topic.clone());
         for attempt in 0..ATTEMPTS_MAX {
             let image = self.image.load();

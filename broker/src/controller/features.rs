@@ -23,9 +23,9 @@ impl ClusterAdmin {
         validate_only: bool,
     ) -> Result<(), AdminError> {
         let path = FinalizedFeatures::PATH;
+        let unreadable = |error| AdminError::unreadable("feature levels", &error);
         loop {
-            let found = self.client.get(path).await;
-            let found = found.map_err(|error| AdminError::from_client(&error))?;
+            let found = self.client.get(path).await?;
             let set = match &found {
                 Some((data, _)) => FinalizedFeatures::decode(data).map_err(unreadable)?.features,
                 None => Default::default(),
@@ -62,9 +62,4 @@ impl ClusterAdmin {
             }
         }
     }
-}
-
-fn unreadable(error: ottla_common::cluster_tree::InvalidValue) -> AdminError {
-    let text = format!("Cannot read the current feature levels from the coordinator: {error}");
-    AdminError::new(ErrorCode::UnknownServerError, text)
 }

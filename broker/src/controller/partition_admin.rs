@@ -282,8 +282,7 @@ impl ClusterAdmin {
                 AdminError::new(ErrorCode::RequestTimedOut, text)
             })?;
         let count = changes.len();
-        let written = write(&self.client, &own, changes).await;
-        let written = written.map_err(|error| AdminError::from_client(&error))?;
+        let written = write(&self.client, &own, changes).await?;
         info!(changes = count - written.lost.len(), "changed partitions on request");
         self.shown_at(written.zxid).await;
         Ok(written.lost)

@@ -26,15 +26,11 @@ impl ClusterAdmin {
         ops: &[QuotaOp],
         validate_only: bool,
     ) -> Result<(), AdminError> {
+        let unreadable = |error| AdminError::unreadable("quotas", &error);
         loop {
-            let found = self.client.get(&entity.path()).await;
-            let found = found.map_err(|error| AdminError::from_client(&error))?;
+            let found = self.client.get(&entity.path()).await?;
             let current = match &found {
-                Some((data, _)) => ConfigOverrides::decode(data).map_err(|error| {
-                    let text =
-                        format!("Cannot read the current quotas from the coordinator: {error}");
-                    AdminError::new(ErrorCode::UnknownServerError, text)
-                })?,
+                Some((data, _)) => ConfigOverrides::decode(data).map_err(unreadable)?,
                 None => ConfigOverrides::default(),
             };
             let next = alter(entity, &current.config, ops);

@@ -63,8 +63,7 @@ impl ClusterAdmin {
         // A restored or adopted tree lacks the znodes of brokers that have not started since.
         brokers.retain(|id| !image.brokers.contains_key(id) && !image.flaws.affect_all());
         if !brokers.is_empty() {
-            let known = self.client.children(BrokerDirectories::PARENT).await;
-            let known = known.map_err(|error| AdminError::from_client(&error))?;
+            let known = self.client.children(BrokerDirectories::PARENT).await?;
             brokers.retain(|id| !known.contains(&id.to_string()));
         }
         Ok(brokers)
@@ -79,8 +78,7 @@ impl ClusterAdmin {
         let removed = self.removed_among(pending, &image).await?;
         for (id, tombstone) in &image.deleted_topics {
             for broker in tombstone.value.pending.intersection(&removed) {
-                let confirmed = self.confirm_dropped(*id, *broker).await;
-                confirmed.map_err(|error| AdminError::from_client(&error))?;
+                self.confirm_dropped(*id, *broker).await?;
             }
         }
         Ok(())
@@ -88,10 +86,7 @@ impl ClusterAdmin {
 
     /// Asks the coordinator, since the image may lag.
     async fn is_registered(&self, id: BrokerId) -> Result<bool, AdminError> {
-        let found = async {
-            self.client.sync().await?;
-            self.client.exists(&BrokerRegistration::path(id)).await
-        };
-        found.await.map(|stat| stat.is_some()).map_err(|error| AdminError::from_client(&error))
+        self.client.sync().await?;
+        Ok(self.client.exists(&BrokerRegistration::path(id)).await?.is_some())
     }
 }

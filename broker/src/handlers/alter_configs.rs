@@ -9,13 +9,11 @@
 //!
 //! Missing: nothing; log levels are INVALID_REQUEST, as in Kafka.
 
-use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::alter_configs::request::AlterConfigsResource;
 use ottla_protocol::messages::alter_configs::response::AlterConfigsResourceResponse;
 use ottla_protocol::messages::alter_configs::{AlterConfigsRequest, AlterConfigsResponse};
 
-use super::shared::authorization::Operation;
-use super::shared::config_resources::{NAMED_TWICE, authorize, change};
+use super::shared::config_resources::alter;
 use super::shared::context::Context;
 use super::shared::dedup::duplicates;
 use crate::controller::configs::ConfigChange;
@@ -30,20 +28,13 @@ pub(crate) async fn handle(context: Context, request: AlterConfigsRequest) -> Al
             let value = config.value.as_ref().map(ToString::to_string);
             (config.name.to_string(), value)
         });
-        let entries = ConfigChange::Replace(entries.collect());
+        let change = Ok(ConfigChange::Replace(entries.collect()));
         let (kind, name) = (asked.resource_type, asked.resource_name.as_str());
-        let changed = match authorize(&context, Operation::AlterConfigs, kind, name) {
-            Err(denial) => Err(denial),
-            Ok(()) if is_duplicate => Err((ErrorCode::InvalidRequest, NAMED_TWICE.to_owned())),
-            Ok(()) => change(&context, kind, name, entries, request.validate_only).await,
-        };
-        let (error, message) = match changed {
-            Ok(()) => (ErrorCode::None, None),
-            Err((error, message)) => (error, Some(message.into())),
-        };
+        let (error_code, error_message) =
+            alter(&context, kind, name, change, is_duplicate, request.validate_only).await;
         responses.push(AlterConfigsResourceResponse {
-            error_code: error.code(),
-            error_message: message,
+            error_code,
+            error_message,
             resource_type: asked.resource_type,
             resource_name: asked.resource_name,
             ..AlterConfigsResourceResponse::default()

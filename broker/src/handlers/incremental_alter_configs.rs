@@ -19,8 +19,7 @@ use ottla_protocol::messages::incremental_alter_configs::{
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
 };
 
-use super::shared::authorization::Operation;
-use super::shared::config_resources::{ApiError, NAMED_TWICE, authorize, change};
+use super::shared::config_resources::{ApiError, alter};
 use super::shared::context::Context;
 use super::shared::dedup::duplicates;
 use crate::controller::configs::ConfigChange;
@@ -35,34 +34,19 @@ pub(crate) async fn handle(
     for asked in request.resources {
         let is_duplicate = duplicates.contains(&key(&asked));
         let (kind, name) = (asked.resource_type, asked.resource_name.as_str());
-        let changed = match authorize(&context, Operation::AlterConfigs, kind, name) {
-            Err(denial) => Err(denial),
-            Ok(()) if is_duplicate => Err((ErrorCode::InvalidRequest, NAMED_TWICE.to_owned())),
-            Ok(()) => alter(&context, &asked, request.validate_only).await,
-        };
-        let (error, message) = match changed {
-            Ok(()) => (ErrorCode::None, None),
-            Err((error, message)) => (error, Some(message.into())),
-        };
+        let changes: Result<_, _> = asked.configs.iter().map(alteration).collect();
+        let change = changes.map(ConfigChange::Alter);
+        let (error_code, error_message) =
+            alter(&context, kind, name, change, is_duplicate, request.validate_only).await;
         responses.push(AlterConfigsResourceResponse {
-            error_code: error.code(),
-            error_message: message,
+            error_code,
+            error_message,
             resource_type: asked.resource_type,
             resource_name: asked.resource_name,
             ..AlterConfigsResourceResponse::default()
         });
     }
     IncrementalAlterConfigsResponse { responses, ..IncrementalAlterConfigsResponse::default() }
-}
-
-async fn alter(
-    context: &Context,
-    asked: &AlterConfigsResource,
-    validate_only: bool,
-) -> Result<(), ApiError> {
-    let changes = asked.configs.iter().map(alteration).collect::<Result<Vec<_>, _>>()?;
-    let (kind, name) = (asked.resource_type, asked.resource_name.as_str());
-    change(context, kind, name, ConfigChange::Alter(changes), validate_only).await
 }
 
 fn alteration(config: &AlterableConfig) -> Result<Alteration, ApiError> {

@@ -32,7 +32,7 @@ use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
 use crate::network::{Close, Reply};
 use crate::replication::outcome::{EARLIEST, EARLIEST_LOCAL, MAX_TIMESTAMP};
-use crate::replication::partition::{FoundOffset, Isolation, Partition};
+use crate::replication::partition::{Isolation, Partition, TimestampedOffset};
 
 /// The special timestamps, each with the first version that supports it.
 const SPECIAL_TIMESTAMPS: [(i64, i16); 6] = [(-1, 1), (-2, 1), (-3, 7), (-4, 8), (-5, 9), (-6, 11)];
@@ -135,7 +135,7 @@ fn find(
     topic: &str,
     asked: &ListOffsetsPartition,
     isolation: Isolation,
-) -> Result<Option<FoundOffset>, ErrorCode> {
+) -> Result<Option<TimestampedOffset>, ErrorCode> {
     let partition = find_partition(context, topic, asked)?;
     partition.list_offset(asked.timestamp, isolation).map_err(|error| match error {
         // Clients of earlier versions retry on this error instead (KIP-207).
@@ -148,7 +148,7 @@ fn find(
 
 fn respond(
     partition_index: i32,
-    found: Result<Option<FoundOffset>, ErrorCode>,
+    found: Result<Option<TimestampedOffset>, ErrorCode>,
     version: i16,
 ) -> ListOffsetsPartitionResponse {
     let response =

@@ -29,7 +29,7 @@ const TOPIC_IDS_FROM: i16 = 10;
 
 pub(crate) fn handle(context: Context, request: OffsetCommitRequest) -> Result<Reply, Close> {
     if !context.is_authorized(Operation::Read, Resource::Group(&request.group_id)) {
-        let refused = respond(&request, |_| ErrorCode::GroupAuthorizationFailed);
+        let refused = respond(&request, std::iter::repeat(ErrorCode::GroupAuthorizationFailed));
         return context.reply(refused);
     }
     let checked = check(&context, &request);
@@ -45,15 +45,11 @@ pub(crate) fn handle(context: Context, request: OffsetCommitRequest) -> Result<R
     };
     let checks: Vec<Option<ErrorCode>> = checked.iter().map(|checked| checked.err()).collect();
     if offsets.is_empty() {
-        let code = |index: usize| checks.get(index).copied().flatten().unwrap_or(ErrorCode::None);
-        return context.reply(respond(&request, code));
+        return context.reply(respond(&request, checks.into_iter().flatten()));
     }
     let pending = context.write_group(&request.group_id, |shard, turn| shard.commit(&commit, turn));
     reply_when(&context, pending, move |result| {
-        let codes = offset_results(&checks, result.and_then(|committed| committed));
-        respond(&request, |index| {
-            codes.get(index).copied().unwrap_or(ErrorCode::UnknownServerError)
-        })
+        respond(&request, offset_results(&checks, result.and_then(|committed| committed)))
     })
 }
 
@@ -65,21 +61,17 @@ fn check<'a>(
     checked_offsets!(context, request, by_id: context.version() >= TOPIC_IDS_FROM)
 }
 
-/// Builds the response. `code` gets the index of a partition within the whole request.
+/// Builds the response from the code of each partition, in the order of the request.
 fn respond(
     request: &OffsetCommitRequest,
-    code: impl Fn(usize) -> ErrorCode,
+    codes: impl IntoIterator<Item = ErrorCode>,
 ) -> OffsetCommitResponse {
-    let mut index = 0;
+    let mut codes = codes.into_iter();
     let topics = request.topics.iter().map(|topic| {
-        let partitions = topic.partitions.iter().map(|partition| {
-            let error_code = code(index).code();
-            index += 1;
-            OffsetCommitResponsePartition {
-                partition_index: partition.partition_index,
-                error_code,
-                ..OffsetCommitResponsePartition::default()
-            }
+        let partitions = topic.partitions.iter().map(|partition| OffsetCommitResponsePartition {
+            partition_index: partition.partition_index,
+            error_code: codes.next().unwrap_or(ErrorCode::UnknownServerError).code(),
+            ..OffsetCommitResponsePartition::default()
         });
         OffsetCommitResponseTopic {
             name: topic.name.clone(),

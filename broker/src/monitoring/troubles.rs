@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_common::quantities::some_of;
 use ottla_common::tasks;
 use ottla_metadata::ensemble::survey;
 use parking_lot::Mutex;
@@ -46,12 +47,7 @@ pub(super) fn faults(parts: &Parts) -> Vec<String> {
 }
 
 fn listed(what: &str, names: &[String]) -> Option<String> {
-    let shown = names.get(..EXAMPLES_MAX).unwrap_or(names).join(", ");
-    match names.len().saturating_sub(EXAMPLES_MAX) {
-        _ if names.is_empty() => None,
-        0 => Some(format!("{what} ({shown})")),
-        more => Some(format!("{what} ({shown} and {more} more)")),
-    }
+    (!names.is_empty()).then(|| format!("{what} ({})", some_of(names, EXAMPLES_MAX)))
 }
 
 pub(super) fn slow_disks(parts: &Parts) -> impl Iterator<Item = String> {

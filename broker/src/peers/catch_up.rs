@@ -11,13 +11,11 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::join_all;
 use ottla_common::types::{BrokerId, Zxid};
 use ottla_metadata::image::MetadataImage;
-use ottla_protocol::additions::CATCH_UP_TAG;
+use ottla_protocol::additions::{CATCH_UP_TAG, array_of, tagged_field};
 use ottla_protocol::messages::describe_cluster::DescribeClusterRequest;
-use ottla_protocol::wire::UnknownTaggedField;
 use tokio::time::{Instant, timeout};
 use tracing::debug;
 
@@ -32,14 +30,12 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 const SILENT_PEER_PAUSE: Duration = Duration::from_secs(10);
 
 fn set_zxid(request: &mut DescribeClusterRequest, zxid: Zxid) {
-    let data = Bytes::copy_from_slice(&zxid.0.to_be_bytes());
-    request.unknown_tagged_fields = vec![UnknownTaggedField { tag: CATCH_UP_TAG, data }];
+    request.unknown_tagged_fields = vec![tagged_field(CATCH_UP_TAG, &zxid.0.to_be_bytes())];
 }
 
 /// The zxid that the image must reach before the request is answered.
 pub(crate) fn zxid(request: &DescribeClusterRequest) -> Option<Zxid> {
-    let field = request.unknown_tagged_fields.iter().find(|field| field.tag == CATCH_UP_TAG)?;
-    field.data.as_ref().try_into().ok().map(|bytes| Zxid(i64::from_be_bytes(bytes)))
+    array_of(&request.unknown_tagged_fields, CATCH_UP_TAG).map(i64::from_be_bytes).map(Zxid)
 }
 
 impl Peers {

@@ -14,10 +14,10 @@
 //!   the response: how far all replicas are. Tombstones and transaction markers from there on stay.
 //!   Left out if it is 0, which is also what a broker without this field counts as.
 
-use bytes::Bytes;
 use ottla_common::types::BrokerId;
 use ottla_protocol::additions::{
-    ANSWERED_AT_TAG, CLEANED_OFFSET_TAG, FLUSHED_OFFSET_TAG, SUCCESSORS_TAG,
+    ANSWERED_AT_TAG, CLEANED_OFFSET_TAG, FLUSHED_OFFSET_TAG, SUCCESSORS_TAG, array_of, data_of,
+    tagged_field,
 };
 use ottla_protocol::messages::fetch::request::{FetchPartition, ForgottenTopic};
 use ottla_protocol::messages::fetch::{FetchRequest, FetchResponse};
@@ -25,41 +25,29 @@ use ottla_protocol::wire::UnknownTaggedField;
 
 use super::leadership::succession::Successor;
 
-fn data_of(fields: &[UnknownTaggedField], tag: u32) -> Option<&[u8]> {
-    fields.iter().find(|field| field.tag == tag).map(|field| field.data.as_ref())
-}
-
 pub(crate) fn set_flushed_offset(partition: &mut FetchPartition, flushed_offset: i64) {
-    let data = Bytes::copy_from_slice(&flushed_offset.to_be_bytes());
-    partition.unknown_tagged_fields = vec![UnknownTaggedField { tag: FLUSHED_OFFSET_TAG, data }];
+    partition.unknown_tagged_fields =
+        vec![tagged_field(FLUSHED_OFFSET_TAG, &flushed_offset.to_be_bytes())];
 }
 
 /// The follower's flushed offset; -1 if it is missing, so that nothing counts as flushed.
 pub(crate) fn flushed_offset(partition: &FetchPartition) -> i64 {
-    let data = data_of(&partition.unknown_tagged_fields, FLUSHED_OFFSET_TAG);
-    data.and_then(|data| data.try_into().ok()).map_or(-1, i64::from_be_bytes)
+    array_of(&partition.unknown_tagged_fields, FLUSHED_OFFSET_TAG).map_or(-1, i64::from_be_bytes)
 }
 
 /// Adds the field after those that a partition has.
 pub(crate) fn add_cleaned_offset(fields: &mut Vec<UnknownTaggedField>, cleaned_offset: i64) {
     if cleaned_offset > 0 {
-        let data = Bytes::copy_from_slice(&cleaned_offset.to_be_bytes());
-        fields.push(UnknownTaggedField { tag: CLEANED_OFFSET_TAG, data });
+        fields.push(tagged_field(CLEANED_OFFSET_TAG, &cleaned_offset.to_be_bytes()));
     }
 }
 
 pub(crate) fn cleaned_offset(fields: &[UnknownTaggedField]) -> i64 {
-    let data = data_of(fields, CLEANED_OFFSET_TAG);
-    data.and_then(|data| data.try_into().ok()).map_or(0, i64::from_be_bytes)
+    array_of(fields, CLEANED_OFFSET_TAG).map_or(0, i64::from_be_bytes)
 }
 
 fn time_field(time_ms: u64) -> Vec<UnknownTaggedField> {
-    let data = Bytes::copy_from_slice(&time_ms.to_be_bytes());
-    vec![UnknownTaggedField { tag: ANSWERED_AT_TAG, data }]
-}
-
-fn time_of(fields: &[UnknownTaggedField]) -> Option<u64> {
-    data_of(fields, ANSWERED_AT_TAG)?.try_into().ok().map(u64::from_be_bytes)
+    vec![tagged_field(ANSWERED_AT_TAG, &time_ms.to_be_bytes())]
 }
 
 pub(crate) fn set_answered_at(response: &mut FetchResponse, time_ms: u64) {
@@ -67,7 +55,7 @@ pub(crate) fn set_answered_at(response: &mut FetchResponse, time_ms: u64) {
 }
 
 pub(crate) fn answered_at(response: &FetchResponse) -> Option<u64> {
-    time_of(&response.unknown_tagged_fields)
+    array_of(&response.unknown_tagged_fields, ANSWERED_AT_TAG).map(u64::from_be_bytes)
 }
 
 /// Sets the time of the last response that the follower received on this connection.
@@ -76,14 +64,14 @@ pub(crate) fn set_last_answer(request: &mut FetchRequest, time_ms: Option<u64>) 
 }
 
 pub(crate) fn last_answer(request: &FetchRequest) -> Option<u64> {
-    time_of(&request.unknown_tagged_fields)
+    array_of(&request.unknown_tagged_fields, ANSWERED_AT_TAG).map(u64::from_be_bytes)
 }
 
 /// Adds a partition to the forgotten ones, with the election because of which the follower left it.
 pub(crate) fn forget(topic: &mut ForgottenTopic, partition: i32, successor: Option<Successor>) {
     let leader_epoch = successor.map_or(-1, |successor| successor.leader_epoch);
     let leader = successor.and_then(|successor| successor.leader).map_or(-1, |leader| leader.0);
-    let data = data_of(&topic.unknown_tagged_fields, SUCCESSORS_TAG).unwrap_or_default();
+    let data = data_of(&topic.unknown_tagged_fields, SUCCESSORS_TAG).map_or(&[][..], |data| data);
     let data = [data, &leader_epoch.to_be_bytes(), &leader.to_be_bytes()].concat().into();
     topic.partitions.push(partition);
     topic.unknown_tagged_fields = vec![UnknownTaggedField { tag: SUCCESSORS_TAG, data }];
@@ -91,7 +79,7 @@ pub(crate) fn forget(topic: &mut ForgottenTopic, partition: i32, successor: Opti
 
 /// The forgotten partitions that the follower left because of a later leader epoch.
 pub(crate) fn successors(topic: &ForgottenTopic) -> impl Iterator<Item = (i32, Successor)> {
-    let data = data_of(&topic.unknown_tagged_fields, SUCCESSORS_TAG).unwrap_or_default();
+    let data = data_of(&topic.unknown_tagged_fields, SUCCESSORS_TAG).map_or(&[][..], |data| data);
     let (pairs, _) = data.as_chunks::<8>();
     topic.partitions.iter().zip(pairs).filter_map(|(partition, pair)| {
         let [a, b, c, d, e, f, g, h] = *pair;
@@ -115,7 +103,7 @@ mod tests {
         add_cleaned_offset(&mut partition.unknown_tagged_fields, 56);
         assert_eq!(cleaned_offset(&partition.unknown_tagged_fields), 56);
         assert_eq!(flushed_offset(&partition), 1234);
-        partition.unknown_tagged_fields[0].data = Bytes::from_static(b"short");
+        partition.unknown_tagged_fields[0].data = bytes::Bytes::from_static(b"short");
         assert_eq!(flushed_offset(&partition), -1);
     }
 

@@ -338,10 +338,7 @@ impl Fetcher {
     fn take_partition(&self, partition: &Partition, leader_epoch: i32, data: PartitionData) {
         let key = key_of(partition);
         let name = partition.topic_partition().clone();
-        let size = match &data.records {
-            Some(records) => records.len() as u64,
-            None => 0,
-        };
+        let size = data.records.as_ref().map_or(0, |records| records.len() as u64);
         let high_watermark = data.high_watermark;
         let taken = take_data(partition, leader_epoch, data);
         let mut assignments = self.assignments.lock();

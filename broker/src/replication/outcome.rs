@@ -5,6 +5,7 @@ use ottla_common::verification::Verification;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::wire::Records;
 use ottla_storage::error::{AppendError, RecordError};
+pub use ottla_storage::segment::timestamps::TimestampedOffset;
 
 use crate::error::append_error_code;
 use crate::replication::divergence::DivergingEpoch;
@@ -187,14 +188,4 @@ impl From<ErrorCode> for ReadRefused {
     fn from(code: ErrorCode) -> Self {
         Self { code, high_watermark: -1, log_start_offset: -1 }
     }
-}
-
-/// The result of ListOffsets.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FoundOffset {
-    pub offset: i64,
-    /// The record's timestamp, or -1.
-    pub timestamp: i64,
-    /// The record's leader epoch, or -1.
-    pub leader_epoch: i32,
 }

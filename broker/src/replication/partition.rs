@@ -45,8 +45,8 @@ use super::settings::{Durability, PartitionSettings};
 use super::waiting::Waiters;
 
 pub use super::outcome::{
-    AppendRefused, AppendRequest, Appended, Fetcher, FoundOffset, Isolation, PartitionRead,
-    ReadPurpose, ReadRefused, ReadRequest, Reader, TransactionMarker,
+    AppendRefused, AppendRequest, Appended, Fetcher, Isolation, PartitionRead, ReadPurpose,
+    ReadRefused, ReadRequest, Reader, TimestampedOffset, TransactionMarker,
 };
 pub use following::FollowError;
 use mirroring::Intake;

@@ -1,18 +1,8 @@
 //! Converts a topic's configs into the settings of its partitions and logs.
 
-use ottla_metadata::config::topic::{AcksAllDurability, CompressionType, TopicConfig};
-use ottla_storage::log_config::{LogConfig, TargetCompression};
-
-/// What `acks=all` guarantees.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Durability {
-    /// The records are on disk on every in-sync replica, and survive a power failure of all of
-    /// them.
-    #[default]
-    Disk,
-    /// The records are in the page cache of every in-sync replica, as in Kafka.
-    PageCache,
-}
+pub use ottla_metadata::config::topic::AcksAllDurability as Durability;
+use ottla_metadata::config::topic::TopicConfig;
+use ottla_storage::log_config::LogConfig;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartitionSettings {
@@ -28,10 +18,7 @@ impl PartitionSettings {
         let min_insync = usize::try_from(config.min_insync_replicas).unwrap_or(1);
         Self {
             min_insync: min_insync.clamp(1, replicas.max(1)),
-            durability: match config.acks_all_durability {
-                AcksAllDurability::Disk => Durability::Disk,
-                AcksAllDurability::PageCache => Durability::PageCache,
-            },
+            durability: config.acks_all_durability,
             unclean_allowed: config.unclean_leader_election_enable,
         }
     }
@@ -58,10 +45,7 @@ pub fn log_config(config: &TopicConfig) -> LogConfig {
         message_timestamp_type: config.message_timestamp_type,
         message_timestamp_before_max_ms: config.message_timestamp_before_max_ms,
         message_timestamp_after_max_ms: config.message_timestamp_after_max_ms,
-        compression_type: match config.compression_type {
-            CompressionType::Producer => TargetCompression::Producer,
-            CompressionType::Fixed(codec) => TargetCompression::Fixed(codec),
-        },
+        compression_type: config.compression_type,
         compression_gzip_level: config.compression_gzip_level,
         compression_zstd_level: config.compression_zstd_level,
         flush_messages: config.flush_messages,

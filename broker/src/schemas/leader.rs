@@ -15,7 +15,7 @@ use bytes::{Buf, BufMut, Bytes};
 use ottla_common::types::{BrokerId, TopicId, Uuid};
 use ottla_metadata::watcher::ImageHandle;
 use ottla_protocol::ApiRequest;
-use ottla_protocol::additions::REGISTRY_LOG_TAG;
+use ottla_protocol::additions::{REGISTRY_LOG_TAG, data_of};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::describe_cluster::DescribeClusterRequest;
 use ottla_protocol::wire::UnknownTaggedField;
@@ -102,9 +102,8 @@ impl Leader {
         let fields = vec![request.to_field()];
         let asking = DescribeClusterRequest { unknown_tagged_fields: fields, ..Default::default() };
         let response = self.ask(leader, &asking).await?;
-        let field =
-            response.unknown_tagged_fields.into_iter().find(|field| field.tag == REGISTRY_LOG_TAG);
-        field.and_then(|field| decode(field.data)).unwrap_or(Err(ErrorCode::UnsupportedVersion))
+        let data = data_of(&response.unknown_tagged_fields, REGISTRY_LOG_TAG);
+        data.cloned().and_then(decode).unwrap_or(Err(ErrorCode::UnsupportedVersion))
     }
 
     pub(super) async fn ask<R: ApiRequest>(
@@ -194,9 +193,7 @@ impl Leader {
 impl LogRequest {
     /// The request in a DescribeCluster, if it has one.
     pub(crate) fn of(request: &DescribeClusterRequest) -> Option<Self> {
-        let field =
-            request.unknown_tagged_fields.iter().find(|field| field.tag == REGISTRY_LOG_TAG)?;
-        let mut data = field.data.clone();
+        let mut data = data_of(&request.unknown_tagged_fields, REGISTRY_LOG_TAG)?.clone();
         let topic_id = Uuid(data.try_get_u128().ok()?.to_be_bytes());
         let origin = Origin { topic_id, leader_epoch: data.try_get_i32().ok()? };
         let (offset, claimant) = (data.try_get_i64().ok()?, data.try_get_i32().ok()?);

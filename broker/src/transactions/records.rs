@@ -13,7 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_common::types::TopicPartition;
 use ottla_machine::{Producer, Record};
-use ottla_protocol::additions::{LAST_EPOCH_TAG, OWED_TAG};
+use ottla_protocol::additions::{LAST_EPOCH_TAG, OWED_TAG, array_of, data_of, tagged_field};
 use ottla_protocol::messages::records::transaction_log::{
     PartitionsSchema, TransactionLogKey, TransactionLogValue,
 };
@@ -42,10 +42,7 @@ impl TransactionRecord {
             return Ok(None);
         }
         let key = TransactionLogKey::decode(&mut key, 0)?;
-        let transaction = match &record.value {
-            Some(value) => Some(decode_value(value)?),
-            None => None,
-        };
+        let transaction = record.value.as_ref().map(decode_value).transpose()?;
         Ok(Some(Self { transactional_id: (&key.transactional_id).into(), transaction }))
     }
 }
@@ -84,10 +81,8 @@ fn key(transactional_id: &str) -> TransactionLogKey {
 }
 
 fn encoded_value(transaction: &Transaction) -> TransactionLogValue {
-    let last_epoch = transaction.last_epoch.map(|epoch| UnknownTaggedField {
-        tag: LAST_EPOCH_TAG,
-        data: Bytes::copy_from_slice(&epoch.to_be_bytes()),
-    });
+    let last_epoch =
+        transaction.last_epoch.map(|epoch| tagged_field(LAST_EPOCH_TAG, &epoch.to_be_bytes()));
     let owed = (!transaction.owed.is_empty())
         .then(|| UnknownTaggedField { tag: OWED_TAG, data: transaction.owed.encode() });
     let is_empty = transaction.state == TransactionState::Empty;
@@ -136,11 +131,9 @@ fn decode_value(bytes: &Bytes) -> Result<Transaction, WireError> {
         partitions.extend(numbers.map(|number| TopicPartition::new(name.clone(), number)));
     }
     let known_id = |id: i64| (id != -1).then_some(id);
-    let mut fields = value.unknown_tagged_fields.iter();
-    let last_epoch = fields.find(|field| field.tag == LAST_EPOCH_TAG);
-    let last_epoch = last_epoch.and_then(|field| <[u8; 2]>::try_from(&*field.data).ok());
-    let owed = value.unknown_tagged_fields.iter().find(|field| field.tag == OWED_TAG);
-    let owed = owed.map(|field| OwedMarkers::decode(field.data.clone())).transpose()?;
+    let last_epoch = array_of(&value.unknown_tagged_fields, LAST_EPOCH_TAG);
+    let owed = data_of(&value.unknown_tagged_fields, OWED_TAG);
+    let owed = owed.cloned().map(OwedMarkers::decode).transpose()?;
     Ok(Transaction {
         state,
         producer: Producer { id: value.producer_id, epoch: value.producer_epoch },

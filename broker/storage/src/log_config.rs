@@ -1,20 +1,10 @@
 //! The topic configs that storage uses, decoded, with Kafka's defaults. `config/` parses them and
 //! decides which value applies.
 
-use ottla_protocol::compression::Compression;
+pub use ottla_protocol::compression::TargetCompression;
 use ottla_protocol::record_batch::TimestampType;
 
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
-
-/// `compression.type` of a topic.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum TargetCompression {
-    /// Keeps the producer's codec.
-    #[default]
-    Producer,
-    /// Recompresses all batches. `uncompressed` is [`Compression::None`].
-    Fixed(Compression),
-}
 
 /// The fields are named for Kafka's topic configs.
 #[derive(Clone, Debug, PartialEq)]

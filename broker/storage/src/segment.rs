@@ -13,7 +13,7 @@ pub(crate) mod known_batches;
 pub(crate) mod offset_index;
 pub(crate) mod state;
 pub(crate) mod time_index;
-pub(crate) mod timestamps;
+pub mod timestamps;
 pub(crate) mod whole_batches;
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};

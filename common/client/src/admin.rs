@@ -46,7 +46,7 @@ pub use replicas::{ElectionType, OngoingReassignment};
 pub use tokens::{DelegationToken, NewToken};
 pub use topics::{CreatedTopic, NewPartitions, NewTopic};
 pub use transactions::{
-    FencedProducer, HangingTransaction, ListedTransaction, OpenTransaction, TransactionDescription,
+    HangingTransaction, ListedTransaction, OpenTransaction, TransactionDescription,
     TransactionFilter,
 };
 pub use users::{NewCredential, UserCredentials};

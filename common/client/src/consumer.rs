@@ -162,20 +162,6 @@ impl Consumer {
         let _ = self.commands.send(Command::Read { partition, generation, position });
     }
 
-    /// Assigns all current partitions of a topic.
-    pub async fn assign_topic(
-        &mut self,
-        topic: &str,
-        position: Position,
-    ) -> Result<(), ClientError> {
-        let topic = self.cluster.topic(topic).await?;
-        for partition in &topic.partitions {
-            let partition = TopicPartition::new(Arc::clone(&topic.name), partition.partition);
-            self.assign(partition, position);
-        }
-        Ok(())
-    }
-
     /// Changes the position in a partition. Fails with `NotAssigned` if it is not assigned.
     pub fn seek(
         &mut self,

@@ -36,6 +36,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::cluster::Cluster;
 use accumulator::{Accumulator, Blocked};
 pub use delivery::{Delivered, Delivery};
+pub use request::ProducerIdentity;
 pub use transactions::TransactionError;
 use transactions::Transactions;
 

@@ -229,8 +229,5 @@ fn has_rust_default(field: &Field) -> bool {
     if field.is_option() {
         return field.defaults_to_null();
     }
-    match field.default.as_deref() {
-        None | Some("0" | "false" | "\"\"") => true,
-        Some(_) => false,
-    }
+    matches!(field.default.as_deref(), None | Some("0" | "false" | "\"\""))
 }

@@ -4,6 +4,10 @@
 //! A tag is unique within the struct that carries it. Released numbers never change. The module
 //! that writes a field describes its bytes.
 
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
 use super::messages::ApiKey;
 use super::wire::UnknownTaggedField;
 
@@ -107,10 +111,36 @@ impl OwnRequest {
     /// The request in the tagged fields of a carrier; `None` for an ordinary request.
     pub fn find(carrier: ApiKey, fields: &[UnknownTaggedField], is_broker: bool) -> Option<Self> {
         OWN_REQUESTS.into_iter().find_map(|(request, key, tag, sender)| {
-            let is_sent = key == carrier && fields.iter().any(|field| field.tag == tag);
+            let is_sent = key == carrier && data_of(fields, tag).is_some();
             (is_sent && (is_broker || sender == Sender::Anyone)).then_some(request)
         })
     }
+}
+
+/// A field with a copy of `data`.
+#[inline]
+pub fn tagged_field(tag: u32, data: &[u8]) -> UnknownTaggedField {
+    UnknownTaggedField { tag, data: Bytes::copy_from_slice(data) }
+}
+
+/// `message` has structs, numbers, and maps whose keys are text: nothing that JSON cannot hold.
+pub fn json_field(tag: u32, message: &impl Serialize) -> UnknownTaggedField {
+    UnknownTaggedField { tag, data: serde_json::to_vec(message).unwrap_or_default().into() }
+}
+
+#[inline]
+pub fn data_of(fields: &[UnknownTaggedField], tag: u32) -> Option<&Bytes> {
+    fields.iter().find(|field| field.tag == tag).map(|field| &field.data)
+}
+
+/// `None` if the field is missing or has another size.
+pub fn array_of<const SIZE: usize>(fields: &[UnknownTaggedField], tag: u32) -> Option<[u8; SIZE]> {
+    data_of(fields, tag)?.as_ref().try_into().ok()
+}
+
+/// `None` if the field is missing or invalid.
+pub fn json_of<T: DeserializeOwned>(fields: &[UnknownTaggedField], tag: u32) -> Option<T> {
+    serde_json::from_slice(data_of(fields, tag)?).ok()
 }
 
 #[cfg(test)]
@@ -118,7 +148,7 @@ mod tests {
     use super::*;
 
     fn find(carrier: ApiKey, tag: u32, is_broker: bool) -> Option<OwnRequest> {
-        let field = UnknownTaggedField { tag, data: bytes::Bytes::new() };
+        let field = UnknownTaggedField { tag, data: Bytes::new() };
         OwnRequest::find(carrier, &[field], is_broker)
     }
 

@@ -47,6 +47,16 @@ pub enum CompressionError {
     Failed { codec: Compression, reason: String },
 }
 
+/// The codec in which batches are stored (`compression.type`).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum TargetCompression {
+    /// The producer's codec.
+    #[default]
+    Producer,
+    /// This codec; other batches are recompressed. `uncompressed` is [`Compression::None`].
+    Fixed(Compression),
+}
+
 impl Compression {
     /// In the order of their ids.
     pub const ALL: [Self; 5] = [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd];

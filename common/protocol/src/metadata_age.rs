@@ -6,11 +6,8 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
-
-use super::additions::METADATA_AGE_TAG;
+use super::additions::{METADATA_AGE_TAG, array_of, tagged_field};
 use super::messages::describe_cluster::DescribeClusterResponse;
-use super::wire::UnknownTaggedField;
 
 /// Sets the age: the time since the broker last renewed its session with the coordinators, or
 /// `None` if the metadata is up to date. Replaces all unknown tagged fields of the response, so add
@@ -18,19 +15,14 @@ use super::wire::UnknownTaggedField;
 pub fn set(response: &mut DescribeClusterResponse, age: Option<Duration>) {
     let field = |age: Duration| {
         let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
-        UnknownTaggedField {
-            tag: METADATA_AGE_TAG,
-            data: Bytes::copy_from_slice(&age_ms.to_be_bytes()),
-        }
+        tagged_field(METADATA_AGE_TAG, &age_ms.to_be_bytes())
     };
     response.unknown_tagged_fields = age.into_iter().map(field).collect();
 }
 
 /// The age; `None` if the metadata is up to date or the broker does not report it.
 pub fn get(response: &DescribeClusterResponse) -> Option<Duration> {
-    let field =
-        response.unknown_tagged_fields.iter().find(|field| field.tag == METADATA_AGE_TAG)?;
-    let age_ms = field.data.as_ref().try_into().ok()?;
+    let age_ms = array_of(&response.unknown_tagged_fields, METADATA_AGE_TAG)?;
     Some(Duration::from_millis(u64::from_be_bytes(age_ms)))
 }
 

@@ -4,7 +4,7 @@
 //! It is tagged field 10000: the names, separated by commas. Clients skip tagged fields that they
 //! do not know.
 
-use super::additions::OPEN_LISTENERS_TAG;
+use super::additions::{OPEN_LISTENERS_TAG, data_of};
 use super::messages::describe_cluster::response::DescribeClusterBroker;
 use super::wire::UnknownTaggedField;
 
@@ -15,7 +15,7 @@ pub fn fields(names: &[String]) -> impl Iterator<Item = UnknownTaggedField> {
 }
 
 pub fn get(broker: &DescribeClusterBroker) -> Vec<String> {
-    let field = broker.unknown_tagged_fields.iter().find(|field| field.tag == OPEN_LISTENERS_TAG);
-    let text = field.map(|field| String::from_utf8_lossy(&field.data)).unwrap_or_default();
+    let data = data_of(&broker.unknown_tagged_fields, OPEN_LISTENERS_TAG);
+    let text = data.map(|data| String::from_utf8_lossy(data)).unwrap_or_default();
     text.split_terminator(',').map(str::to_owned).collect()
 }

@@ -7,12 +7,10 @@
 use std::collections::BTreeMap;
 use std::ops::AddAssign;
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::additions::TRAFFIC_TAG;
+use super::additions::{TRAFFIC_TAG, data_of, json_field, json_of, tagged_field};
 use super::messages::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
-use super::wire::UnknownTaggedField;
 
 /// Counters that only grow while their topic or client is active.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,22 +52,20 @@ pub struct TrafficReport {
 
 /// A request for the report.
 pub fn request() -> DescribeClusterRequest {
-    let field = UnknownTaggedField { tag: TRAFFIC_TAG, data: Bytes::new() };
+    let field = tagged_field(TRAFFIC_TAG, &[]);
     DescribeClusterRequest { unknown_tagged_fields: vec![field], ..Default::default() }
 }
 
 pub fn is_requested(request: &DescribeClusterRequest) -> bool {
-    request.unknown_tagged_fields.iter().any(|field| field.tag == TRAFFIC_TAG)
+    data_of(&request.unknown_tagged_fields, TRAFFIC_TAG).is_some()
 }
 
 /// Appends the report. Tagged fields must be in ascending order, so call this last.
 pub fn add(response: &mut DescribeClusterResponse, report: &TrafficReport) {
-    let field = |json: Vec<u8>| UnknownTaggedField { tag: TRAFFIC_TAG, data: json.into() };
-    response.unknown_tagged_fields.extend(serde_json::to_vec(report).ok().map(field));
+    response.unknown_tagged_fields.push(json_field(TRAFFIC_TAG, report));
 }
 
 /// `None` if the broker does not report its traffic, or not to this client.
 pub fn get(response: &DescribeClusterResponse) -> Option<TrafficReport> {
-    let field = response.unknown_tagged_fields.iter().find(|field| field.tag == TRAFFIC_TAG)?;
-    serde_json::from_slice(&field.data).ok()
+    json_of(&response.unknown_tagged_fields, TRAFFIC_TAG)
 }

@@ -113,17 +113,9 @@ impl Type {
 
 impl Kind {
     fn primitive(keyword: &str) -> Option<Kind> {
-        Some(match keyword {
-            "null" => Kind::Null,
-            "boolean" => Kind::Boolean,
-            "int" => Kind::Int,
-            "long" => Kind::Long,
-            "float" => Kind::Float,
-            "double" => Kind::Double,
-            "bytes" => Kind::Bytes,
-            "string" => Kind::String,
-            _ => return None,
-        })
+        use Kind::{Boolean, Bytes, Double, Float, Int, Long, Null, String};
+        let primitives = [Null, Boolean, Int, Long, Float, Double, Bytes, String];
+        primitives.into_iter().find(|kind| kind.keyword() == keyword)
     }
 
     fn keyword(&self) -> &'static str {

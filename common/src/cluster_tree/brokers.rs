@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{InvalidValue, LogPosition, decode, encode, invalid_content};
+use super::{InvalidValue, LogPosition, codec, decode, encode, invalid_content};
 use crate::net::host_port;
 use crate::types::{BrokerId, TopicId, Uuid};
 
@@ -201,11 +201,5 @@ impl BrokerDirectories {
         format!("{}/{broker_id}", Self::PARENT)
     }
 
-    pub fn encode(&self) -> Vec<u8> {
-        encode(self)
-    }
-
-    pub fn decode(data: &[u8]) -> Result<Self, InvalidValue> {
-        decode(data)
-    }
+    codec!(encode, decode);
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{InvalidValue, decode, encode, entity_to_segment};
+use super::{codec, decode, encode, entity_to_segment};
 
 /// The types of entities that have configs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -78,11 +78,5 @@ impl ConfigOverrides {
         }
     }
 
-    pub fn encode(&self) -> Vec<u8> {
-        encode(self)
-    }
-
-    pub fn decode(data: &[u8]) -> Result<Self, InvalidValue> {
-        decode(data)
-    }
+    codec!(encode, decode);
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{InvalidValue, LogReport, decode, encode};
+use super::{LogReport, codec, decode, encode};
 use crate::types::{BrokerId, TopicId};
 
 /// How well the disk of a log directory works. *The timeout* is `log.dir.stall.timeout.ms`.
@@ -102,13 +102,7 @@ impl DiskReport {
         self.disks.iter().filter(holds).map(|disk| disk.condition).max().unwrap_or_default()
     }
 
-    pub fn encode(&self) -> Vec<u8> {
-        encode(self)
-    }
-
-    pub fn decode(data: &[u8]) -> Result<Self, InvalidValue> {
-        decode(data)
-    }
+    codec!(encode, decode);
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{InvalidValue, PartitionState, decode, encode};
+use super::{PartitionState, codec, decode, encode};
 use crate::types::{BrokerId, TopicId, Uuid};
 
 /// Where a log ends. Of two logs of a partition, the greater one is the more complete.
@@ -69,13 +69,7 @@ impl LogReport {
         Some((BrokerId(broker_id.parse().ok()?), page.parse().ok()?))
     }
 
-    pub fn encode(&self) -> Vec<u8> {
-        encode(self)
-    }
-
-    pub fn decode(data: &[u8]) -> Result<Self, InvalidValue> {
-        decode(data)
-    }
+    codec!(encode, decode);
 }
 
 /// The log that a partition's last in-sync replica has lost. A replica that turns out to have it
@@ -95,11 +89,5 @@ impl AwaitedLog {
         format!("{}/awaited", PartitionState::partition_path(topic, partition))
     }
 
-    pub fn encode(&self) -> Vec<u8> {
-        encode(self)
-    }
-
-    pub fn decode(data: &[u8]) -> Result<Self, InvalidValue> {
-        decode(data)
-    }
+    codec!(encode, decode);
 }

@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use super::{InvalidValue, TopicAssignment, decode, encode, invalid_content};
+use super::{InvalidValue, TopicAssignment, codec, decode, encode, invalid_content};
 use crate::mirror::{CutRecords, LinkSettings, MirrorState, StopReason};
 use crate::types::TopicId;
 
@@ -77,13 +77,7 @@ impl CopiedAccess {
         format!("{}/copied", MirrorLink::path(link))
     }
 
-    pub fn encode(&self) -> Vec<u8> {
-        encode_versioned(self)
-    }
-
-    pub fn decode(data: &[u8]) -> Result<Self, InvalidValue> {
-        decode_versioned(data)
-    }
+    codec!(encode_versioned, decode_versioned);
 }
 
 /// Makes a topic a mirror. The node is created and deleted with its topic. A change that begins or
@@ -133,13 +127,7 @@ impl MirroredTopic {
         self.stop.or_else(|| self.stopped.get(&partition).copied())
     }
 
-    pub fn encode(&self) -> Vec<u8> {
-        encode_versioned(self)
-    }
-
-    pub fn decode(data: &[u8]) -> Result<Self, InvalidValue> {
-        decode_versioned(data)
-    }
+    codec!(encode_versioned, decode_versioned);
 }
 
 /// The producer IDs of a cluster that has had a link. Kafka counts from 0, and a cluster without a

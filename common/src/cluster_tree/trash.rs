@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::mirrors::{decode_versioned, encode_versioned};
-use super::{InvalidValue, MirroredTopic, TopicAssignment, decode, encode};
+use super::{MirroredTopic, TopicAssignment, codec, decode, encode};
 use crate::types::{BrokerId, TopicId};
 
 /// Everything that is needed to create the topic again.
@@ -55,13 +55,7 @@ impl TrashedTopic {
         self.partitions.iter().flat_map(|partition| partition.replicas.iter().copied()).collect()
     }
 
-    pub fn encode(&self) -> Vec<u8> {
-        encode(self)
-    }
-
-    pub fn decode(data: &[u8]) -> Result<Self, InvalidValue> {
-        decode(data)
-    }
+    codec!(encode, decode);
 }
 
 /// The last restore of a topic. The node is created and deleted with its topic.
@@ -87,13 +81,7 @@ impl RestoredTopic {
         self.keeps_transactions && unclean_epoch != Some(self.leader_epoch)
     }
 
-    pub fn encode(&self) -> Vec<u8> {
-        encode_versioned(self)
-    }
-
-    pub fn decode(data: &[u8]) -> Result<Self, InvalidValue> {
-        decode_versioned(data)
-    }
+    codec!(encode_versioned, decode_versioned);
 }
 
 #[cfg(test)]

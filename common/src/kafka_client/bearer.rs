@@ -1,7 +1,6 @@
 //! Where a client gets its tokens for OAUTHBEARER: from a file, or from an OAuth provider with its
 //! client ID and secret (RFC 6749, section 4.4).
 
-use std::fmt::Write as _;
 use std::time::Duration;
 
 use serde_json::Value;
@@ -10,6 +9,7 @@ use tokio::time::Instant;
 
 use crate::config::Secret;
 use crate::http_client::{self, FetchError};
+use crate::text::percent_encoded;
 use crate::tls::ConnectorOptions;
 
 /// All connections of a client share one, and so its token.
@@ -84,7 +84,7 @@ impl BearerSource {
         let TokenEndpoint { url, scope, tls, .. } = &self.endpoint;
         // Kafka's clients and librdkafka do not form-encode these two either.
         let basic = http_client::basic_authorization(id, secret.expose());
-        let scope = scope.as_ref().map(|scope| format!("&scope={}", form_encoded(scope)));
+        let scope = scope.as_ref().map(|scope| format!("&scope={}", percent_encoded(scope)));
         let form = format!("grant_type=client_credentials{}", scope.unwrap_or_default());
         let response = http_client::post_form(url, &basic, form, tls).await?;
         let answer: Value = serde_json::from_slice(&response.body).unwrap_or_default();
@@ -102,16 +102,6 @@ fn checked(text: &str) -> Result<Secret, FetchError> {
         return Err("expected one token, without white space in it".into());
     }
     Ok(Secret::new(token.to_owned()))
-}
-
-fn form_encoded(text: &str) -> String {
-    text.bytes().fold(String::new(), |mut encoded, byte| {
-        let _ = match byte.is_ascii_alphanumeric() || b"-._".contains(&byte) {
-            true => encoded.write_char(byte.into()),
-            false => write!(encoded, "%{byte:02X}"),
-        };
-        encoded
-    })
 }
 
 #[cfg(test)]

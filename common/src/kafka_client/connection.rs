@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use ottla_protocol::additions::REGISTRY_URL_TAG;
+use ottla_protocol::additions::{REGISTRY_URL_TAG, data_of};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::frame::EncodedFrame;
 use ottla_protocol::messages::ApiKey;
@@ -147,9 +147,8 @@ impl Connection {
             if error != ErrorCode::UnsupportedVersion {
                 ClientError::check(|| format!("ApiVersions of {address}"), error, None::<&str>)?;
                 connection.versions = offered;
-                let mut fields = response.unknown_tagged_fields.iter();
-                let url = fields.find(|field| field.tag == REGISTRY_URL_TAG);
-                connection.registry_url = url.map(|url| String::from_utf8_lossy(&url.data).into());
+                let url = data_of(&response.unknown_tagged_fields, REGISTRY_URL_TAG);
+                connection.registry_url = url.map(|url| String::from_utf8_lossy(url).into());
                 if let Some(login) = &options.security.sasl {
                     connection.open_session(login).await?;
                 }

@@ -5,9 +5,8 @@
 //! Any broker serves every request. `Describe` and `List` need Describe on the cluster, all
 //! others Alter.
 
-use ottla_protocol::additions::MIRROR_TAG;
+use ottla_protocol::additions::{MIRROR_TAG, data_of, json_field, json_of};
 use ottla_protocol::messages::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
-use ottla_protocol::wire::UnknownTaggedField;
 use serde::{Deserialize, Serialize};
 
 use super::status::{LinkStatus, OpenedTopic};
@@ -89,6 +88,24 @@ pub struct LinkChange {
     pub throttle: Option<u64>,
 }
 
+impl LinkChange {
+    pub fn apply(&self, settings: &mut LinkSettings) {
+        let (change, now) = (self.clone(), settings.clone());
+        *settings = LinkSettings {
+            bootstrap: change.bootstrap.unwrap_or(now.bootstrap),
+            properties: change.properties.unwrap_or(now.properties),
+            topics: change.topics.unwrap_or(now.topics),
+            groups: change.groups.unwrap_or(now.groups),
+            copies_acls: change.copies_acls.unwrap_or(now.copies_acls),
+            copies_quotas: change.copies_quotas.unwrap_or(now.copies_quotas),
+            forwards: change.forwards.unwrap_or(now.forwards),
+            is_standby: change.is_standby.unwrap_or(now.is_standby),
+            throttle: change.throttle.or(now.throttle).filter(|rate| *rate > 0),
+            replication_factor: now.replication_factor,
+        };
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PromoteLimits {
@@ -124,12 +141,13 @@ pub struct MirrorReply {
 
 impl MirrorRequest {
     pub fn wrap(&self) -> DescribeClusterRequest {
-        DescribeClusterRequest { unknown_tagged_fields: fields(self), ..Default::default() }
+        let unknown_tagged_fields = vec![json_field(MIRROR_TAG, self)];
+        DescribeClusterRequest { unknown_tagged_fields, ..Default::default() }
     }
 
     /// `None` for an ordinary request. The error does not quote the request, which has secrets.
     pub fn of(request: &DescribeClusterRequest) -> Option<Result<Self, &'static str>> {
-        let json = json(&request.unknown_tagged_fields)?;
+        let json = data_of(&request.unknown_tagged_fields, MIRROR_TAG)?;
         Some(match json.len() <= REQUEST_SIZE_MAX {
             true => serde_json::from_slice(json).or(Err("This broker does not know the request.")),
             false => Err("The request is larger than 768 KiB."),
@@ -139,21 +157,12 @@ impl MirrorRequest {
 
 impl MirrorReply {
     pub fn wrap(&self) -> DescribeClusterResponse {
-        DescribeClusterResponse { unknown_tagged_fields: fields(self), ..Default::default() }
+        let unknown_tagged_fields = vec![json_field(MIRROR_TAG, self)];
+        DescribeClusterResponse { unknown_tagged_fields, ..Default::default() }
     }
 
     /// `None` if the broker has refused the request, or knows no mirrors.
     pub fn of(response: &DescribeClusterResponse) -> Option<Self> {
-        serde_json::from_slice(json(&response.unknown_tagged_fields)?).ok()
+        json_of(&response.unknown_tagged_fields, MIRROR_TAG)
     }
-}
-
-fn fields(message: &impl Serialize) -> Vec<UnknownTaggedField> {
-    // Structs, numbers, and maps whose keys are text: nothing that JSON cannot hold.
-    let data = serde_json::to_vec(message).unwrap_or_default().into();
-    vec![UnknownTaggedField { tag: MIRROR_TAG, data }]
-}
-
-fn json(fields: &[UnknownTaggedField]) -> Option<&[u8]> {
-    fields.iter().find(|field| field.tag == MIRROR_TAG).map(|field| &*field.data)
 }

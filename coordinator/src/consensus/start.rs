@@ -22,7 +22,7 @@ use super::proposal_queue::ProposalQueue;
 use super::raft::RaftConfig;
 use super::snapshot_files::{SnapshotFiles, SnapshotThread};
 use super::snapshotter::{SnapshotReaders, Snapshotter};
-use super::{Ensemble, EnsembleOptions, Parts, SharedStatus, StartError};
+use super::{Ensemble, EnsembleOptions, SharedStatus, StartError};
 use crate::storage::commit_mark::CommitMarks;
 use crate::watches::LiveState;
 
@@ -249,8 +249,7 @@ pub(crate) fn build(
         noted: 0,
         awaited_logged_at: std::time::Instant::now(),
     };
-    let ensemble =
-        Ensemble::new(Parts { member_id, proposal_queue, status, live, session_tracker, clock });
+    let ensemble = Ensemble { member_id, proposal_queue, status, live, session_tracker, clock };
     let (log, applier) = (log_runner, apply_runner);
     Built { driver, ensemble, log, applier, files, log_jobs, snapshot_jobs }
 }

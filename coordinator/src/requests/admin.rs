@@ -11,11 +11,12 @@ use ottla_common::coordination::protocol::admin::{
     AdminRequest, AdminResponse, MemberFigures, MemberInfo, MemberStatus, Members,
 };
 use ottla_common::coordination::protocol::{CoordinationError, permission};
-use ottla_common::types::{MemberId, Zxid};
+use ottla_common::types::MemberId;
 
 use super::Service;
 use super::backup::Backup;
 use super::members::not_changed;
+use crate::consensus::load::zxid_of;
 use crate::consensus::raft::{Member, MemberRole, MembershipChange, Role};
 use crate::limits::IDENTITIES_MAX;
 use crate::tree::{Identity, Tree, acl};
@@ -237,8 +238,4 @@ impl Service {
             failure: log.failure.map(|failure| failure.to_string()),
         }
     }
-}
-
-fn zxid_of(index: u64) -> Zxid {
-    Zxid(i64::try_from(index).unwrap_or(i64::MAX))
 }

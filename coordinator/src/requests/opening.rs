@@ -12,7 +12,7 @@ use crate::consensus::write_chain::WriteChain;
 use crate::limits::PASSWORD_SIZE;
 use crate::sessions::expiry::SessionConnection;
 use crate::tree::{Action, Command, Effect, Identity, acl};
-use crate::watches::{ConnectionId, ConnectionKind, NewConnection, Outbox};
+use crate::watches::{ConnectionId, ConnectionKind, LiveConnection, Outbox};
 
 /// The request with which a connection begins.
 #[derive(Clone, Debug)]
@@ -106,7 +106,7 @@ impl Service {
             identities.push(Identity { scheme: acl::SUPER.to_owned(), id: String::new() });
         }
         let identities: Arc<[Identity]> = identities.into();
-        let new = NewConnection {
+        let new = LiveConnection {
             session_id,
             connection_epoch,
             kind: opening.kind,

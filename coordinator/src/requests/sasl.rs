@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
-use std::fmt::Write as _;
 
 use md5::{Digest, Md5};
 use ottla_common::mac::secrets_equal;
@@ -170,10 +169,7 @@ fn latin1(text: &str) -> Vec<u8> {
 }
 
 fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut hex, byte| {
-        let _ = write!(hex, "{byte:02x}");
-        hex
-    })
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Parses the fields of a token: `name=value` or `name="value"`, separated by commas. Each name may

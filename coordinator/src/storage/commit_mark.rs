@@ -9,11 +9,9 @@
 
 use std::path::{Path, PathBuf};
 
-use ottla_protocol::crc32c;
-
 use super::StorageError;
 use super::files::{DataFile, Files};
-use super::wal_record::Fields;
+use super::wal_record::{Fields, with_checksum};
 
 const MAGIC: [u8; 8] = *b"OTTLACM1";
 
@@ -37,12 +35,7 @@ impl CommitMark {
 
     /// Layout: magic, index, term, checksum, all little-endian.
     fn encode(self) -> Vec<u8> {
-        let mut bytes = MAGIC.to_vec();
-        bytes.extend_from_slice(&self.index.to_le_bytes());
-        bytes.extend_from_slice(&self.term.to_le_bytes());
-        let checksum = crc32c::checksum(&bytes);
-        bytes.extend_from_slice(&checksum.to_le_bytes());
-        bytes
+        with_checksum(&[&MAGIC, &self.index.to_le_bytes(), &self.term.to_le_bytes()])
     }
 
     /// Replaces the stored mark. If the disk fails, the previous one is kept.

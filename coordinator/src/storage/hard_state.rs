@@ -4,12 +4,11 @@
 use std::path::{Path, PathBuf};
 
 use ottla_common::types::{MemberId, Uuid};
-use ottla_protocol::crc32c;
 use serde::{Deserialize, Serialize};
 
 use super::StorageError;
 use super::files::Files;
-use super::wal_record::Fields;
+use super::wal_record::{Fields, with_checksum};
 
 const MAGIC: [u8; 8] = *b"OTTLAVO2";
 
@@ -53,16 +52,15 @@ impl HardState {
     /// Layout: magic, term, whether there is a vote, the vote, the standing, whether the ensemble
     /// is known, its ID, checksum.
     fn encode(self) -> Vec<u8> {
-        let mut bytes = MAGIC.to_vec();
-        bytes.extend_from_slice(&self.term.to_le_bytes());
-        bytes.extend_from_slice(&u64::from(self.vote.is_some()).to_le_bytes());
-        bytes.extend_from_slice(&self.vote.map_or(0, |vote| vote.0).to_le_bytes());
-        bytes.extend_from_slice(&(self.standing as u64).to_le_bytes());
-        bytes.extend_from_slice(&u64::from(self.cluster_id.is_some()).to_le_bytes());
-        bytes.extend_from_slice(&self.cluster_id.unwrap_or_default().0);
-        let checksum = crc32c::checksum(&bytes);
-        bytes.extend_from_slice(&checksum.to_le_bytes());
-        bytes
+        with_checksum(&[
+            &MAGIC,
+            &self.term.to_le_bytes(),
+            &u64::from(self.vote.is_some()).to_le_bytes(),
+            &self.vote.map_or(0, |vote| vote.0).to_le_bytes(),
+            &(self.standing as u64).to_le_bytes(),
+            &u64::from(self.cluster_id.is_some()).to_le_bytes(),
+            &self.cluster_id.unwrap_or_default().0,
+        ])
     }
 
     /// Replaces the stored state durably.

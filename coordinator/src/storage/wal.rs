@@ -6,13 +6,11 @@
 
 use std::path::{Path, PathBuf};
 
-use ottla_protocol::crc32c;
-
 use super::StorageError;
 use super::files::{DataFile, Files, numbered_path};
 use super::wal_reader::{LogReader, SEGMENT_EXTENSION, SegmentReader, Step, find_later_record};
 use super::wal_record::{
-    Entry, Fields, SEGMENT_HEADER_SIZE, SegmentHeader, encode_record, record_size,
+    Entry, Fields, SEGMENT_HEADER_SIZE, SegmentHeader, encode_record, record_size, with_checksum,
 };
 
 /// The encoding buffer keeps up to this capacity between batches, in bytes.
@@ -360,12 +358,11 @@ impl Extent {
     }
 
     fn encode(self) -> Vec<u8> {
-        let mut bytes = Self::MAGIC.to_vec();
-        bytes.extend_from_slice(&self.newest_segment.to_le_bytes());
-        bytes.extend_from_slice(&self.flushed.to_le_bytes());
-        let checksum = crc32c::checksum(&bytes);
-        bytes.extend_from_slice(&checksum.to_le_bytes());
-        bytes
+        with_checksum(&[
+            &Self::MAGIC,
+            &self.newest_segment.to_le_bytes(),
+            &self.flushed.to_le_bytes(),
+        ])
     }
 
     fn store(self, folder: &Path, files: &Files) -> Result<(), StorageError> {

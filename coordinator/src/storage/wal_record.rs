@@ -198,6 +198,13 @@ fn put(target: &mut &mut [u8], bytes: &[u8]) {
     *target = rest;
 }
 
+/// The fields one after the other, and their checksum.
+pub(super) fn with_checksum(fields: &[&[u8]]) -> Vec<u8> {
+    let mut bytes = fields.concat();
+    bytes.extend(crc32c::checksum(&bytes).to_le_bytes());
+    bytes
+}
+
 /// Reads consecutive fields of fixed size. Returns zeros beyond the end, which callers exclude by
 /// the length of their arrays.
 pub struct Fields<'a>(pub &'a [u8]);

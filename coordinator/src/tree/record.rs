@@ -9,11 +9,13 @@
 //!     mzxid, mtime, version; pzxid, children created; aversion | the data, up to the end
 //! ```
 //!
-//! Numbers are varints. Later zxids are relative to czxid, and mtime is relative to ctime.
+//! Numbers are varints; signed ones are zigzag encoded, so that those near zero are short. Later
+//! zxids are relative to czxid, and mtime is relative to ctime.
 
 use std::sync::Arc;
 
 use ottla_common::types::{SessionId, Zxid};
+use ottla_protocol::varint::{put_varlong, take_varlong};
 
 use super::command::AclList;
 use super::node::{Node, NodeKind};
@@ -71,24 +73,24 @@ pub(crate) fn of_packed(name: &str, node: &Node, acl: u8) -> Vec<u8> {
     flag(ACL_CHANGED, node.aversion != 0);
     let mut record = begin(name, flags, node.data().len());
     record.push(acl);
-    put_signed(node.czxid.0, &mut record);
-    put_signed(node.ctime_ms, &mut record);
+    put_varlong(&mut record, node.czxid.0);
+    put_varlong(&mut record, node.ctime_ms);
     match node.kind {
         NodeKind::Persistent | NodeKind::Container => {}
-        NodeKind::Ephemeral(session_id) => put_signed(session_id.0, &mut record),
+        NodeKind::Ephemeral(session_id) => put_varlong(&mut record, session_id.0),
         NodeKind::Ttl { ttl_ms } => put(ttl_ms, &mut record),
     }
     if data_changed {
-        put_signed(node.mzxid.0.wrapping_sub(node.czxid.0), &mut record);
-        put_signed(node.mtime_ms.wrapping_sub(node.ctime_ms), &mut record);
-        put_signed(i64::from(node.version), &mut record);
+        put_varlong(&mut record, node.mzxid.0.wrapping_sub(node.czxid.0));
+        put_varlong(&mut record, node.mtime_ms.wrapping_sub(node.ctime_ms));
+        put_varlong(&mut record, i64::from(node.version));
     }
     if children_changed {
-        put_signed(node.pzxid.0.wrapping_sub(node.czxid.0), &mut record);
-        put_signed(i64::from(node.children_created), &mut record);
+        put_varlong(&mut record, node.pzxid.0.wrapping_sub(node.czxid.0));
+        put_varlong(&mut record, i64::from(node.children_created));
     }
     if node.aversion != 0 {
-        put_signed(i64::from(node.aversion), &mut record);
+        put_varlong(&mut record, i64::from(node.aversion));
     }
     record.extend_from_slice(node.data());
     end(&mut record);
@@ -203,11 +205,6 @@ fn put(mut value: u64, out: &mut Vec<u8>) {
     }
 }
 
-/// Zigzag encoding: numbers near zero are short, whatever their sign.
-fn put_signed(value: i64, out: &mut Vec<u8>) {
-    put(((value << 1) ^ (value >> 63)).cast_unsigned(), out);
-}
-
 /// The bytes that have not been read yet.
 struct Fields<'a>(&'a [u8]);
 
@@ -231,8 +228,7 @@ impl Fields<'_> {
     }
 
     fn signed(&mut self) -> Option<i64> {
-        let value = self.number()?;
-        Some((value >> 1).cast_signed() ^ -(value & 1).cast_signed())
+        take_varlong(&mut self.0)
     }
 
     fn small(&mut self) -> Option<i32> {

@@ -49,18 +49,9 @@ struct State {
 #[derive(Debug, Default)]
 struct Clients {
     watches: WatchTable,
-    connections: HashMap<ConnectionId, Connection>,
+    connections: HashMap<ConnectionId, LiveConnection>,
     by_session: HashMap<SessionId, BTreeSet<ConnectionId>>,
     connections_ever: u64,
-}
-
-#[derive(Debug)]
-struct Connection {
-    session_id: SessionId,
-    connection_epoch: u64,
-    kind: ConnectionKind,
-    identities: Arc<[Identity]>,
-    outbox: Outbox,
 }
 
 /// How a connection's client learns whether its session is alive.
@@ -84,9 +75,9 @@ pub(crate) struct WatchCounts {
     pub watches: usize,
 }
 
-/// A new connection to register.
+/// A client's connection to this member.
 #[derive(Debug)]
-pub struct NewConnection {
+pub struct LiveConnection {
     pub session_id: SessionId,
     /// The number of this connection in its session.
     pub connection_epoch: u64,
@@ -193,7 +184,7 @@ impl LiveState {
     }
 
     /// Registers a connection, if it is the newest one of a live session.
-    pub fn connect(&self, new: NewConnection) -> Result<ConnectionId, CoordinationError> {
+    pub fn connect(&self, new: LiveConnection) -> Result<ConnectionId, CoordinationError> {
         let state = self.state.read();
         // The lock is held until the connection is registered, so that no command can end or move
         // the session without closing it.
@@ -208,10 +199,8 @@ impl LiveState {
         let mut clients = self.clients.lock();
         clients.connections_ever += 1;
         let id = ConnectionId(clients.connections_ever);
-        let NewConnection { session_id, connection_epoch, kind, identities, outbox } = new;
-        clients.by_session.entry(session_id).or_default().insert(id);
-        let connection = Connection { session_id, connection_epoch, kind, identities, outbox };
-        clients.connections.insert(id, connection);
+        clients.by_session.entry(new.session_id).or_default().insert(id);
+        clients.connections.insert(id, new);
         Ok(id)
     }
 

@@ -133,7 +133,9 @@ async fn a_consumer_gets_all_produced_records() {
     }
 
     let mut consumer = Consumer::new(cluster.clone(), ConsumerOptions::default());
-    consumer.assign_topic(&topic, Position::Earliest).await.unwrap();
+    for partition in 0..3 {
+        consumer.assign(TopicPartition::new(topic.as_str(), partition), Position::Earliest);
+    }
     let mut next = BTreeMap::new();
     for (partition, record) in read(&mut consumer, 3_000).await {
         let expected = next.entry(partition).or_insert(0);

@@ -386,7 +386,7 @@ async fn the_state_topic_is_pruned_and_forgets_deleted_topics() {
     queue.brokers.start_broker(1).await.unwrap();
     assert_eq!(queue.member("b").await.take().await.iter().map(|it| it.0).collect::<Vec<_>>(), [1]);
     let parts = queue.brokers.broker(1).parts();
-    parts.admin.delete_topic(parts.image.load().topic("jobs").unwrap()).await.unwrap();
+    parts.admin.remove_topic(parts.image.load().topic("jobs").unwrap(), false).await.unwrap();
     until_it_keeps(&queue, 0).await;
     queue.brokers.stop().await;
 }

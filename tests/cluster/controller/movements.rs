@@ -182,7 +182,7 @@ async fn partitions_can_be_added_and_the_topic_deleted_during_a_reassignment() {
     let grown = parts.image.load().topic(TOPIC).unwrap().clone();
     assert_eq!(grown.partitions[0].adding, ids(&[3]));
     assert_eq!(grown.partitions[1].replicas.len(), 2);
-    parts.admin.delete_topic(&before).await.unwrap();
+    parts.admin.remove_topic(&before, false).await.unwrap();
     assert!(parts.image.load().topic(TOPIC).is_none());
     let gone = parts.admin.create_partitions(&before, 3, None, false).await.unwrap_err();
     assert_eq!(gone.code, ErrorCode::UnknownTopicOrPartition);

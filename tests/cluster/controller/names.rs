@@ -92,7 +92,7 @@ async fn requests_with_an_outdated_topic_id_change_nothing() {
     fixture.create(&[]).await;
     let outdated = fixture.image.load();
     let deleted = outdated.topic("t").unwrap();
-    fixture.admin.delete_topic(deleted).await.unwrap();
+    fixture.admin.remove_topic(deleted, false).await.unwrap();
     fixture.create(&[]).await;
 
     // `late` acts for a broker whose image still shows the deleted topic.
@@ -102,7 +102,7 @@ async fn requests_with_an_outdated_topic_id_change_nothing() {
     let unknown = ErrorCode::UnknownTopicOrPartition;
     let change = ConfigChange::Replace(vec![("retention.ms".to_owned(), Some("1".to_owned()))]);
     assert_eq!(late.alter_topic_config("t", &change, false).await.unwrap_err().code, unknown);
-    assert_eq!(late.delete_topic(deleted).await.unwrap_err().code, unknown);
+    assert_eq!(late.remove_topic(deleted, false).await.unwrap_err().code, unknown);
     assert!(late.create_partitions(deleted, 2, None, false).await.is_err());
     let moved = BTreeMap::from([(0, Some(vec![BrokerId(2)]))]);
     let moves = BTreeMap::from([(deleted.name.clone(), moved)]);
@@ -142,7 +142,7 @@ async fn a_new_topic_does_not_inherit_the_configuration_of_a_deleted_one() {
         let overrides = image.topic_overrides("t");
         let held: Vec<_> = overrides.iter().map(|(key, value)| (&**key, &**value)).collect();
         assert_eq!(held, configs);
-        fixture.admin.delete_topic(image.topic("t").unwrap()).await.unwrap();
+        fixture.admin.remove_topic(image.topic("t").unwrap(), false).await.unwrap();
     }
     fixture.stop().await;
 }

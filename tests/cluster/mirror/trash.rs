@@ -38,7 +38,7 @@ async fn a_purged_copy_is_made_again_without_a_broker_that_was_unregistered() {
     // The topic of offsets must not depend on that broker either.
     let offsets = parts.image.load().topic("__consumer_offsets").cloned();
     if let Some(offsets) = offsets {
-        parts.admin.delete_topic(&offsets).await.unwrap();
+        parts.admin.remove_topic(&offsets, false).await.unwrap();
     }
     retry(async || parts.admin.unregister_broker(BrokerId(2)).await).await;
     retry(async || mirror.admin.change_mirror(&resume()).await).await;

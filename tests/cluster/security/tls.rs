@@ -11,7 +11,7 @@ use ottla_client::producer::{Producer, ProducerOptions, ProducerRecord};
 use ottla_common::config::Settings;
 use ottla_common::kafka_client::{ClientError, ClientOptions, ClientSecurity, Connection};
 use ottla_common::tls::{Connector, ConnectorOptions, Store};
-use ottla_common::types::BrokerId;
+use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_protocol::records::RecordLimits;
 use ottla_tests::brokers::Brokers;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -68,7 +68,7 @@ async fn replicate(brokers: &Brokers, cluster: &Cluster, topic: &str) {
         producer.send(record).await.unwrap().await.unwrap();
     }
     let mut consumer = Consumer::new(cluster.clone(), ConsumerOptions::default());
-    consumer.assign_topic(topic, Position::Earliest).await.unwrap();
+    consumer.assign(TopicPartition::new(topic, 0), Position::Earliest);
     let mut read = Vec::new();
     while read.len() < values.len() {
         let fetched = consumer.poll(TIMEOUT).await.unwrap();

@@ -35,10 +35,8 @@ pub(crate) fn upgrade(
     group: &ClassicGroup,
     image: &MetadataImage,
 ) -> Result<Vec<ConsumerGroupRecord>, WireError> {
-    let mut members = Vec::new();
-    for member in group.members() {
-        members.push(upgraded(member, group, image)?);
-    }
+    let members = group.members().map(|member| upgraded(member, group, image));
+    let members: Vec<_> = members.collect::<Result<_, _>>()?;
     let mut builder = RecordBuilder::new(&(&**group.id()).into());
     members.iter().for_each(|member| builder.member(member));
     // A metadata hash of 0 matches no existing topics, so the next check of the topics starts a new
@@ -116,10 +114,8 @@ impl ConsumerGroup {
         let rest: Vec<&ConsumerMember> =
             self.members.values().filter(|member| !leaving.contains(&member.id)).collect();
         let protocol = elect_protocol(&rest);
-        let mut members = Vec::with_capacity(rest.len());
-        for member in &rest {
-            members.push(self.downgraded(member, &protocol, image)?);
-        }
+        let members = rest.iter().map(|member| self.downgraded(member, &protocol, image));
+        let members: Vec<_> = members.collect::<Result<_, _>>()?;
         let value = GroupMetadataValue {
             protocol_type: CONSUMER_PROTOCOL.into(),
             generation: self.epochs.group,

@@ -28,7 +28,7 @@ use ottla_protocol::messages::records::consumer_group_target_assignment_metadata
     ConsumerGroupTargetAssignmentMetadataKey as AssignmentKey,
     ConsumerGroupTargetAssignmentMetadataValue as AssignmentValue,
 };
-use ottla_protocol::wire::{Decode, KafkaString, Reader, WireError};
+use ottla_protocol::wire::KafkaString;
 use partition_metadata::ConsumerGroupPartitionMetadataKey as PartitionsKey;
 
 use super::ConsumerGroup;
@@ -36,103 +36,33 @@ use super::member::ConsumerMember;
 use super::subscription::ResolvedRegex;
 use crate::assignors::Assignment;
 use crate::membership::progress::{Progress, add_partitions};
-use crate::record_set::{read, write};
-use ottla_machine::Record;
+use crate::record_set::{record_builder, record_set};
 
-/// A decoded record. Without a value it is a tombstone.
-#[derive(Clone, Debug, PartialEq)]
-#[expect(clippy::large_enum_variant, reason = "lives for one request, in short lists")]
-pub enum ConsumerGroupRecord {
-    /// A member's subscription and client.
-    Member(MemberKey, Option<MemberValue>),
-    /// The group's epoch.
-    Group(GroupKey, Option<GroupValue>),
-    /// Partition metadata, which Kafka wrote before 4.1. Ignored.
-    Partitions(PartitionsKey),
-    /// A regular expression with the topics that it matches.
-    Regex(RegexKey, Option<RegexValue>),
-    /// A member's target assignment.
-    Target(TargetKey, Option<TargetValue>),
-    /// The epoch of the target assignment.
-    Assignment(AssignmentKey, Option<AssignmentValue>),
-    /// A member's epoch and the partitions that it owns.
-    Progress(ProgressKey, Option<ProgressValue>),
-}
-
-impl ConsumerGroupRecord {
-    /// Decodes a record. `None` if it is of another type.
-    ///
-    /// # Errors
-    /// Damaged bytes, or a later version.
-    pub fn decode(record: &Record) -> Result<Option<Self>, WireError> {
-        let mut key = Reader::new(record.key.clone());
-        let kind = key.i16()?;
-        let value = record.value.as_ref();
-        Ok(Some(match kind {
-            MemberKey::TYPE => Self::Member(MemberKey::decode(&mut key, 0)?, read(value)?),
-            GroupKey::TYPE => Self::Group(GroupKey::decode(&mut key, 0)?, read(value)?),
-            PartitionsKey::TYPE => Self::Partitions(PartitionsKey::decode(&mut key, 0)?),
-            RegexKey::TYPE => Self::Regex(RegexKey::decode(&mut key, 0)?, read(value)?),
-            TargetKey::TYPE => Self::Target(TargetKey::decode(&mut key, 0)?, read(value)?),
-            AssignmentKey::TYPE => {
-                Self::Assignment(AssignmentKey::decode(&mut key, 0)?, read(value)?)
-            }
-            ProgressKey::TYPE => Self::Progress(ProgressKey::decode(&mut key, 0)?, read(value)?),
-            _ => return Ok(None),
-        }))
+record_set!(
+    #[expect(clippy::large_enum_variant, reason = "lives for one request, in short lists")]
+    ConsumerGroupRecord {
+        /// A member's subscription and client.
+        Member(MemberKey, MemberValue),
+        /// The group's epoch.
+        Group(GroupKey, GroupValue),
+        /// A regular expression with the topics that it matches.
+        Regex(RegexKey, RegexValue),
+        /// A member's target assignment.
+        Target(TargetKey, TargetValue),
+        /// The epoch of the target assignment.
+        Assignment(AssignmentKey, AssignmentValue),
+        /// A member's epoch and the partitions that it owns.
+        Progress(ProgressKey, ProgressValue),
     }
-
-    /// # Errors
-    /// A text that is too long; requests cannot carry one.
-    pub fn encode(&self) -> Result<Record, WireError> {
-        match self {
-            Self::Member(key, value) => write(MemberKey::TYPE, key, value.as_ref()),
-            Self::Group(key, value) => write(GroupKey::TYPE, key, value.as_ref()),
-            Self::Partitions(key) => Record::tombstone(PartitionsKey::TYPE, key),
-            Self::Regex(key, value) => write(RegexKey::TYPE, key, value.as_ref()),
-            Self::Target(key, value) => write(TargetKey::TYPE, key, value.as_ref()),
-            Self::Assignment(key, value) => write(AssignmentKey::TYPE, key, value.as_ref()),
-            Self::Progress(key, value) => write(ProgressKey::TYPE, key, value.as_ref()),
-        }
+    ignored {
+        /// Partition metadata, which Kafka wrote before 4.1.
+        Partitions(PartitionsKey),
     }
+);
 
-    pub fn group_id(&self) -> &KafkaString {
-        match self {
-            Self::Member(key, _) => &key.group_id,
-            Self::Group(key, _) => &key.group_id,
-            Self::Partitions(key) => &key.group_id,
-            Self::Regex(key, _) => &key.group_id,
-            Self::Target(key, _) => &key.group_id,
-            Self::Assignment(key, _) => &key.group_id,
-            Self::Progress(key, _) => &key.group_id,
-        }
-    }
-
-    pub fn is_tombstone(&self) -> bool {
-        match self {
-            Self::Member(_, value) => value.is_none(),
-            Self::Group(_, value) => value.is_none(),
-            Self::Partitions(_) => true,
-            Self::Regex(_, value) => value.is_none(),
-            Self::Target(_, value) => value.is_none(),
-            Self::Assignment(_, value) => value.is_none(),
-            Self::Progress(_, value) => value.is_none(),
-        }
-    }
-}
-
-/// Builds the records of a decision.
-#[derive(Debug)]
-pub(crate) struct RecordBuilder {
-    group_id: KafkaString,
-    pub records: Vec<ConsumerGroupRecord>,
-}
+record_builder!(pub(crate) RecordBuilder, ConsumerGroupRecord);
 
 impl RecordBuilder {
-    pub(crate) fn new(group_id: &KafkaString) -> Self {
-        Self { group_id: group_id.clone(), records: Vec::new() }
-    }
-
     pub(crate) fn member(&mut self, member: &ConsumerMember) {
         let key = MemberKey { group_id: self.group_id.clone(), member_id: member.id.clone() };
         self.records.push(ConsumerGroupRecord::Member(key, Some(member.metadata_value())));
@@ -154,27 +84,10 @@ impl RecordBuilder {
         self.records.push(ConsumerGroupRecord::Target(key, Some(value)));
     }
 
-    pub(crate) fn remove_member(&mut self, member_id: &KafkaString) {
-        let (group_id, member_id) = (self.group_id.clone(), member_id.clone());
-        let key = ProgressKey { group_id: group_id.clone(), member_id: member_id.clone() };
-        self.records.push(ConsumerGroupRecord::Progress(key, None));
-        let key = TargetKey { group_id: group_id.clone(), member_id: member_id.clone() };
-        self.records.push(ConsumerGroupRecord::Target(key, None));
-        self.records.push(ConsumerGroupRecord::Member(MemberKey { group_id, member_id }, None));
-    }
-
     pub(crate) fn epoch(&mut self, epoch: i32, metadata_hash: i64) {
         let value = GroupValue { epoch, metadata_hash, ..GroupValue::default() };
         let key = GroupKey { group_id: self.group_id.clone() };
         self.records.push(ConsumerGroupRecord::Group(key, Some(value)));
-    }
-
-    /// The epoch of the target assignment.
-    pub(crate) fn assignment_epoch(&mut self, assignment_epoch: i32, assignment_timestamp: i64) {
-        let rest = AssignmentValue::default();
-        let value = AssignmentValue { assignment_epoch, assignment_timestamp, ..rest };
-        let key = AssignmentKey { group_id: self.group_id.clone() };
-        self.records.push(ConsumerGroupRecord::Assignment(key, Some(value)));
     }
 
     /// The topics that a regular expression matches; `None` if no member uses it any more.

@@ -33,7 +33,7 @@ use super::topology::Topology;
 use super::{AssignmentConfigs, StreamsGroup, endpoints};
 use crate::membership::progress::{Progress, add_partitions};
 use crate::membership::roster::GroupMember;
-use crate::record_set::record_set;
+use crate::record_set::{record_builder, record_set};
 
 record_set!(StreamsGroupRecord {
     /// The group's epoch, and what it was raised for.
@@ -49,17 +49,9 @@ record_set!(StreamsGroupRecord {
     Topology(TopologyKey, TopologyValue),
 });
 
-/// Builds the records of a decision.
-pub(super) struct StreamsRecords {
-    group_id: KafkaString,
-    pub records: Vec<StreamsGroupRecord>,
-}
+record_builder!(pub(super) StreamsRecords, StreamsGroupRecord);
 
 impl StreamsRecords {
-    pub(super) fn new(group_id: &KafkaString) -> Self {
-        Self { group_id: group_id.clone(), records: Vec::new() }
-    }
-
     pub(super) fn member(&mut self, member: &StreamsMember) {
         let key = MemberKey { group_id: self.group_id.clone(), member_id: member.id.clone() };
         self.records.push(StreamsGroupRecord::Member(key, Some(member.metadata.to_record())));
@@ -90,15 +82,6 @@ impl StreamsRecords {
         self.records.push(StreamsGroupRecord::Target(key, Some(value)));
     }
 
-    pub(super) fn remove_member(&mut self, member_id: &KafkaString) {
-        let (group_id, member_id) = (self.group_id.clone(), member_id.clone());
-        let key = ProgressKey { group_id: group_id.clone(), member_id: member_id.clone() };
-        self.records.push(StreamsGroupRecord::Progress(key, None));
-        let key = TargetKey { group_id: group_id.clone(), member_id: member_id.clone() };
-        self.records.push(StreamsGroupRecord::Target(key, None));
-        self.records.push(StreamsGroupRecord::Member(MemberKey { group_id, member_id }, None));
-    }
-
     pub(super) fn topology(&mut self, topology: &Topology) {
         let key = TopologyKey { group_id: self.group_id.clone() };
         self.records.push(StreamsGroupRecord::Topology(key, Some(topology.to_record())));
@@ -125,13 +108,6 @@ impl StreamsRecords {
         };
         let key = GroupKey { group_id: self.group_id.clone() };
         self.records.push(StreamsGroupRecord::Group(key, Some(value)));
-    }
-
-    pub(super) fn assignment_epoch(&mut self, assignment_epoch: i32, assignment_timestamp: i64) {
-        let value =
-            AssignmentValue { assignment_epoch, assignment_timestamp, ..Default::default() };
-        let key = AssignmentKey { group_id: self.group_id.clone() };
-        self.records.push(StreamsGroupRecord::Assignment(key, Some(value)));
     }
 
     /// Removes a group without members, in the order that Kafka expects.

@@ -1,6 +1,6 @@
 //! The typed topic configs.
 
-use ottla_protocol::compression::Compression;
+use ottla_protocol::compression::{Compression, TargetCompression};
 use ottla_protocol::record_batch::TimestampType;
 
 use super::keys::{self, Value};
@@ -18,16 +18,6 @@ pub enum AcksAllDurability {
     PageCache,
 }
 
-/// The codec in which batches are stored (`compression.type`).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum CompressionType {
-    /// The producer's codec.
-    #[default]
-    Producer,
-    /// This codec; other batches are recompressed. `uncompressed` is [`Compression::None`].
-    Fixed(Compression),
-}
-
 /// The effective configs of a topic. Fields are named like their keys.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TopicConfig {
@@ -39,7 +29,7 @@ pub struct TopicConfig {
     /// -1 for gzip's default.
     pub compression_gzip_level: i32,
     pub compression_zstd_level: i32,
-    pub compression_type: CompressionType,
+    pub compression_type: TargetCompression,
     /// How long tombstones are kept after compaction.
     pub delete_retention_ms: i64,
     /// Whether share groups may write dead letters to the topic.
@@ -150,14 +140,14 @@ impl Default for TopicConfig {
     }
 }
 
-fn compression_type(text: &str) -> CompressionType {
+fn compression_type(text: &str) -> TargetCompression {
     match text {
-        "uncompressed" => CompressionType::Fixed(Compression::None),
-        "gzip" => CompressionType::Fixed(Compression::Gzip),
-        "snappy" => CompressionType::Fixed(Compression::Snappy),
-        "lz4" => CompressionType::Fixed(Compression::Lz4),
-        "zstd" => CompressionType::Fixed(Compression::Zstd),
-        _ => CompressionType::Producer,
+        "uncompressed" => TargetCompression::Fixed(Compression::None),
+        "gzip" => TargetCompression::Fixed(Compression::Gzip),
+        "snappy" => TargetCompression::Fixed(Compression::Snappy),
+        "lz4" => TargetCompression::Fixed(Compression::Lz4),
+        "zstd" => TargetCompression::Fixed(Compression::Zstd),
+        _ => TargetCompression::Producer,
     }
 }
 
@@ -204,7 +194,7 @@ mod tests {
     fn defaults_are_kafkas() {
         let config = TopicConfig::default();
         assert!(config.cleanup_delete && !config.cleanup_compact && !config.preallocate);
-        assert_eq!(config.compression_type, CompressionType::Producer);
+        assert_eq!(config.compression_type, TargetCompression::Producer);
         assert_eq!(config.max_message_bytes, 1_048_588);
         assert_eq!(config.segment_bytes, 1 << 30);
         assert_eq!((config.retention_ms, config.retention_bytes), (604_800_000, -1));
@@ -224,7 +214,7 @@ mod tests {
             ("internal.segment.bytes", "4096"),
         ]);
         assert!(config.cleanup_compact && !config.cleanup_delete);
-        assert_eq!(config.compression_type, CompressionType::Fixed(Compression::None));
+        assert_eq!(config.compression_type, TargetCompression::Fixed(Compression::None));
         assert_eq!(config.message_timestamp_type, TimestampType::LogAppendTime);
         assert_eq!(config.acks_all_durability, AcksAllDurability::PageCache);
         assert_eq!(config.segment_bytes, 4096);

@@ -83,10 +83,7 @@ pub(super) fn schemas(session: &mut Session<'_>) -> Result<String, ApiError> {
         if names::has_prefix(subject, &prefix) && session.caller.sees(subject) {
             let wanted = versions.iter().filter(|version| with_deleted || !version.is_deleted);
             let mut wanted = wanted.map(|version| (subject, version));
-            match only_latest {
-                true => found.extend(wanted.next_back()),
-                false => found.extend(wanted),
-            }
+            if only_latest { found.extend(wanted.next_back()) } else { found.extend(wanted) }
         }
     }
     let mut found = session.page(found);

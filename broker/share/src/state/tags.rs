@@ -9,8 +9,7 @@
 //! - 10101, in a batch, 8 bytes: `not_before_ms`.
 //! - 10102, in a partition of a read or a write, 8 bytes: the sequence number of the call.
 
-use bytes::Bytes;
-use ottla_protocol::additions::EXTENSION_TAG;
+use ottla_protocol::additions::{EXTENSION_TAG, array_of, data_of, tagged_field};
 pub(crate) use ottla_protocol::additions::{NOT_BEFORE_TAG, SEQUENCE_TAG};
 use ottla_protocol::varint::{put_varlong, take_varlong};
 use ottla_protocol::wire::{UnknownTaggedField, WireError};
@@ -19,18 +18,13 @@ use super::{DelayRule, Due, Extension, Frontier, Zone};
 
 const VERSION: u8 = 0;
 
-fn data_of(fields: &[UnknownTaggedField], tag: u32) -> Option<&[u8]> {
-    fields.iter().find(|field| field.tag == tag).map(|field| field.data.as_ref())
-}
-
 /// Left out if it is 0.
 pub(crate) fn number_field(tag: u32, number: i64) -> Option<UnknownTaggedField> {
-    let data = || Bytes::copy_from_slice(&number.to_be_bytes());
-    (number != 0).then(|| UnknownTaggedField { tag, data: data() })
+    (number != 0).then(|| tagged_field(tag, &number.to_be_bytes()))
 }
 
 pub(crate) fn number_in(fields: &[UnknownTaggedField], tag: u32) -> i64 {
-    data_of(fields, tag).and_then(|data| data.try_into().ok()).map_or(0, i64::from_be_bytes)
+    array_of(fields, tag).map_or(0, i64::from_be_bytes)
 }
 
 pub(crate) fn extension_field(extension: &Extension) -> UnknownTaggedField {
@@ -55,7 +49,7 @@ pub(crate) fn extension_field(extension: &Extension) -> UnknownTaggedField {
 /// # Errors
 /// Damaged bytes, or a later version. To skip such a field would lose the records of its zones.
 pub(crate) fn extension_in(fields: &[UnknownTaggedField]) -> Result<Option<Extension>, WireError> {
-    match data_of(fields, EXTENSION_TAG) {
+    match data_of(fields, EXTENSION_TAG).map(|data| &data[..]) {
         None => Ok(None),
         Some([VERSION, data @ ..]) => {
             take_extension(&mut &*data).map(Some).ok_or(WireError::TaggedSize(EXTENSION_TAG))

@@ -2,10 +2,11 @@
 //! metrics subscriptions, this broker, its loggers, and the defaults of all brokers.
 
 use ottla_common::logging::LogLevels;
-use ottla_common::topic_name::is_valid_name;
+use ottla_common::topic_name::check_topic_name;
 use ottla_common::types::BrokerId;
 use ottla_metadata::config::loggers;
 use ottla_protocol::ErrorCode;
+use ottla_protocol::wire::KafkaString;
 use serde_json::{Value, json};
 
 use super::authorization::{Operation, Resource};
@@ -24,7 +25,7 @@ pub(crate) const CLIENT_METRICS: i8 = 16;
 pub(crate) const GROUP: i8 = 32;
 
 /// The error message for duplicate resources in a request.
-pub(crate) const NAMED_TWICE: &str = "Each resource must appear at most once.";
+const NAMED_TWICE: &str = "Each resource must appear at most once.";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ConfigResource<'a> {
@@ -73,7 +74,10 @@ pub(crate) fn resource<'a>(
 ) -> Result<ConfigResource<'a>, ApiError> {
     let invalid = |text: String| Err((ErrorCode::InvalidRequest, text));
     match resource_type {
-        TOPIC => check_topic_name(name).map(|()| ConfigResource::Topic(name)),
+        TOPIC => match check_topic_name(name) {
+            Ok(()) => Ok(ConfigResource::Topic(name)),
+            Err(text) => Err((ErrorCode::InvalidTopicException, text)),
+        },
         BROKER if name.is_empty() => Ok(ConfigResource::AllBrokers),
         BROKER => match name.parse::<i32>() {
             Ok(id) if BrokerId(id) == context.parts.broker_id => Ok(ConfigResource::ThisBroker),
@@ -102,25 +106,6 @@ pub(crate) fn resource<'a>(
     }
 }
 
-fn check_topic_name(name: &str) -> Result<(), ApiError> {
-    if is_valid_name(name) {
-        return Ok(());
-    }
-    let text = match name {
-        "" => "Topic name is invalid: the empty string is not allowed".to_owned(),
-        "." | ".." => format!("Topic name is invalid: '{name}' is not allowed"),
-        long if long.len() > 249 => format!(
-            "Topic name is invalid: the length of '{long}' is longer than the max allowed length \
-             249"
-        ),
-        other => format!(
-            "Topic name is invalid: '{other}' contains one or more characters other than ASCII \
-             alphanumerics, '.', '_' and '-'"
-        ),
-    };
-    Err((ErrorCode::InvalidTopicException, text))
-}
-
 /// The log levels of this process. Fails if the broker is embedded in a program that has set up its
 /// own logging.
 pub(crate) fn log_levels() -> Result<LogLevels, ApiError> {
@@ -130,8 +115,29 @@ pub(crate) fn log_levels() -> Result<LogLevels, ApiError> {
     })
 }
 
+/// Checks and makes the change that a request has for one resource. Returns the error code and
+/// message for the response.
+pub(crate) async fn alter(
+    context: &Context,
+    kind: i8,
+    name: &str,
+    asked: Result<ConfigChange, ApiError>,
+    is_duplicate: bool,
+    validate_only: bool,
+) -> (i16, Option<KafkaString>) {
+    let changed = match (authorize(context, Operation::AlterConfigs, kind, name), asked) {
+        (Ok(()), _) if is_duplicate => Err((ErrorCode::InvalidRequest, NAMED_TWICE.to_owned())),
+        (Err(error), _) | (_, Err(error)) => Err(error),
+        (Ok(()), Ok(asked)) => change(context, kind, name, asked, validate_only).await,
+    };
+    match changed {
+        Ok(()) => (ErrorCode::None.code(), None),
+        Err((error, message)) => (error.code(), Some(message.into())),
+    }
+}
+
 /// Changes the configs of a resource that has passed [`authorize`].
-pub(crate) async fn change(
+async fn change(
     context: &Context,
     resource_type: i8,
     name: &str,

@@ -245,12 +245,12 @@ impl Mirrors {
                 "The stored login is not sent to a new address. Give the login with the address.",
             ));
         }
-        apply(&change, &mut link.settings);
+        change.apply(&mut link.settings);
         check_settings(&link.settings)?;
         if change.bootstrap.is_some() || change.properties.is_some() {
             connect(name, &link.settings, Some(link.source_cluster_id)).await?;
         }
-        self.edit_link(name, &|link| apply(&change, &mut link.settings)).await
+        self.edit_link(name, &|link| change.apply(&mut link.settings)).await
     }
 
     pub(super) async fn set_paused(&self, name: &str, is_paused: bool) -> Result<(), AdminError> {
@@ -355,20 +355,4 @@ impl Mirrors {
         replaced.extend(cut);
         Ok(replaced)
     }
-}
-
-fn apply(change: &LinkChange, settings: &mut LinkSettings) {
-    let (change, now) = (change.clone(), settings.clone());
-    *settings = LinkSettings {
-        bootstrap: change.bootstrap.unwrap_or(now.bootstrap),
-        properties: change.properties.unwrap_or(now.properties),
-        topics: change.topics.unwrap_or(now.topics),
-        groups: change.groups.unwrap_or(now.groups),
-        copies_acls: change.copies_acls.unwrap_or(now.copies_acls),
-        copies_quotas: change.copies_quotas.unwrap_or(now.copies_quotas),
-        forwards: change.forwards.unwrap_or(now.forwards),
-        is_standby: change.is_standby.unwrap_or(now.is_standby),
-        throttle: change.throttle.or(now.throttle).filter(|rate| *rate > 0),
-        replication_factor: now.replication_factor,
-    };
 }

@@ -8,10 +8,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use ottla_common::mirror::status::ClampedOffset;
 use ottla_common::types::{BrokerId, TopicId, Zxid};
-use ottla_protocol::additions::MIRROR_PEER_TAG;
+use ottla_protocol::additions::{MIRROR_PEER_TAG, json_field, json_of};
 use ottla_protocol::messages::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
-use ottla_protocol::wire::UnknownTaggedField;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
@@ -70,24 +68,16 @@ pub(super) type Replies = BTreeMap<BrokerId, Result<PeerReply, String>>;
 
 impl PeerRequest {
     pub(crate) fn of(request: &DescribeClusterRequest) -> Option<Self> {
-        message(&request.unknown_tagged_fields)
+        json_of(&request.unknown_tagged_fields, MIRROR_PEER_TAG)
     }
-}
-
-fn fields(message: &impl Serialize) -> Vec<UnknownTaggedField> {
-    let data = serde_json::to_vec(message).unwrap_or_default().into();
-    vec![UnknownTaggedField { tag: MIRROR_PEER_TAG, data }]
-}
-
-fn message<T: DeserializeOwned>(fields: &[UnknownTaggedField]) -> Option<T> {
-    serde_json::from_slice(&fields.iter().find(|field| field.tag == MIRROR_PEER_TAG)?.data).ok()
 }
 
 impl Mirrors {
     /// Asks all registered brokers, this one included. Errors name the broker.
     pub(super) async fn ask_all(self: &Arc<Self>, ask: Ask) -> Replies {
         let image = self.local.image.load();
-        let unknown_tagged_fields = fields(&PeerRequest { zxid: image.zxid, ask: ask.clone() });
+        let message = PeerRequest { zxid: image.zxid, ask: ask.clone() };
+        let unknown_tagged_fields = vec![json_field(MIRROR_PEER_TAG, &message)];
         let request = DescribeClusterRequest { unknown_tagged_fields, ..Default::default() };
         let (request, ask) = (&request, &ask);
         let asked = image.brokers.keys().copied().map(|id| async move {
@@ -96,7 +86,8 @@ impl Mirrors {
                     return self.carry_out(ask.clone()).await;
                 }
                 let response = self.peers.send(id, request).await.map_err(|it| it.to_string())?;
-                message(&response.unknown_tagged_fields).ok_or("it knows no mirrors")?
+                json_of(&response.unknown_tagged_fields, MIRROR_PEER_TAG)
+                    .ok_or("it knows no mirrors")?
             };
             let reply = timeout(ANSWER_TIMEOUT, reply)
                 .await
@@ -128,7 +119,10 @@ impl Mirrors {
         let reply = timeout(SERVE_TIMEOUT, served)
             .await
             .unwrap_or_else(|_| Err("not done in time".to_owned()));
-        DescribeClusterResponse { unknown_tagged_fields: fields(&reply), ..Default::default() }
+        DescribeClusterResponse {
+            unknown_tagged_fields: vec![json_field(MIRROR_PEER_TAG, &reply)],
+            ..Default::default()
+        }
     }
 
     async fn carry_out(self: &Arc<Self>, ask: Ask) -> Result<PeerReply, String> {

@@ -7,7 +7,7 @@ use ottla_common::types::BrokerId;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_storage::disk::page_cache::cached_only;
 
-use super::{FoundOffset, Isolation, Partition, Reader, Role, check_epoch};
+use super::{Isolation, Partition, Reader, Role, TimestampedOffset, check_epoch};
 use crate::replication::divergence::{DivergingEpoch, LogEnd, divergence, is_prefix};
 use crate::replication::follower_session::{FollowerSession, FollowerUpdate, Key};
 use crate::replication::leadership::succession::LeadershipStatus;
@@ -126,7 +126,7 @@ impl Partition {
         &self,
         timestamp: i64,
         isolation: Isolation,
-    ) -> Result<Option<FoundOffset>, ErrorCode> {
+    ) -> Result<Option<TimestampedOffset>, ErrorCode> {
         if !self.leads_for_sure() {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
@@ -137,7 +137,7 @@ impl Partition {
         // After an election, the new leader's high watermark may lag behind what earlier leaders
         // committed. Returning it would make the end offset go backwards (KIP-207).
         let is_settled = self.has_caught_up_with_its_epoch();
-        let at = |offset: i64, leader_epoch: Option<i32>| FoundOffset {
+        let at = |offset: i64, leader_epoch: Option<i32>| TimestampedOffset {
             offset,
             timestamp: -1,
             leader_epoch: leader_epoch.unwrap_or(-1),
@@ -167,11 +167,7 @@ impl Partition {
         if found.is_none() && !is_settled {
             return Err(ErrorCode::OffsetNotAvailable);
         }
-        Ok(found.map(|found| FoundOffset {
-            offset: found.offset,
-            timestamp: found.timestamp,
-            leader_epoch: found.leader_epoch,
-        }))
+        Ok(found)
     }
 
     fn has_caught_up_with_its_epoch(&self) -> bool {

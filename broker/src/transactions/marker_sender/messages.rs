@@ -8,9 +8,8 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use ottla_common::types::{TopicId, TopicPartition, Uuid};
-use ottla_protocol::additions::{LATE_TAG, TOPIC_ID_TAG};
+use ottla_protocol::additions::{LATE_TAG, TOPIC_ID_TAG, array_of, tagged_field};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::write_txn_markers::request::{
     WritableTxnMarker, WritableTxnMarkerTopic,
@@ -19,8 +18,6 @@ use ottla_protocol::messages::write_txn_markers::response::WritableTxnMarkerResu
 use ottla_protocol::messages::write_txn_markers::{
     WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
-
-use ottla_protocol::wire::UnknownTaggedField;
 
 use super::queues::Delivery;
 
@@ -43,19 +40,11 @@ impl MarkerGuard {
 
     pub(crate) fn of_request(marker: &WritableTxnMarker, topic: &WritableTxnMarkerTopic) -> Self {
         Self {
-            topic_id: tagged(&topic.unknown_tagged_fields, TOPIC_ID_TAG).map(Uuid),
-            began_before_epoch: tagged(&marker.unknown_tagged_fields, LATE_TAG)
+            topic_id: array_of(&topic.unknown_tagged_fields, TOPIC_ID_TAG).map(Uuid),
+            began_before_epoch: array_of(&marker.unknown_tagged_fields, LATE_TAG)
                 .map(i32::from_be_bytes),
         }
     }
-}
-
-fn tagged<const SIZE: usize>(fields: &[UnknownTaggedField], tag: u32) -> Option<[u8; SIZE]> {
-    <[u8; SIZE]>::try_from(&*fields.iter().find(|field| field.tag == tag)?.data).ok()
-}
-
-fn field(tag: u32, data: &[u8]) -> UnknownTaggedField {
-    UnknownTaggedField { tag, data: Bytes::copy_from_slice(data) }
 }
 
 pub(crate) fn request(batch: &[Delivery]) -> WriteTxnMarkersRequest {
@@ -70,7 +59,7 @@ pub(crate) fn request(batch: &[Delivery]) -> WriteTxnMarkersRequest {
             .scope
             .late
             .iter()
-            .map(|late| field(LATE_TAG, &late.began_before_epoch.to_be_bytes()))
+            .map(|late| tagged_field(LATE_TAG, &late.began_before_epoch.to_be_bytes()))
             .collect(),
     });
     WriteTxnMarkersRequest { markers: markers.collect(), ..WriteTxnMarkersRequest::default() }
@@ -89,7 +78,7 @@ fn topics(delivery: &Delivery) -> Vec<WritableTxnMarkerTopic> {
             .topic_ids
             .get(name)
             .iter()
-            .map(|id| field(TOPIC_ID_TAG, &id.0))
+            .map(|id| tagged_field(TOPIC_ID_TAG, &id.0))
             .collect(),
     });
     topics.collect()

@@ -229,9 +229,6 @@ impl CheckpointFiles {
     /// files name and that has no folder at all would seem to be lost.
     pub(crate) fn write_deletions(&self, folders: &[PathBuf]) -> Result<(), StorageError> {
         let is_pending = |folder| self.state.lock().deleted.contains_key(folder);
-        match folders.iter().any(is_pending) {
-            true => self.update(|_| {}),
-            false => Ok(()),
-        }
+        if folders.iter().any(is_pending) { self.update(|_| {}) } else { Ok(()) }
     }
 }

@@ -72,9 +72,6 @@ impl Log {
             _ if epoch == latest => end_offset,
             _ => self.end_offset_for_leader_epoch(epoch).1.min(end_offset),
         };
-        match end_offset < self.log_end_offset() {
-            true => self.truncate_to(end_offset),
-            false => Ok(()),
-        }
+        if end_offset < self.log_end_offset() { self.truncate_to(end_offset) } else { Ok(()) }
     }
 }

@@ -84,14 +84,10 @@ impl OffsetIndex {
     /// Whether this is plausible as the index of a closed segment of `segment_bytes`: only whole
     /// entries, the last neither zeros nor beyond the segment.
     pub(crate) fn is_sane(&self, segment_bytes: u64) -> io::Result<bool> {
-        let last_fits = match self.last()? {
-            Some(last) => {
-                // The first batch never has an entry.
-                last.position > 0 && u64::from(last.position) < segment_bytes
-            }
-            None => true,
-        };
-        Ok(last_fits && self.entries.has_whole_entries()?)
+        // The first batch never has an entry.
+        let fits =
+            |last: OffsetEntry| last.position > 0 && u64::from(last.position) < segment_bytes;
+        Ok(self.last()?.is_none_or(fits) && self.entries.has_whole_entries()?)
     }
 
     /// Adds an entry in memory.

@@ -67,12 +67,9 @@ impl TimeIndex {
     /// Whether this is plausible as the index of a closed segment whose last offset is at most
     /// `last_offset`.
     pub(crate) fn is_sane(&self, last_offset: i64) -> io::Result<bool> {
-        let last_fits = match self.last()? {
-            // Kafka pads with zeros. Rebuilding the index of records of 1970 does no harm.
-            Some(last) => last.timestamp > 0 && last.offset <= last_offset,
-            None => true,
-        };
-        Ok(last_fits && self.entries.has_whole_entries()?)
+        // Kafka pads with zeros. Rebuilding the index of records of 1970 does no harm.
+        let fits = |last: TimeEntry| last.timestamp > 0 && last.offset <= last_offset;
+        Ok(self.last()?.is_none_or(fits) && self.entries.has_whole_entries()?)
     }
 
     /// Adds an entry in memory, if its timestamp is larger than the last one.

@@ -12,6 +12,7 @@ use crate::error::StorageError;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimestampedOffset {
     pub offset: i64,
+    /// -1 if the offset was not found by time.
     pub timestamp: i64,
     /// The epoch of the leader that appended the record; -1 if unknown.
     pub leader_epoch: i32,

@@ -24,6 +24,7 @@ use ottla_protocol::messages::write_txn_markers::request::{
 
 use super::{Admin, check, missing, partitions_of};
 use crate::cluster::CoordinatorKind;
+use crate::producer::ProducerIdentity;
 
 /// The transactions to list; by default all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -80,13 +81,6 @@ pub struct HangingTransaction {
     pub open: OpenTransaction,
     /// `None` if no coordinator knows the producer.
     pub transactional_id: Option<String>,
-}
-
-/// The producer id and epoch after older producers were fenced.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FencedProducer {
-    pub producer_id: i64,
-    pub producer_epoch: i16,
 }
 
 impl Admin {
@@ -296,7 +290,7 @@ impl Admin {
     pub async fn fence_producer(
         &self,
         transactional_id: &str,
-    ) -> Result<FencedProducer, ClientError> {
+    ) -> Result<ProducerIdentity, ClientError> {
         let request = InitProducerIdRequest {
             transactional_id: Some(transactional_id.into()),
             transaction_timeout_ms: self.timeout_ms(),
@@ -310,7 +304,7 @@ impl Admin {
                 let answer = self.cluster.connection(coordinator).await?.send(&request).await?;
                 check(&subject, answer.error_code, None)?;
                 let (producer_id, producer_epoch) = (answer.producer_id, answer.producer_epoch);
-                Ok(FencedProducer { producer_id, producer_epoch })
+                Ok(ProducerIdentity { producer_id, producer_epoch })
             })
             .await
     }

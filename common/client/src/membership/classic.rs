@@ -89,10 +89,7 @@ impl Membership {
     /// already rebalancing again.
     async fn sync_group(&mut self, joined: &JoinGroupResponse) -> Result<bool, ClientError> {
         let is_leader = joined.leader == self.id && !joined.skip_assignment;
-        let assignments = match is_leader {
-            true => self.assign(&joined.members).await?,
-            false => Vec::new(),
-        };
+        let assignments = if is_leader { self.assign(&joined.members).await? } else { Vec::new() };
         let request = SyncGroupRequest {
             group_id: self.group(),
             generation_id: self.epoch,

@@ -44,7 +44,7 @@ pub(super) struct ReadyBatch {
 
 /// A producer id assigned by a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ProducerIdentity {
+pub struct ProducerIdentity {
     pub producer_id: i64,
     pub producer_epoch: i16,
 }

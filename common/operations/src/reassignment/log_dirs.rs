@@ -81,10 +81,7 @@ pub async fn progress(
                     let partition = (topic.name.to_string(), found.partition_index);
                     let place = places.entry(Replica { partition, broker }).or_default();
                     let path = Some(dir.log_dir.to_string());
-                    match found.is_future_key {
-                        true => place.future = path,
-                        false => place.current = path,
-                    }
+                    if found.is_future_key { place.future = path } else { place.current = path }
                 }
             }
         }

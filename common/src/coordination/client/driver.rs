@@ -23,6 +23,7 @@ use super::{
     ClientConfig, Command, CoordinationClientError, FrameReceiver, ReplySender, SessionState,
     changes_something,
 };
+use crate::backoff::Backoff;
 use crate::clock::monotonic_ms;
 use crate::coordination::protocol::{
     ClientHello, CoordinationError, PROTOCOL_VERSION, Request, RequestFrame, Response, ServerFrame,
@@ -31,8 +32,8 @@ use crate::coordination::protocol::{
 use crate::types::{SessionId, Zxid};
 
 /// The shortest and the longest pause after all members have failed to connect.
-const PAUSE_MIN: Duration = Duration::from_millis(20);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+const PAUSE_MIN_MS: u64 = 20;
+const PAUSE_MAX_MS: u64 = 1000;
 
 /// The limits of the timeout for connecting to a member and its handshake. Within them it is a
 /// third of the session timeout, so that after a silent member there is time to try another.
@@ -162,7 +163,7 @@ impl Driver {
 
     /// Tries one member after the other until a connection has a session.
     async fn connect_to_any(&mut self, commands: &mut mpsc::Receiver<Command>) -> MemberConnection {
-        let mut pause = PAUSE_MIN;
+        let mut backoff = Backoff::new(PAUSE_MIN_MS, PAUSE_MAX_MS);
         loop {
             let mut failures = Vec::new();
             let addresses = self.status.addresses.lock().in_order(self.next_address);
@@ -194,8 +195,7 @@ impl Driver {
             if !failures.is_empty() {
                 self.status.connect_errors.send_replace(Some(failures.join("; ").into()));
             }
-            tokio::time::sleep(pause.mul_f64(0.5 + fastrand::f64())).await;
-            pause = (pause * 2).min(PAUSE_MAX);
+            tokio::time::sleep(backoff.next_without_jitter().mul_f64(0.5 + fastrand::f64())).await;
         }
     }
 

@@ -63,10 +63,7 @@ impl Change {
     fn levels(&self, is_disabled: bool) -> anyhow::Result<BTreeMap<String, i16>> {
         let mut levels = BTreeMap::new();
         for text in &self.feature {
-            let (name, level) = match is_disabled {
-                true => (text.trim(), 0),
-                false => parse(text)?,
-            };
+            let (name, level) = if is_disabled { (text.trim(), 0) } else { parse(text)? };
             if levels.insert(name.to_owned(), level).is_some() {
                 return Err(misuse(format!("Feature {name} was specified more than once.")));
             }

@@ -12,7 +12,7 @@ use ottla_operations::offset_reset::is_inactive;
 use ottla_protocol::error_code::ErrorCode;
 
 use super::client_options::CommonArguments;
-use super::consumer_groups::describe::{columns, names};
+use super::consumer_groups::describe::{names, print_columns};
 use super::consumer_groups::{ResetFlags, parse_list, print_error};
 use super::groups::kind_text;
 use super::{AlreadyPrinted, exception_of, exception_with_message, print};
@@ -162,18 +162,6 @@ impl GroupFlags {
 
 async fn listed(admin: &Admin, kind: &str) -> anyhow::Result<Vec<ListedGroup>> {
     Ok(admin.list_groups().await?.into_iter().filter(|group| group.kind == kind).collect())
-}
-
-/// Prints columns of at least these widths; one of width 0 is not padded.
-pub(super) fn print_columns(rows: &[Vec<String>], least: &[usize]) -> anyhow::Result<()> {
-    columns(rows, least).iter().try_for_each(print)
-}
-
-/// `host:port` of the group's coordinator.
-pub(super) fn coordinator_address(admin: &Admin, group: &GroupDescription) -> String {
-    let metadata = admin.cluster().metadata();
-    let node = metadata.brokers.get(&group.coordinator);
-    node.map(|node| format!("{}:{}", node.host, node.port)).unwrap_or_default()
 }
 
 /// The state of a group that has members. A group that does not exist can be reset.

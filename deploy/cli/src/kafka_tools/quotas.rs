@@ -3,6 +3,7 @@
 use ottla_client::admin::{
     Admin, ClientQuotaEntity, ClientQuotas, ConfigChange, ConfigOperation, QuotaMatch, QuotaPart,
 };
+use ottla_common::quantities::java_double;
 use ottla_operations::quotas;
 
 use super::{credentials, message_of, print};
@@ -21,12 +22,8 @@ pub(crate) struct Entities {
 }
 
 fn part(name: &str) -> Option<QuotaPart> {
-    match name {
-        "users" => Some(QuotaPart::User),
-        "clients" => Some(QuotaPart::ClientId),
-        "ips" => Some(QuotaPart::Ip),
-        _ => None,
-    }
+    let parts = [QuotaPart::User, QuotaPart::ClientId, QuotaPart::Ip];
+    parts.into_iter().find(|part| type_name(*part) == name)
 }
 
 fn type_name(part: QuotaPart) -> &'static str {
@@ -190,20 +187,6 @@ fn line(quotas: &ClientQuotas) -> String {
     let values = quotas.values.iter().map(|(key, value)| format!("{key}={}", java_double(*value)));
     let (entity, values): (Vec<_>, Vec<_>) = (entity.collect(), values.collect());
     format!("Quota configs for {} are {}", entity.join(", "), values.join(", "))
-}
-
-/// Formats a number like Java's `Double.toString`.
-fn java_double(value: f64) -> String {
-    if value == 0.0 || (1e-3..1e7).contains(&value.abs()) {
-        return format!("{value:?}");
-    }
-    let text = format!("{value:E}");
-    match text.split_once('E') {
-        Some((mantissa, exponent)) if !mantissa.contains('.') => {
-            format!("{mantissa}.0E{exponent}")
-        }
-        _ => text,
-    }
 }
 
 #[cfg(test)]

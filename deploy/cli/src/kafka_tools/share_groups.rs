@@ -8,10 +8,12 @@ use ottla_common::kafka_client::ClientError;
 use ottla_common::types::TopicPartition;
 use ottla_operations::offset_reset::OffsetKind;
 
-use super::consumer_groups::describe::{assignment_text, names, or_dash};
+use super::consumer_groups::describe::{
+    assignment_text, coordinator_address, names, or_dash, print_columns,
+};
 use super::consumer_groups::print_error;
 use super::consumer_groups::reset::{ResetPlan, export, show};
-use super::group_tools::{self, GroupFlags, active_state, coordinator_address, print_columns};
+use super::group_tools::{self, GroupFlags, active_state};
 use super::{AlreadyPrinted, check_options, exception_message, print};
 use crate::output::misuse;
 use crate::partitions::selected_partitions;

@@ -11,10 +11,10 @@ use ottla_operations::lag::{Offsets, committed_offsets};
 use ottla_operations::offset_reset::OffsetKind;
 use ottla_protocol::error_code::ErrorCode;
 
-use super::consumer_groups::describe::names;
+use super::consumer_groups::describe::{names, print_columns};
 use super::consumer_groups::reset::{ResetPlan, export};
 use super::consumer_groups::{delete_offsets, print_error};
-use super::group_tools::{self, GroupFlags, active_state, print_columns};
+use super::group_tools::{self, GroupFlags, active_state};
 use super::{AlreadyPrinted, check_options, exception_of, print};
 use crate::output::misuse;
 use crate::partitions::selected_partitions;

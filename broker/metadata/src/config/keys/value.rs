@@ -1,5 +1,6 @@
 //! Parses and validates config values, and formats them like Kafka.
 
+use ottla_common::quantities::java_double;
 use ottla_common::topic_name::is_valid_name;
 
 use super::{ConfigKey, ConfigType, OffsetReset, Valid};
@@ -26,20 +27,6 @@ impl Value {
             Self::Text(value) => value.clone(),
             Self::List(values) => values.join(","),
         }
-    }
-}
-
-/// Formats a number like Java's `Double.toString`: always with a fraction, and in scientific
-/// notation below 10^-3 and from 10^7.
-fn java_double(value: f64) -> String {
-    let size = value.abs();
-    if value == 0.0 || (1e-3..1e7).contains(&size) {
-        return format!("{value:?}");
-    }
-    let text = format!("{value:E}");
-    match text.split_once('E') {
-        Some((digits, exponent)) if !digits.contains('.') => format!("{digits}.0E{exponent}"),
-        _ => text,
     }
 }
 

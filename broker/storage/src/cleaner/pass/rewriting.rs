@@ -21,10 +21,7 @@ impl Pass<'_> {
         let Some(first) = sources.first() else { return Ok(()) };
         let base_offset = first.base_offset();
         let written = self.write_cleaned(base_offset, sources).and_then(|bytes_after| {
-            match self.replace(sources)? {
-                true => Ok(bytes_after),
-                false => Err(CleanError::Overtaken),
-            }
+            if self.replace(sources)? { Ok(bytes_after) } else { Err(CleanError::Overtaken) }
         });
         let bytes_after = written.inspect_err(|_| {
             // After a disk failure nothing is touched any more; the next start removes the files.

@@ -220,10 +220,7 @@ impl ProducerEntry {
         }
         // A batch older than those remembered is a duplicate only if this log saw the sequence pass
         // it. Otherwise the client would take a batch for written that never was.
-        let known = match self.unknown_before {
-            Some(start) => !is_before(base_sequence, start),
-            None => true,
-        };
+        let known = self.unknown_before.is_none_or(|start| !is_before(base_sequence, start));
         if known && is_before(header.last_sequence(), first.first_sequence()) {
             return Err(ProducerError::DuplicateSequence { producer_id, base_sequence });
         }

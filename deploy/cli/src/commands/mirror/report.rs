@@ -3,6 +3,7 @@
 use anyhow::Context as _;
 use ottla_client::admin::Admin;
 use ottla_common::mirror::status::{LinkStatus, MirrorTopicStatus};
+use ottla_common::quantities;
 use ottla_operations::mirror::{NextStep, next_step};
 
 use crate::context::Context;
@@ -72,10 +73,6 @@ pub(super) fn advise_to_watch(context: &Context, name: &str) -> anyhow::Result<(
 
 /// `a, b, c and 4 more`.
 pub(super) fn some_of<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
-    let names: Vec<&str> = names.into_iter().map(String::as_str).collect();
-    let shown = printable(&names[..names.len().min(NAMED_MAX)].join(", ")).into_owned();
-    match names.len().saturating_sub(NAMED_MAX) {
-        0 => shown,
-        more => format!("{shown} and {more} more"),
-    }
+    let names: Vec<String> = names.into_iter().cloned().collect();
+    printable(&quantities::some_of(&names, NAMED_MAX)).into_owned()
 }

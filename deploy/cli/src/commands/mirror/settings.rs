@@ -69,18 +69,9 @@ impl SettingArguments {
 
     /// The settings of a new link, without its source.
     pub(super) fn settings(&self) -> anyhow::Result<LinkSettings> {
-        let usual = LinkSettings::default();
-        let change = self.change(&usual)?;
-        Ok(LinkSettings {
-            topics: change.topics.unwrap_or(usual.topics),
-            groups: change.groups.unwrap_or(usual.groups),
-            copies_acls: change.copies_acls.unwrap_or(usual.copies_acls),
-            copies_quotas: change.copies_quotas.unwrap_or(usual.copies_quotas),
-            forwards: change.forwards.unwrap_or(usual.forwards),
-            is_standby: change.is_standby.unwrap_or(usual.is_standby),
-            throttle: change.throttle.filter(|rate| *rate > 0),
-            ..usual
-        })
+        let mut settings = LinkSettings::default();
+        self.change(&settings)?.apply(&mut settings);
+        Ok(settings)
     }
 }
 

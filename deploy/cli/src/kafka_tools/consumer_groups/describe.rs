@@ -51,7 +51,7 @@ pub(crate) fn or_dash(value: Option<impl Display>) -> String {
 }
 
 /// Aligns columns to at least these widths. Does not pad columns whose width is 0.
-pub(crate) fn columns(rows: &[Vec<String>], least: &[usize]) -> Vec<String> {
+fn columns(rows: &[Vec<String>], least: &[usize]) -> Vec<String> {
     let width = |column: usize, least: usize| {
         let cells = rows.iter().filter_map(|row| row.get(column));
         let widest = cells.map(String::len).max().unwrap_or(0).max(least);
@@ -64,6 +64,18 @@ pub(crate) fn columns(rows: &[Vec<String>], least: &[usize]) -> Vec<String> {
         cells.collect::<Vec<_>>().join(" ")
     };
     rows.iter().map(line).collect()
+}
+
+/// Prints columns of at least these widths; one of width 0 is not padded.
+pub(crate) fn print_columns(rows: &[Vec<String>], least: &[usize]) -> anyhow::Result<()> {
+    columns(rows, least).iter().try_for_each(print)
+}
+
+/// `host:port` of the group's coordinator.
+pub(crate) fn coordinator_address(admin: &Admin, group: &GroupDescription) -> String {
+    let metadata = admin.cluster().metadata();
+    let node = metadata.brokers.get(&group.coordinator);
+    node.map(|node| format!("{}:{}", node.host, node.port)).unwrap_or_default()
 }
 
 pub(crate) fn names(head: &[&str]) -> Vec<String> {
@@ -122,7 +134,7 @@ async fn offsets(admin: &Admin, group: &GroupDescription, verbose: bool) -> anyh
         table.push(cells);
     }
     print("")?;
-    columns(&table, &least).iter().try_for_each(print)
+    print_columns(&table, &least)
 }
 
 fn offset_cells(
@@ -214,27 +226,33 @@ fn state(admin: &Admin, group: &GroupDescription, verbose: bool) -> anyhow::Resu
     if !announce(group, 1)? {
         return Ok(());
     }
-    let metadata = admin.cluster().metadata();
-    let node = metadata.brokers.get(&group.coordinator);
-    let address = node.map(|node| format!("{}:{}", node.host, node.port)).unwrap_or_default();
-    let assignor = Some(&group.assignor).filter(|name| !name.is_empty());
-    let mut head =
-        names(&["GROUP", "COORDINATOR (ID)", "ASSIGNMENT-STRATEGY", "STATE", "#MEMBERS"]);
+    let coordinator = format!("{}  ({})", coordinator_address(admin, group), group.coordinator);
+    print("")?;
+    print_state(group, coordinator, "ASSIGNMENT-STRATEGY", vec![15, 25, 20, 20, 0], verbose)
+}
+
+/// The table of `--state`. The tools differ in the assignor's heading and the `least` widths.
+pub(crate) fn print_state(
+    group: &GroupDescription,
+    coordinator: String,
+    assignor: &str,
+    mut least: Vec<usize>,
+    verbose: bool,
+) -> anyhow::Result<()> {
+    let mut head = names(&["GROUP", "COORDINATOR (ID)", assignor, "STATE", "#MEMBERS"]);
     let mut cells = vec![
         group.id.clone(),
-        format!("{address}  ({})", group.coordinator),
-        or_dash(assignor),
+        coordinator,
+        or_dash(Some(&group.assignor).filter(|name| !name.is_empty())),
         group.state.clone(),
         group.members.len().to_string(),
     ];
-    let mut least = vec![15, 25, 20, 20, 0];
     if verbose {
         head.splice(4..4, names(&["GROUP-EPOCH", "TARGET-ASSIGNMENT-EPOCH"]));
         cells.splice(4..4, [or_dash(group.epoch), or_dash(group.assignment_epoch)]);
         least.splice(4..4, [15, 25]);
     }
-    print("")?;
-    columns(&[head, cells], &least).iter().try_for_each(print)
+    print_columns(&[head, cells], &least)
 }
 
 #[cfg(test)]

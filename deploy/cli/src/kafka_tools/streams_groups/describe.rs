@@ -8,9 +8,11 @@ use ottla_client::cluster::EARLIEST_TIMESTAMP;
 use ottla_common::types::TopicPartition;
 use ottla_operations::lag::{end_offsets, offsets_now};
 
-use crate::kafka_tools::consumer_groups::describe::{names, or_dash};
+use crate::kafka_tools::consumer_groups::describe::{
+    coordinator_address, names, or_dash, print_columns, print_state,
+};
 use crate::kafka_tools::consumer_groups::print_error;
-use crate::kafka_tools::group_tools::{GroupFlags, coordinator_address, print_columns};
+use crate::kafka_tools::group_tools::GroupFlags;
 use crate::partitions::warn_of_failures;
 
 pub(super) async fn run(flags: &GroupFlags, admin: &Admin, id: &str) -> anyhow::Result<()> {
@@ -32,21 +34,8 @@ fn state(admin: &Admin, group: &GroupDescription, verbose: bool) -> anyhow::Resu
     if group.state == "Empty" {
         print_error(format_args!("Streams group '{}' has no active members.", group.id))?;
     }
-    let mut head = names(&["GROUP", "COORDINATOR (ID)", "ASSIGNOR", "STATE", "#MEMBERS"]);
-    let mut cells = vec![
-        group.id.clone(),
-        format!("{} ({})", coordinator_address(admin, group), group.coordinator),
-        or_dash(Some(&group.assignor).filter(|name| !name.is_empty())),
-        group.state.clone(),
-        group.members.len().to_string(),
-    ];
-    let mut least = vec![15, 25, 15, 25, 0];
-    if verbose {
-        head.splice(4..4, names(&["GROUP-EPOCH", "TARGET-ASSIGNMENT-EPOCH"]));
-        cells.splice(4..4, [or_dash(group.epoch), or_dash(group.assignment_epoch)]);
-        least.splice(4..4, [15, 25]);
-    }
-    print_columns(&[head, cells], &least)
+    let coordinator = format!("{} ({})", coordinator_address(admin, group), group.coordinator);
+    print_state(group, coordinator, "ASSIGNOR", vec![15, 25, 15, 25, 0], verbose)
 }
 
 /// `ACTIVE: 0:[0,1]; 1:[2]; STANDBY: 0:[2]; `.

@@ -5,25 +5,23 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
-use bytes::Bytes;
 use ottla_client::cluster::TopicMetadata;
+use ottla_client::consumer::{FetchPosition, fetch_topics};
 use ottla_common::clock;
 use ottla_common::kafka_client::Connection;
 use ottla_common::latencies::Latencies;
 use ottla_common::tasks;
+use ottla_common::types::TopicPartition;
 use ottla_operations::topics;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::fetch::FetchRequest;
-use ottla_protocol::messages::fetch::request::{FetchPartition, FetchTopic};
-use ottla_protocol::messages::produce::ProduceRequest;
-use ottla_protocol::messages::produce::request::{PartitionProduceData, TopicProduceData};
 use ottla_protocol::record_batch::batches;
 use ottla_protocol::records::{BatchBuilder, BatchOptions, RecordLimits};
-use ottla_protocol::wire::Records;
 use serde_json::json;
 use tokio::sync::mpsc;
 
 use super::LatencyArguments;
+use super::produce::produce_request;
 use super::report::{Counters, ProgressDisplay, Summary};
 use crate::context::Context;
 use crate::output::misuse;
@@ -125,24 +123,12 @@ async fn end_offset(connection: &Connection, run: &Run) -> anyhow::Result<i64> {
 }
 
 /// A fetch that does not wait only asks for the high watermark, so it takes as little as it can.
-fn fetch_request(run: &Run, fetch_offset: i64, max_wait_ms: i32) -> FetchRequest {
-    FetchRequest {
-        max_wait_ms,
-        min_bytes: 1,
-        max_bytes: 50 << 20,
-        topics: vec![FetchTopic {
-            topic: run.topic.name.as_ref().into(),
-            topic_id: run.topic.id,
-            partitions: vec![FetchPartition {
-                partition: run.partition,
-                fetch_offset,
-                partition_max_bytes: if max_wait_ms == 0 { 1 } else { 1 << 20 },
-                ..FetchPartition::default()
-            }],
-            ..FetchTopic::default()
-        }],
-        ..FetchRequest::default()
-    }
+fn fetch_request(run: &Run, offset: i64, max_wait_ms: i32) -> FetchRequest {
+    let name = TopicPartition::new(Arc::clone(&run.topic.name), run.partition);
+    let max_bytes = if max_wait_ms == 0 { 1 } else { 1 << 20 };
+    let position = FetchPosition { topic_id: run.topic.id, leader_epoch: -1, offset, max_bytes };
+    let topics = fetch_topics([(&name, position)]);
+    FetchRequest { max_wait_ms, min_bytes: 1, max_bytes: 50 << 20, topics, ..Default::default() }
 }
 
 /// Sends the records when they are due. Returns the latencies of their acknowledgements.
@@ -180,7 +166,7 @@ async fn send(
         value[8..STAMP_SIZE].copy_from_slice(&stamp.to_be_bytes());
         let mut builder = BatchBuilder::new(BatchOptions::default());
         builder.append(clock::wall_time_ms(), None, Some(&value), &[])?;
-        let request = produce_request(&run, arguments.acks, builder.build()?);
+        let request = produce_request(&run.topic, run.partition, arguments.acks, builder.build()?);
         let pending = connection.dispatch(i16::MAX, &request).await?;
         // The task that reads the responses has failed; its error is returned below.
         if answers.send((pending, due)).await.is_err() {
@@ -190,24 +176,6 @@ async fn send(
     // Ends that task once it has all responses.
     drop(answers);
     acknowledged.await.context("the sender ended")?
-}
-
-fn produce_request(run: &Run, acks: i16, batch: Bytes) -> ProduceRequest {
-    ProduceRequest {
-        acks,
-        timeout_ms: 30_000,
-        topic_data: vec![TopicProduceData {
-            name: run.topic.name.as_ref().into(),
-            topic_id: run.topic.id,
-            partition_data: vec![PartitionProduceData {
-                index: run.partition,
-                records: Some(Records::Bytes(batch)),
-                ..PartitionProduceData::default()
-            }],
-            ..TopicProduceData::default()
-        }],
-        ..ProduceRequest::default()
-    }
 }
 
 /// Fetches records. Returns how many belong to this run.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
+use bytes::Bytes;
 use ottla_client::cluster::{Cluster, TopicMetadata};
 use ottla_common::kafka_client::{ClientError, Pending};
 use ottla_common::latencies::Latencies;
@@ -215,21 +216,7 @@ impl Sender {
         self.turn += 1;
         self.sequences[index] = increment_sequence(sequence, i32::try_from(records)?);
         let bytes = batch.len() as u64;
-        let request = ProduceRequest {
-            acks: self.acks,
-            timeout_ms: REPLICATION_TIMEOUT_MS,
-            topic_data: vec![TopicProduceData {
-                name: self.topic.name.as_ref().into(),
-                topic_id: self.topic.id,
-                partition_data: vec![PartitionProduceData {
-                    index: self.leader.partitions[index],
-                    records: Some(Records::Bytes(batch)),
-                    ..PartitionProduceData::default()
-                }],
-                ..TopicProduceData::default()
-            }],
-            ..ProduceRequest::default()
-        };
+        let request = produce_request(&self.topic, self.leader.partitions[index], self.acks, batch);
         if self.acks == 0 {
             let written = self.leader.connection.dispatch_unanswered(i16::MAX, &request).await?;
             written.await?;
@@ -267,5 +254,29 @@ async fn first(waiting: &mut VecDeque<InFlight>) -> anyhow::Result<ProduceRespon
     match waiting.front_mut() {
         Some(sent) => Ok((&mut sent.pending).await?),
         None => std::future::pending().await,
+    }
+}
+
+/// A request with one batch.
+pub(super) fn produce_request(
+    topic: &TopicMetadata,
+    partition: i32,
+    acks: i16,
+    batch: Bytes,
+) -> ProduceRequest {
+    ProduceRequest {
+        acks,
+        timeout_ms: REPLICATION_TIMEOUT_MS,
+        topic_data: vec![TopicProduceData {
+            name: topic.name.as_ref().into(),
+            topic_id: topic.id,
+            partition_data: vec![PartitionProduceData {
+                index: partition,
+                records: Some(Records::Bytes(batch)),
+                ..PartitionProduceData::default()
+            }],
+            ..TopicProduceData::default()
+        }],
+        ..ProduceRequest::default()
     }
 }

@@ -1,6 +1,9 @@
 //! Kafka's deserializers. `kafka-console-consumer` prints their results like Java's `toString`.
 
+use std::fmt::{Debug, UpperExp};
 use std::io;
+
+use ottla_common::quantities::java_double;
 
 use crate::output::misuse;
 
@@ -58,14 +61,8 @@ impl Deserializer {
             Self::Short => bytes.try_into().ok().map(|b| i16::from_be_bytes(b).to_string()),
             Self::Integer => bytes.try_into().ok().map(|b| i32::from_be_bytes(b).to_string()),
             Self::Long => bytes.try_into().ok().map(|b| i64::from_be_bytes(b).to_string()),
-            Self::Float => bytes.try_into().ok().map(|b| {
-                let number = f32::from_be_bytes(b);
-                java_number(f64::from(number).abs(), &number.to_string(), &format!("{number:E}"))
-            }),
-            Self::Double => bytes.try_into().ok().map(|b| {
-                let number = f64::from_be_bytes(b);
-                java_number(number.abs(), &number.to_string(), &format!("{number:E}"))
-            }),
+            Self::Float => bytes.try_into().ok().map(|b| java_number(f32::from_be_bytes(b))),
+            Self::Double => bytes.try_into().ok().map(|b| java_number(f64::from_be_bytes(b))),
             Self::Uuid => std::str::from_utf8(bytes).ok().map(str::to_owned),
             // Accepts only null, which the caller prints without a deserializer.
             Self::Void => None,
@@ -78,23 +75,9 @@ impl Deserializer {
     }
 }
 
-/// Formats a floating-point number like Java: always with a fraction, and with an exponent outside
-/// of 0.001 to ten million. `size` is its absolute value; `plain` and `scientific` are Rust's `{}`
-/// and `{:E}` forms. The caller formats them, since widening an `f32` would add digits.
-fn java_number(size: f64, plain: &str, scientific: &str) -> String {
-    if size.is_nan() {
-        return "NaN".to_owned();
-    }
-    if size.is_infinite() {
-        return if plain.starts_with('-') { "-Infinity" } else { "Infinity" }.to_owned();
-    }
-    if size == 0.0 || (1e-3..1e7).contains(&size) {
-        return if plain.contains('.') { plain.to_owned() } else { format!("{plain}.0") };
-    }
-    match scientific.split_once('E') {
-        Some((digits, exponent)) if !digits.contains('.') => format!("{digits}.0E{exponent}"),
-        _ => scientific.to_owned(),
-    }
+/// Java's word for infinity differs from Rust's.
+fn java_number(number: impl Into<f64> + Copy + Debug + UpperExp) -> String {
+    java_double(number).replace("inf", "Infinity")
 }
 
 #[cfg(test)]
