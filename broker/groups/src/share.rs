@@ -12,6 +12,7 @@ pub mod heartbeat;
 pub mod member;
 pub mod records;
 pub mod state;
+mod state_partitions;
 
 use std::collections::BTreeMap;
 
@@ -26,7 +27,8 @@ use crate::membership::roster::Roster;
 use crate::membership::timers::{MemberTimer, cancel_all};
 use member::ShareMember;
 use records::{ShareGroupRecord, ShareRecords};
-use state::{Attempt, StatePartitions};
+use state::Attempt;
+use state_partitions::StatePartitions;
 
 /// What share groups may look at. The settings are those of the group.
 pub type ShareContext<'a> = GroupContext<'a, ShareGroupsConfig>;

@@ -10,6 +10,8 @@
 //! Missing: as in Kafka, source topics by regular expression, changes of the topology and warm-up
 //! tasks. No member is asked for a description of its topology (KIP-1331).
 
+mod creation;
+
 use std::time::Duration;
 
 use ottla_groups::decision::GroupError;

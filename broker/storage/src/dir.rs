@@ -2,6 +2,7 @@
 
 pub(crate) mod completed_moves;
 pub(crate) mod dir_checkpoints;
+mod examination;
 pub(crate) mod generation;
 pub mod health;
 pub(crate) mod inventory;

@@ -12,9 +12,7 @@
 mod prelude {
     pub(super) use bytes::Bytes;
 
-    pub(super) use super::ApiKey;
-    pub(super) use crate::request::ApiRequest;
-    pub(super) use crate::response::ApiResponse;
+    pub(super) use super::{ApiKey, ApiRequest, ApiResponse};
     pub(super) use crate::uuid::Uuid;
     pub(super) use crate::wire::{
         Decode, Encode, KafkaString, Reader, Records, UnknownTaggedField, WireError, Writer,
@@ -22,9 +20,31 @@ mod prelude {
     };
 }
 
-use crate::wire::WireError;
+use crate::wire::{Decode, Encode, WireError};
 
 include!(concat!(env!("OUT_DIR"), "/messages.rs"));
+
+pub trait ApiRequest: Decode + Encode + Default + Send + 'static {
+    const KEY: ApiKey;
+    /// The lowest version in the schema. (A broker may advertise a lower one.)
+    const MIN_VERSION: i16;
+    const MAX_VERSION: i16;
+    /// The first version with compact lengths and tagged fields (KIP-482), if any.
+    const FLEXIBLE_FROM: Option<i16>;
+    /// Whether the highest version is still unstable and must not be advertised.
+    const LATEST_UNSTABLE: bool;
+    type Response: ApiResponse;
+}
+
+pub trait ApiResponse: Decode + Encode + Default + Send + 'static {
+    const KEY: ApiKey;
+
+    /// The field that tells the client how long the broker will not read from it, in milliseconds,
+    /// if the response has one.
+    fn throttle_time_ms_mut(&mut self) -> Option<&mut i32> {
+        None
+    }
+}
 
 impl ApiKey {
     pub const fn code(self) -> i16 {

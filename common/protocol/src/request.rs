@@ -2,21 +2,9 @@
 
 use super::frame::EncodedFrame;
 use super::messages::ApiKey;
+pub use super::messages::ApiRequest;
 use super::messages::records::request_header;
-use super::response::ApiResponse;
-use super::wire::{Decode, Encode, KafkaString, Reader, UnknownTaggedField, WireError, Writer};
-
-pub trait ApiRequest: Decode + Encode + Default + Send + 'static {
-    const KEY: ApiKey;
-    /// The lowest version in the schema. (A broker may advertise a lower one.)
-    const MIN_VERSION: i16;
-    const MAX_VERSION: i16;
-    /// The first version with compact lengths and tagged fields (KIP-482), if any.
-    const FLEXIBLE_FROM: Option<i16>;
-    /// Whether the highest version is still unstable and must not be advertised.
-    const LATEST_UNSTABLE: bool;
-    type Response: ApiResponse;
-}
+use super::wire::{Encode, KafkaString, Reader, UnknownTaggedField, WireError, Writer};
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct RequestHeader {
@@ -94,6 +82,7 @@ mod tests {
     use super::*;
     use crate::messages::api_versions::ApiVersionsRequest;
     use crate::messages::heartbeat::HeartbeatRequest;
+    use crate::wire::Decode;
 
     fn encoded<R: ApiRequest>(version: i16, request: &R) -> Bytes {
         let client_id = KafkaString::from("a client");

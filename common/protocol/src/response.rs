@@ -4,17 +4,8 @@ use bytes::Bytes;
 
 use super::frame::EncodedFrame;
 use super::messages::ApiKey;
-use super::wire::{Decode, Encode, Reader, WireError, Writer};
-
-pub trait ApiResponse: Decode + Encode + Default + Send + 'static {
-    const KEY: ApiKey;
-
-    /// The field that tells the client how long the broker will not read from it, in milliseconds,
-    /// if the response has one.
-    fn throttle_time_ms_mut(&mut self) -> Option<&mut i32> {
-        None
-    }
-}
+pub use super::messages::ApiResponse;
+use super::wire::{Reader, WireError, Writer};
 
 /// Encodes a response as a frame, with its length. `version` is that of the request.
 pub fn encode_response<R: ApiResponse>(

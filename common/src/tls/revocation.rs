@@ -17,8 +17,8 @@ use x509_parser::prelude::{CertificateRevocationList, FromDer, ReasonCode, X509C
 use super::certificate::{self, CanonicalName};
 use super::der::SEQUENCE;
 use super::error::TlsError;
-use super::store_source::Store;
-use super::{pem, signature, stores};
+use super::store_source::{Store, read_file};
+use super::{pem, signature};
 use crate::text;
 
 /// The extension of an entry that names another issuer than that of the list.
@@ -41,7 +41,7 @@ impl Revocations {
     }
 
     fn read(path: &Path, trusted: &[CertificateDer<'_>]) -> Result<Self, String> {
-        let bytes = stores::read_file(path)?;
+        let bytes = read_file(path)?;
         let lists = match bytes.first() {
             Some(&SEQUENCE) => vec![bytes],
             _ => pem::revocation_lists(&text::decode(bytes))?,

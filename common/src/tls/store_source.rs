@@ -5,6 +5,9 @@ use std::path::{Path, PathBuf};
 
 use crate::config::Secret;
 
+/// Maximum size of a file, in bytes.
+const FILE_SIZE_MAX: u64 = 16 * 1024 * 1024;
+
 /// Keys or certificates, in PEM, PKCS #12 or JKS.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Store {
@@ -75,4 +78,12 @@ impl fmt::Display for StoreSource {
             Self::Inline { key, .. } => f.write_str(key),
         }
     }
+}
+
+pub(crate) fn read_file(path: &Path) -> Result<Vec<u8>, String> {
+    let size = std::fs::metadata(path).map_err(|error| error.to_string())?.len();
+    if size > FILE_SIZE_MAX {
+        return Err(format!("it has {size} bytes, more than {FILE_SIZE_MAX}"));
+    }
+    std::fs::read(path).map_err(|error| error.to_string())
 }

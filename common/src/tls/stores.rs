@@ -1,7 +1,7 @@
 //! Reads keys and certificates from PEM, PKCS #12 and JKS files. The first bytes decide on the
 //! format, since what Java calls JKS may be either of the last two.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use p12_keystore::{KeyStore, KeyStoreEntry, Pkcs12ImportPolicy};
@@ -13,7 +13,7 @@ use super::chain::Trust;
 use super::curves::P521Key;
 use super::error::TlsError;
 use super::revocation::Revocations;
-use super::store_source::{Store, StoreSource};
+use super::store_source::{Store, StoreSource, read_file};
 use super::{certificate, jks, pem};
 use crate::text;
 
@@ -24,9 +24,6 @@ const SYSTEM_ROOTS: [&str; 4] = [
     "/etc/ssl/ca-bundle.pem",
     "/etc/ssl/cert.pem",
 ];
-
-/// Maximum size of a file, in bytes.
-const FILE_SIZE_MAX: u64 = 16 * 1024 * 1024;
 
 #[derive(Debug, Default)]
 pub(crate) struct Contents {
@@ -125,14 +122,6 @@ pub(crate) fn read(store: &Store, key_password: Option<&str>) -> Result<Contents
         [0x30, ..] => of_pkcs12(&bytes, password),
         _ => of_pem(&bytes, key_password),
     }
-}
-
-pub(crate) fn read_file(path: &Path) -> Result<Vec<u8>, String> {
-    let size = std::fs::metadata(path).map_err(|error| error.to_string())?.len();
-    if size > FILE_SIZE_MAX {
-        return Err(format!("it has {size} bytes, more than {FILE_SIZE_MAX}"));
-    }
-    std::fs::read(path).map_err(|error| error.to_string())
 }
 
 fn of_jks(contents: jks::JksContents) -> Result<Contents, String> {

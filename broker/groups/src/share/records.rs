@@ -27,11 +27,11 @@ use ottla_protocol::wire::KafkaString;
 
 use super::ShareGroup;
 use super::member::{ShareMember, ShareMetadata};
-use super::state::StatePartitions;
+use super::state_partitions::StatePartitions;
 use crate::assignors::Assignment;
 use crate::membership::progress::{Progress, add_owned, add_partitions};
 use crate::membership::roster::GroupMember;
-use crate::record_set::record_set;
+use crate::record_set::{record_builder, record_set};
 
 record_set!(ShareGroupRecord {
     /// A member's subscription and client.
@@ -48,17 +48,9 @@ record_set!(ShareGroupRecord {
     State(StateKey, StateValue),
 });
 
-/// Builds the records of a decision.
-pub(super) struct ShareRecords {
-    group_id: KafkaString,
-    pub records: Vec<ShareGroupRecord>,
-}
+record_builder!(pub(super) ShareRecords, ShareGroupRecord);
 
 impl ShareRecords {
-    pub(super) fn new(group_id: &KafkaString) -> Self {
-        Self { group_id: group_id.clone(), records: Vec::new() }
-    }
-
     pub(super) fn member(&mut self, member: &ShareMember) {
         let ShareMetadata { rack_id, client_id, client_host, topic_names } =
             member.metadata.clone();
@@ -102,26 +94,10 @@ impl ShareRecords {
         self.records.push(ShareGroupRecord::Target(key, Some(value)));
     }
 
-    pub(super) fn remove_member(&mut self, member_id: &KafkaString) {
-        let (group_id, member_id) = (self.group_id.clone(), member_id.clone());
-        let key = ProgressKey { group_id: group_id.clone(), member_id: member_id.clone() };
-        self.records.push(ShareGroupRecord::Progress(key, None));
-        let key = TargetKey { group_id: group_id.clone(), member_id: member_id.clone() };
-        self.records.push(ShareGroupRecord::Target(key, None));
-        self.records.push(ShareGroupRecord::Member(MemberKey { group_id, member_id }, None));
-    }
-
     pub(super) fn epoch(&mut self, epoch: i32, metadata_hash: i64) {
         let value = GroupValue { epoch, metadata_hash, ..GroupValue::default() };
         let key = GroupKey { group_id: self.group_id.clone() };
         self.records.push(ShareGroupRecord::Group(key, Some(value)));
-    }
-
-    pub(super) fn assignment_epoch(&mut self, assignment_epoch: i32, assignment_timestamp: i64) {
-        let value =
-            AssignmentValue { assignment_epoch, assignment_timestamp, ..Default::default() };
-        let key = AssignmentKey { group_id: self.group_id.clone() };
-        self.records.push(ShareGroupRecord::Assignment(key, Some(value)));
     }
 
     pub(super) fn state(&mut self, partitions: &StatePartitions) {

@@ -9,27 +9,18 @@
 //! own. The share coordinators refuse an older epoch, so a call that arrives late cannot reset a
 //! partition that members are reading.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use ottla_common::types::TopicId;
-use ottla_metadata::image::{MetadataImage, TopicImage};
+use ottla_metadata::image::MetadataImage;
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::messages::records::share_group_state_partition_metadata::{
-    ShareGroupStatePartitionMetadataValue as StateValue, TopicInfo, TopicPartitionsInfo,
-};
-use ottla_protocol::wire::KafkaString;
 
 use super::records::ShareRecords;
+pub use super::state_partitions::StartOffset;
+use super::state_partitions::StatePartitions;
 use super::{ShareContext, ShareDecision, ShareGroup};
 use crate::assignors::Assignment;
 use crate::membership::epochs::count;
-use crate::membership::progress::add_partitions;
-
-/// The start offset with which the partition's leader applies `share.auto.offset.reset`.
-const UNDECIDED_OFFSET: i64 = -1;
-
-/// A topic, a partition and its start offset.
-pub type StartOffset = (TopicId, i32, i64);
 
 /// What the caller of a decision has to ask of the share coordinators, once the decision's records
 /// are committed. It then passes the results to the shard's `share_state_changed`.
@@ -51,80 +42,6 @@ pub(super) struct Attempt {
     epoch: i32,
     /// When it counts as lost, on the monotonic clock.
     deadline_ms: u64,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct StatePartitions {
-    /// Partitions that may have state. Those whose initialization failed stay here, so that the
-    /// group's deletion covers them.
-    initializing: Assignment,
-    initialized: Assignment,
-    deleting: BTreeSet<TopicId>,
-    /// The names of all these topics, which Kafka's record has too.
-    names: BTreeMap<TopicId, KafkaString>,
-}
-
-impl StatePartitions {
-    pub(super) fn from_record(value: &StateValue) -> Self {
-        let mut state = Self::default();
-        for (listed, all) in [
-            (&value.initializing_topics, &mut state.initializing),
-            (&value.initialized_topics, &mut state.initialized),
-        ] {
-            for topic in listed {
-                add_partitions(all, topic.topic_id, &topic.partitions);
-                state.names.insert(topic.topic_id, topic.topic_name.clone());
-            }
-        }
-        for topic in &value.deleting_topics {
-            state.deleting.insert(topic.topic_id);
-            state.names.insert(topic.topic_id, topic.topic_name.clone());
-        }
-        state
-    }
-
-    pub(super) fn to_record(&self) -> StateValue {
-        let name = |id: &TopicId| self.names.get(id).cloned().unwrap_or_default();
-        let listed = |all: &Assignment| {
-            let topics = all.iter().map(|(id, partitions)| TopicPartitionsInfo {
-                topic_id: *id,
-                topic_name: name(id),
-                partitions: partitions.iter().copied().collect(),
-                unknown_tagged_fields: Vec::new(),
-            });
-            topics.collect()
-        };
-        let deleting = self.deleting.iter().map(|id| TopicInfo {
-            topic_id: *id,
-            topic_name: name(id),
-            unknown_tagged_fields: Vec::new(),
-        });
-        StateValue {
-            initializing_topics: listed(&self.initializing),
-            initialized_topics: listed(&self.initialized),
-            deleting_topics: deleting.collect(),
-            unknown_tagged_fields: Vec::new(),
-        }
-    }
-
-    /// The partitions of a topic that have no state yet. Those that were added to a known topic
-    /// start at 0: with `latest`, their first records would be skipped.
-    pub(super) fn lacking(&self, topic: &TopicImage) -> impl Iterator<Item = StartOffset> {
-        let (id, known) = (topic.id, self.initialized.get(&topic.id));
-        let is_whole = known.is_some_and(|known| known.len() >= topic.partitions.len());
-        let end = if is_whole { 0 } else { count(topic.partitions.len()) };
-        let start_offset = if known.is_some() { 0 } else { UNDECIDED_OFFSET };
-        let lacking = (0..end).filter(move |it| known.is_none_or(|known| !known.contains(it)));
-        lacking.map(move |partition| (id, partition, start_offset))
-    }
-
-    fn forget(&mut self, topic: &TopicId) -> BTreeSet<i32> {
-        self.deleting.remove(topic);
-        let lists = [self.initializing.remove(topic), self.initialized.remove(topic)];
-        let mut partitions = BTreeSet::new();
-        partitions.extend(lists.into_iter().flatten().flatten());
-        partitions
-    }
 }
 
 impl ShareGroup {

@@ -19,6 +19,7 @@ mod authorization;
 mod check;
 mod groups;
 mod logins;
+mod membership;
 mod nearest;
 mod no_effect;
 mod older_keys;
@@ -31,7 +32,8 @@ mod variables;
 
 pub use access::AccessConfig;
 pub use authorization::AuthorizationConfig;
-pub use groups::{ConsumerGroupsConfig, GroupsConfig, MembershipConfig, StreamsGroupsConfig};
+pub use groups::{ConsumerGroupsConfig, GroupsConfig, StreamsGroupsConfig};
+pub use membership::MembershipConfig;
 pub use registry::RegistryConfig;
 pub use sasl::{
     InitialCredential, InitialUser, MechanismKind, OauthConfig, SaslConfig, SaslListenerConfig,

@@ -1,6 +1,6 @@
 //! The configs of share groups (KIP-932), and of the topic that stores their state.
 
-use super::groups::{GroupOverrides, MembershipConfig};
+use super::membership::{GroupOverrides, MembershipConfig};
 use super::{BrokerConfig, Read};
 use crate::config::Overrides;
 use crate::config::keys::OffsetReset;
