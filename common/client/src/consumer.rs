@@ -105,7 +105,6 @@ struct Buffered {
 
 /// Dropping it stops the background task.
 pub struct Consumer {
-    cluster: Cluster,
     commands: mpsc::UnboundedSender<Command>,
     outcomes: mpsc::UnboundedReceiver<Outcome>,
     buffered: Arc<Buffered>,
@@ -134,11 +133,9 @@ impl Consumer {
         let (outcomes_sender, outcomes) = mpsc::unbounded_channel();
         let buffered = Arc::new(Buffered::default());
         let stop = CancellationToken::new();
-        let fetcher =
-            Fetcher::new(cluster.clone(), options, Arc::clone(&buffered), outcomes_sender);
+        let fetcher = Fetcher::new(cluster, options, Arc::clone(&buffered), outcomes_sender);
         tasks::spawn(fetcher.run(commands_receiver, stop.clone()));
         Self {
-            cluster,
             commands,
             outcomes,
             buffered,

@@ -49,7 +49,7 @@ pub(crate) trait RunInline: Send + Sync {
 
 /// The driver's mailbox, for senders that may run the driver themselves. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct EventQueue {
+pub(crate) struct EventQueue {
     pub(crate) mailbox: Mailbox<Event>,
     /// Not set in the simulator. Weak, since the driver owns some of the senders.
     runner: Arc<OnceLock<Weak<dyn RunInline>>>,

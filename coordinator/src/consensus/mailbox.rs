@@ -35,6 +35,12 @@ impl<T> Clone for Mailbox<T> {
     }
 }
 
+impl<T> Default for Mailbox<T> {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl<T> Mailbox<T> {
     pub(crate) fn new() -> Self {
         let state = State { items: Vec::new(), is_reader_asleep: false };

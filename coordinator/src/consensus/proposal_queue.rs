@@ -34,7 +34,7 @@ const PERMIT_SIZE: usize = 1024;
 const WOKEN_AT_ONCE_MAX: usize = 4;
 
 /// See the module documentation.
-pub struct ProposalQueue {
+pub(crate) struct ProposalQueue {
     member_id: MemberId,
     memory: Arc<Semaphore>,
     proposals: Mutex<Proposals>,
@@ -59,7 +59,7 @@ struct Proposals {
 
 /// A proposal that waits for its outcome. Keeps the command, so that applying it needs no decoding.
 #[derive(Debug)]
-pub struct Waiting {
+pub(crate) struct Waiting {
     pub command: Command,
     done: oneshot::Sender<Result<Applied, ProposeError>>,
     _memory: OwnedSemaphorePermit,
@@ -94,7 +94,7 @@ impl fmt::Debug for ProposalQueue {
 }
 
 impl Waiting {
-    pub fn done(self, result: Result<Applied, ProposeError>) {
+    pub(crate) fn done(self, result: Result<Applied, ProposeError>) {
         // The receiver is gone if the connection has closed.
         let _ = self.done.send(result);
     }
@@ -102,7 +102,7 @@ impl Waiting {
 
 impl ProposalQueue {
     /// Numbers proposals from `first_number`. Wakes `driver` when it has something to collect.
-    pub fn new(member_id: MemberId, first_number: u64, driver: EventQueue) -> Self {
+    pub(crate) fn new(member_id: MemberId, first_number: u64, driver: EventQueue) -> Self {
         let proposals = Proposals {
             first: first_number,
             waiting: VecDeque::new(),
@@ -141,7 +141,7 @@ impl ProposalQueue {
     }
 
     /// About how many proposals have no outcome yet.
-    pub fn outstanding(&self) -> usize {
+    pub(crate) fn outstanding(&self) -> usize {
         self.proposals.lock().waiting.len()
     }
 
@@ -150,7 +150,7 @@ impl ProposalQueue {
     ///
     /// With `only_term`, the command is applied only if this member appends it as the leader of
     /// that term.
-    pub fn propose(
+    pub(crate) fn propose(
         &self,
         command: Command,
         only_term: Option<u64>,
@@ -219,7 +219,7 @@ impl ProposalQueue {
     }
 
     /// Asks whether a session is alive, and counts it as heard from.
-    pub fn confirm(&self, session_id: SessionId) -> Result<oneshot::Receiver<bool>, ProposeError> {
+    pub(crate) fn confirm(&self, session_id: SessionId) -> Result<oneshot::Receiver<bool>, ProposeError> {
         let (done, confirmed) = oneshot::channel();
         self.ask(|requests, id| {
             requests.fresh_confirms.push((id, session_id));
@@ -229,7 +229,7 @@ impl ProposalQueue {
     }
 
     /// Queues a request that only the leader can carry out.
-    pub fn order(
+    pub(crate) fn order(
         &self,
         order: Order,
     ) -> Result<oneshot::Receiver<Result<u64, OrderRefused>>, ProposeError> {
@@ -259,12 +259,12 @@ impl ProposalQueue {
     }
 
     /// Records that a session was heard from. Collected at the next tick.
-    pub fn touch(&self, session_id: SessionId) {
+    pub(crate) fn touch(&self, session_id: SessionId) {
         self.activity.lock().sessions.insert(session_id);
     }
 
     /// Records that a session's client left a connection.
-    pub fn disconnected(&self, connection: SessionConnection) {
+    pub(crate) fn disconnected(&self, connection: SessionConnection) {
         let mut activity = self.activity.lock();
         activity.disconnected.push(connection);
         let waiting = activity.disconnected.len();
@@ -304,7 +304,7 @@ impl ProposalQueue {
     }
 
     /// Removes a waiting proposal of this member, to answer it.
-    pub fn take(&self, number: u64) -> Option<Waiting> {
+    pub(crate) fn take(&self, number: u64) -> Option<Waiting> {
         self.proposals.lock().take(number)
     }
 
@@ -315,7 +315,7 @@ impl ProposalQueue {
     }
 
     /// Answers the request that an effect belongs to. Returns the effect if it belongs to none.
-    pub fn answer(&self, effect: NodeEffect) -> Option<NodeEffect> {
+    pub(crate) fn answer(&self, effect: NodeEffect) -> Option<NodeEffect> {
         match effect {
             NodeEffect::Failed(number, failure) => {
                 if let Some(waiting) = self.take(number) {
@@ -346,7 +346,7 @@ impl ProposalQueue {
     }
 
     /// Fails all waiting requests and all later ones, because the member stops.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         let mut proposals = self.proposals.lock();
         proposals.closed = true;
         let waiting = std::mem::take(&mut proposals.waiting);

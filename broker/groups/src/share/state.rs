@@ -17,7 +17,7 @@ use ottla_protocol::error_code::ErrorCode;
 
 use super::records::ShareRecords;
 pub use super::state_partitions::StartOffset;
-use super::state_partitions::StatePartitions;
+use super::state_partitions::{StatePartitions, UNDECIDED_OFFSET};
 use super::{ShareContext, ShareDecision, ShareGroup};
 use crate::assignors::Assignment;
 use crate::membership::epochs::count;

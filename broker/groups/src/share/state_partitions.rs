@@ -14,7 +14,7 @@ use crate::membership::epochs::count;
 use crate::membership::progress::add_partitions;
 
 /// The start offset with which the partition's leader applies `share.auto.offset.reset`.
-const UNDECIDED_OFFSET: i64 = -1;
+pub(super) const UNDECIDED_OFFSET: i64 = -1;
 
 /// A topic, a partition and its start offset.
 pub type StartOffset = (TopicId, i32, i64);

@@ -15,6 +15,7 @@ use ottla_common::types::TopicPartition;
 use ottla_operations::topics;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::fetch::FetchRequest;
+use ottla_protocol::messages::produce::ProduceRequest;
 use ottla_protocol::record_batch::batches;
 use ottla_protocol::records::{BatchBuilder, BatchOptions, RecordLimits};
 use serde_json::json;
