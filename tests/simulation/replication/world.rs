@@ -202,7 +202,10 @@ struct Broker {
 
 #[derive(Clone, Debug)]
 enum Event {
-    Tick(usize),
+    Tick {
+        at: usize,
+        process: u64,
+    },
     Heartbeat {
         from: usize,
         process: u64,
@@ -516,7 +519,7 @@ impl ReplicationWorld {
     /// How long the broker that would handle this event stays suspended.
     fn pause_before(&self, event: &Event) -> Option<u64> {
         let broker = match event {
-            Event::Tick(at)
+            Event::Tick { at, .. }
             | Event::Flushed { at, .. }
             | Event::Leased { to: at, .. }
             | Event::Image { to: at, .. }
@@ -546,7 +549,7 @@ impl ReplicationWorld {
             return Ok(());
         }
         match event {
-            Event::Tick(at) => self.tick(at)?,
+            Event::Tick { at, process } => self.tick(at, process)?,
             Event::Heartbeat { from, process, sent } => self.heartbeat(from, process, sent),
             Event::Leased { to, process, broker_epoch, sent } => {
                 let broker = &mut self.brokers[to];

@@ -48,12 +48,12 @@ impl ReplicationWorld {
         broker.copier = Copier::default();
         // A broker sees the tree before it registers.
         broker.born_at = Some(self.tree.zxid);
-        let id = broker.id;
+        let (id, process) = (broker.id, broker.process);
         if std::mem::take(&mut broker.has_lost_disk) {
             self.resign(id);
         }
         self.trace(|| format!("{id} starts"));
-        self.after(1, Event::Tick(at));
+        self.after(1, Event::Tick { at, process });
     }
 
     /// Removes a broker with an empty disk from the ISR and the ELR (eligible leader replicas)
@@ -80,12 +80,11 @@ impl ReplicationWorld {
         }
     }
 
-    pub(super) fn tick(&mut self, at: usize) -> Result<(), BrokenInvariant> {
-        if !self.brokers[at].runs {
+    pub(super) fn tick(&mut self, at: usize, process: u64) -> Result<(), BrokenInvariant> {
+        if !self.brokers[at].runs || self.brokers[at].process != process {
             return Ok(());
         }
-        let (id, process) = (self.brokers[at].id, self.brokers[at].process);
-        let sent = self.now;
+        let (id, sent) = (self.brokers[at].id, self.now);
         self.send(id.0, -1, Event::Heartbeat { from: at, process, sent });
         self.fetch(at);
         self.produce(at);
@@ -102,7 +101,7 @@ impl ReplicationWorld {
             let log = &mut self.brokers[at].log;
             log.checkpoint = log.high_watermark;
         }
-        self.after(TICK, Event::Tick(at));
+        self.after(TICK, Event::Tick { at, process });
         Ok(())
     }
 

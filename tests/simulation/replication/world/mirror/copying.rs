@@ -126,6 +126,10 @@ impl ReplicationWorld {
         else {
             return;
         };
+        // A broker whose disk hangs keeps its role, although its image shows a later epoch.
+        if self.brokers[at].led_epoch() != Some(partition.leader_epoch) {
+            return;
+        }
         let event = MirrorEvent::Write {
             state: raise.and_then(|(epoch, cuts)| raised_state(image, epoch, cuts)),
             mirror: Box::new(mirror),
