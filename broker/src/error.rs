@@ -74,6 +74,7 @@ pub fn producer_error_code(error: &ProducerError) -> ErrorCode {
     match error {
         ProducerError::OutOfOrderSequence { .. } => ErrorCode::OutOfOrderSequenceNumber,
         ProducerError::DuplicateSequence { .. } => ErrorCode::DuplicateSequenceNumber,
+        ProducerError::ReusedSequence { .. } => ErrorCode::UnknownProducerId,
         ProducerError::InvalidProducerEpoch { .. } | ProducerError::OutdatedMarker { .. } => {
             ErrorCode::InvalidProducerEpoch
         }

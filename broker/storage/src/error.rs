@@ -155,6 +155,13 @@ pub enum ProducerError {
     /// `DUPLICATE_SEQUENCE_NUMBER`: appended so long ago that the offset is no longer known.
     #[error("sequence number {base_sequence} of producer {producer_id} was appended before")]
     DuplicateSequence { producer_id: i64, base_sequence: i32 },
+    /// `UNKNOWN_PRODUCER_ID`, after which clients abort and take a new epoch. For librdkafka,
+    /// `OUT_OF_ORDER_SEQUENCE_NUMBER` would be fatal.
+    #[error(
+        "sequence number {base_sequence} of producer {producer_id} belongs to a transaction that \
+         has ended"
+    )]
+    ReusedSequence { producer_id: i64, base_sequence: i32 },
     /// `INVALID_PRODUCER_EPOCH`: a newer instance of the producer has written.
     #[error("epoch {producer_epoch} of producer {producer_id} is older than {current_epoch}")]
     InvalidProducerEpoch { producer_id: i64, producer_epoch: i16, current_epoch: i16 },

@@ -219,7 +219,10 @@ impl ProposalQueue {
     }
 
     /// Asks whether a session is alive, and counts it as heard from.
-    pub(crate) fn confirm(&self, session_id: SessionId) -> Result<oneshot::Receiver<bool>, ProposeError> {
+    pub(crate) fn confirm(
+        &self,
+        session_id: SessionId,
+    ) -> Result<oneshot::Receiver<bool>, ProposeError> {
         let (done, confirmed) = oneshot::channel();
         self.ask(|requests, id| {
             requests.fresh_confirms.push((id, session_id));

@@ -54,8 +54,8 @@ pub struct ProducerEntry {
     pub current_txn_first_offset: Option<i64>,
     /// The last batches of the newest epoch, oldest first.
     batches: Vec<BatchMetadata>,
-    /// The first sequence number known here, or the first after a gap, if that is not 0. Whether
-    /// earlier batches were appended is unknown.
+    /// The first sequence number known here, the first after a gap, or the first of the latest
+    /// transaction, if that is not 0. Whether earlier batches were appended and count is unknown.
     unknown_before: Option<i32>,
 }
 
@@ -141,12 +141,18 @@ impl ProducerEntry {
     }
 
     /// The appended batch that `header` is a retry of.
+    ///
+    /// Nobody waits for a batch of a transaction that has ended, and its sequence numbers may have
+    /// been given to other records: librdkafka does so after it has aborted while a batch waited
+    /// for its retry. To acknowledge those would let the next transaction commit without them.
     pub(crate) fn find_duplicate(&self, header: &BatchHeader) -> Option<&BatchMetadata> {
         if header.producer_epoch != self.producer_epoch {
             return None;
         }
+        let from = if header.is_transactional() { self.current_txn_first_offset? } else { 0 };
         self.batches.iter().find(|batch| {
-            batch.first_sequence() == header.base_sequence
+            batch.last_offset >= from
+                && batch.first_sequence() == header.base_sequence
                 && batch.last_sequence == header.last_sequence()
         })
     }
@@ -218,6 +224,10 @@ impl ProducerEntry {
         if base_sequence == expected {
             return Ok(());
         }
+        let has_ended = header.is_transactional() && self.current_txn_first_offset.is_none();
+        if has_ended && is_before(base_sequence, expected) {
+            return Err(ProducerError::ReusedSequence { producer_id, base_sequence });
+        }
         // A batch older than those remembered is a duplicate only if this log saw the sequence pass
         // it. Otherwise the client would take a batch for written that never was.
         let known = self.unknown_before.is_none_or(|start| !is_before(base_sequence, start));
@@ -280,7 +290,8 @@ impl ProducerEntry {
             }
             None => self.unknown_before.is_none(),
         };
-        if follows_gap && header.base_sequence > 0 {
+        let begins = header.is_transactional() && self.current_txn_first_offset.is_none();
+        if (follows_gap || begins) && header.base_sequence > 0 {
             self.unknown_before = Some(header.base_sequence);
         }
         if self.batches.len() == BATCHES_REMEMBERED {
@@ -288,7 +299,7 @@ impl ProducerEntry {
         }
         self.batches.push(BatchMetadata::of(header));
         self.last_timestamp = header.max_timestamp;
-        if header.is_transactional() && self.current_txn_first_offset.is_none() {
+        if begins {
             self.current_txn_first_offset = Some(header.base_offset);
             return Some(TransactionBoundary::Began { first_offset: header.base_offset });
         }

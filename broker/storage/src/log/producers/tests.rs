@@ -54,6 +54,27 @@ fn sequences_follow_one_another_and_retries_are_recognised() {
 }
 
 #[test]
+fn a_batch_of_an_ended_transaction_does_not_stand_in_for_one_of_the_next() {
+    let of = |sequence: i32, offset| transactional(batch(0, sequence, 1, offset));
+    let refusal = |entry: &ProducerEntry, sequence| {
+        assert_eq!(entry.find_duplicate(&of(sequence, 99)), None);
+        entry.check(&of(sequence, 99), true).unwrap_err()
+    };
+    let mut entry = ProducerEntry::default();
+    (0..8).for_each(|sequence| append(&mut entry, of(sequence, sequence.into())).unwrap());
+    entry.append(&batch(0, -1, 1, 8), Some(&Marker { aborted: true, coordinator_epoch: 0 }));
+    assert!((0..8).all(|old| matches!(refusal(&entry, old), ProducerError::ReusedSequence { .. })));
+    for sequence in 8..16 {
+        append(&mut entry, of(sequence, i64::from(sequence) + 1)).unwrap();
+        for old in 0..8 {
+            assert!(matches!(refusal(&entry, old), ProducerError::OutOfOrderSequence { .. }));
+        }
+        assert!(entry.find_duplicate(&of(sequence, 99)).is_some());
+    }
+    assert!(matches!(entry.check(&of(8, 99), true), Err(ProducerError::DuplicateSequence { .. })));
+}
+
+#[test]
 fn sequences_wrap() {
     let mut entry = ProducerEntry::default();
     append(&mut entry, batch(0, i32::MAX - 1, 1, 0)).unwrap();
