@@ -77,7 +77,9 @@ fn offsets_of_a_group_cannot_be_reset_while_it_has_members() {
         .spawn()
         .unwrap();
     let mut read = String::new();
-    BufReader::new(reader.stdout.take().unwrap()).read_line(&mut read).unwrap();
+    // A consumer ends with the reader of its output.
+    let mut output = BufReader::new(reader.stdout.take().unwrap());
+    output.read_line(&mut read).unwrap();
     let refused = |arguments: &[&str], reason: &str| {
         let output = dev.ottla(arguments, "").unwrap();
         let stderr = String::from_utf8_lossy(&output.stderr);

@@ -1,8 +1,9 @@
 //! `ottla produce` and `ottla consume`: files in different encodings, invalid input, and groups.
 
-use std::process::Output;
+use std::io::Read;
+use std::process::{Command, Output, Stdio};
 
-use ottla_tests::process::{DevProcess, printed};
+use ottla_tests::process::{DevProcess, ottla_binary, printed};
 
 struct Fixture {
     dir: tempfile::TempDir,
@@ -118,4 +119,21 @@ fn lines_without_the_key_separator_are_reported() {
         "2 lines without the key separator became records without a key (first: {file} line 2)"
     );
     assert!(stderr.contains(&warning), "{stderr}");
+}
+
+#[test]
+fn a_group_commits_nothing_that_its_output_has_lost() {
+    let fixture = Fixture::start();
+    let file = fixture.file("orders", "order\n".repeat(100).as_bytes());
+    fixture.run_ok(&["produce", "orders", &file]);
+    // The pipe closes before the first write, or while it holds all but one byte.
+    for (group, bytes_read) in [("closed", 0), ("abandoned", 1)] {
+        let read = ["consume", "orders", "-f", "-e", "--group", group];
+        let mut command = Command::new(ottla_binary().unwrap());
+        command.args(read).args(["-b", &fixture.dev.brokers[0]]).stdout(Stdio::piped());
+        let mut consumer = command.spawn().unwrap();
+        consumer.stdout.take().unwrap().read_exact(&mut vec![0; bytes_read]).unwrap();
+        consumer.wait().unwrap();
+        assert_eq!(fixture.run_ok(&read).lines().count(), 100, "{group}");
+    }
 }

@@ -259,6 +259,7 @@ pub(crate) async fn run(context: &Context, arguments: &ConsumeArguments) -> anyh
         (Some(queue), _) => read_queue(&cluster, queue, write).await?,
         (None, Some(group)) => {
             let role = GroupRole::new(group, arguments.protocol);
+            let role = GroupRole { follows_pipe: pipe::is_stdout(), ..role };
             read_as_member(&cluster, &reading, role, write).await?
         }
         (None, None) => read(&cluster, &reading, write).await?,

@@ -170,7 +170,7 @@ fn group(
     let protocol: GroupProtocol = protocol.parse().map_err(misuse)?;
     let instance_id = properties.get("group.instance.id");
     let commits = properties.is_true("enable.auto.commit", true);
-    Ok(Some(GroupRole { group, protocol: Some(protocol), instance_id, commits }))
+    Ok(Some(GroupRole { instance_id, commits, ..GroupRole::new(&group, Some(protocol)) }))
 }
 
 fn consumer_properties(arguments: &ConsoleConsumer) -> anyhow::Result<Properties> {

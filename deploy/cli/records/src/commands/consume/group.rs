@@ -1,7 +1,7 @@
 //! `ottla consume --group`: reads as a member of a consumer group.
 //!
-//! At least once: a record is printed before its offset is committed, so after a crash records may
-//! be printed again, and none is skipped.
+//! At least once: a record has left the process before its offset is committed, so after a crash or
+//! a failed write records may be printed again, and none is skipped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufWriter, Write};
@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 use super::partitions::Partitions;
 use super::subscription::{self, Subscription};
-use super::{Finished, Reading, Shown, Start, print};
+use super::{Finished, Reading, Shown, Start, pipe, print};
 use crate::output::{misuse, printable};
 use crate::waiting::{SILENCE_MAX, announce, announced};
 
@@ -29,6 +29,8 @@ const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long --exit-at-end waits for an assignment.
 const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(10);
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a commit waits for the reader of a pipe. Heartbeats wait as long.
+const PIPE_TIMEOUT: Duration = Duration::from_secs(1);
 
 struct Reader<'a> {
     cluster: &'a Cluster,
@@ -41,7 +43,9 @@ struct Reader<'a> {
     partitions: Partitions<'a>,
     /// Whether `warn_of_start` has run.
     has_warned: bool,
-    /// The offset to commit for each partition: all records before it are printed. A partition has
+    /// The offsets after records that are written, but may still be in a pipe.
+    written: BTreeMap<TopicPartition, i64>,
+    /// The offset to commit for each partition: all records before it have arrived. A partition has
     /// none until its first fetch.
     next: BTreeMap<TopicPartition, i64>,
     /// The offsets that this member has committed, so that unchanged ones are not sent again.
@@ -63,11 +67,14 @@ pub(crate) struct GroupRole {
     pub instance_id: Option<String>,
     /// Whether to commit the offsets of printed records.
     pub commits: bool,
+    /// Whether to commit records only once the reader of standard output, a pipe, has them.
+    pub follows_pipe: bool,
 }
 
 impl GroupRole {
     pub(crate) fn new(group: &str, protocol: Option<GroupProtocol>) -> Self {
-        Self { group: group.to_owned(), protocol, instance_id: None, commits: true }
+        let group = group.to_owned();
+        Self { group, protocol, instance_id: None, commits: true, follows_pipe: false }
     }
 }
 
@@ -100,6 +107,7 @@ pub(crate) async fn read(
         subscribed: Vec::new(),
         partitions: Partitions::new(cluster, reading),
         has_warned: false,
+        written: BTreeMap::new(),
         next: BTreeMap::new(),
         committed: BTreeMap::new(),
         last_commits: BTreeMap::new(),
@@ -169,6 +177,7 @@ impl Reader<'_> {
                 finished.timed_out = true;
                 break;
             };
+            let mut reached = BTreeMap::new();
             for partition in &fetched {
                 let (name, left) = (&partition.partition, left_max - finished.records);
                 // A later fetch must not commit past records that the limit has cut off.
@@ -176,14 +185,28 @@ impl Reader<'_> {
                     let end = self.partitions.end(name);
                     let (printed, next) = print(partition, end, left, &mut to, &mut write)?;
                     finished.records += printed;
-                    self.next.insert(name.clone(), next);
+                    reached.insert(name.clone(), next);
                 }
             }
-            // Before any commit, so that a committed record is never only in the buffer.
+            // The offsets count only after the flush: leaving the group commits, also on an error.
             to.flush()?;
+            self.written.append(&mut reached);
             if self.committed_at.elapsed() >= COMMIT_INTERVAL {
-                self.commit().await?;
+                self.commit_all().await?;
             }
+        }
+        self.commit_all().await
+    }
+
+    /// Commits all that is written, however long the reader of a pipe takes for it.
+    async fn commit_all(&mut self) -> anyhow::Result<()> {
+        self.commit().await?;
+        while !self.written.is_empty() {
+            if Instant::now() >= self.heartbeat_at {
+                self.heartbeat().await?;
+            }
+            self.commit().await?;
+            self.partitions.restart_timeout();
         }
         Ok(())
     }
@@ -199,6 +222,7 @@ impl Reader<'_> {
             || self.subscribed != self.subscription.topics();
         for replaced in added.iter().filter(|added| added.is_replacement) {
             // The offset belongs to the deleted topic.
+            self.written.remove(&replaced.name);
             self.next.remove(&replaced.name);
             self.stale.extend(self.last_commits.remove_entry(&replaced.name));
             must_join = true;
@@ -293,13 +317,28 @@ impl Reader<'_> {
         for name in self.partitions.names().iter().filter(|name| !kept.contains(name)) {
             self.partitions.remove(name);
         }
+        self.written.retain(|name, _| kept.contains(name));
         self.next.retain(|name, _| kept.contains(name));
         self.committed.retain(|name, _| kept.contains(name));
     }
 
-    /// Commits the offsets of printed records. During a rebalance the group refuses them: the
-    /// records are then read again, by this member or another.
+    /// Commits the offsets of records that have arrived. Fails like a write if the reader of a pipe
+    /// has ended before it has read all.
     async fn commit(&mut self) -> anyhow::Result<()> {
+        let arrived = match self.role.follows_pipe && !self.written.is_empty() {
+            true => tokio::time::timeout(PIPE_TIMEOUT, pipe::until_read()).await.ok(),
+            false => Some(Ok(())),
+        };
+        if matches!(arrived, Some(Ok(()))) {
+            self.next.append(&mut self.written);
+        }
+        self.send_offsets().await?;
+        Ok(arrived.unwrap_or(Ok(()))?)
+    }
+
+    /// During a rebalance the group refuses the offsets: the records are then read again, by this
+    /// member or another.
+    async fn send_offsets(&mut self) -> anyhow::Result<()> {
         self.committed_at = Instant::now();
         let is_new =
             |(name, next): &(&TopicPartition, &i64)| self.committed.get(*name) != Some(*next);
@@ -338,8 +377,10 @@ impl Reader<'_> {
     }
 
     async fn leave(&mut self) -> anyhow::Result<()> {
-        self.commit().await?;
-        Ok(self.member.leave().await?)
+        let committed = self.commit().await;
+        let left = self.member.leave().await;
+        committed?;
+        Ok(left?)
     }
 }
 

@@ -8,6 +8,7 @@ use anyhow::bail;
 use ottla_client::cluster::{Cluster, EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
 use ottla_client::consumer::{Consumer, ConsumerOptions, FetchedPartition, Position};
 use ottla_common::kafka_client::ClientError;
+use ottla_common::quantities::count_of;
 use ottla_common::types::TopicPartition;
 use ottla_operations::record_offsets::{self, ANSWER_TIMEOUT};
 use tokio::time::Instant;
@@ -217,7 +218,12 @@ impl<'a> Partitions<'a> {
             Reset::To(position) => known.offset(position),
             Reset::Fail => bail!("{problem}, and auto.offset.reset is none"),
         };
-        eprintln!("Warning: {problem}; continuing at {offset}");
+        let effect = match refused < first {
+            true => format!("skips up to {}", count_of(offset - refused, "record")),
+            false => format!("repeats up to {}", count_of(last - offset, "record")),
+        };
+        let effect = if refused >= first && offset == last { "is the end" } else { &effect };
+        eprintln!("Warning: {problem}; continuing at {offset}, which {effect}");
         Ok(offset)
     }
 

@@ -1,7 +1,7 @@
 //! Follows the program that reads standard output through a pipe.
 //!
 //! A write to a pipe succeeds long before anybody has read it, and the bytes are lost if the reader
-//! ends first. A queue must not accept such records.
+//! ends first. A group must not commit such records, and a queue must not accept them.
 
 use std::io;
 use std::os::fd::AsFd;
