@@ -183,9 +183,15 @@ async fn a_poison_record_is_fetched_again_and_again() {
     rig.produce(0, 20).await;
     app.commit(0, 5).await;
     let step = async || app.fetch(0, 5).await;
-    let answer = rig.until(group(), Cause::PoisonRecord, "that record is not JSON", step).await;
+    let answer = rig.until(group(), Cause::PoisonRecord, "at offset 7 is not JSON", step).await;
     let record = RecordAddress { topic: TOPIC.into(), partition: 0, offset: 7 };
     assert_eq!(answer.finding.record, Some(record));
+    let look = "ottla consume orders --partition 0 --offset 7 --max-records 1";
+    assert_eq!(answer.finding.command.as_deref(), Some(look), "a reset would skip 5 and 6");
+
+    app.commit(0, 7).await;
+    let step = async || app.fetch(0, 7).await;
+    let answer = rig.until(group(), Cause::PoisonRecord, "that record is not JSON", step).await;
     let skip = "ottla groups reset billing --topic orders:0 --to 8";
     assert_eq!(answer.finding.command.as_deref(), Some(skip));
 

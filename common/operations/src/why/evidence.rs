@@ -130,6 +130,8 @@ pub(super) struct TransactionEvidence {
 #[derive(Debug, Default)]
 pub(super) struct Sample {
     pub from: i64,
+    /// The offset of the first record. Markers and compaction leave offsets without one.
+    pub first_offset: Option<i64>,
     pub count: usize,
     /// By the timestamp of the first record.
     pub age_ms: Option<u64>,

@@ -127,6 +127,7 @@ fn summarize(from: i64, records: &[Record], now_ms: i64) -> Sample {
     let timestamp_ms = records.first().map(|first| first.timestamp).filter(|at_ms| *at_ms >= 0);
     Sample {
         from,
+        first_offset: records.first().map(|first| first.offset),
         count: records.len(),
         age_ms: timestamp_ms.map(|at_ms| age_ms(at_ms, now_ms)),
         due_at_ms: None,

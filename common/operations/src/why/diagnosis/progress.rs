@@ -19,6 +19,9 @@ const MATCHED: &str =
 const SKIP_RECORD: &str = "Look at the record and at the consumer's log. Fix the consumer, or stop \
                            it and skip the record with this command and --execute.";
 
+const LOOK_AT_RECORD: &str = "Look at the record and at the consumer's log, and fix the consumer. A \
+                              reset past that record would also skip those before it.";
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Pace {
     /// The owner makes progress.
@@ -151,7 +154,9 @@ pub(super) fn poison(evidence: &Evidence) -> Option<Finding> {
         let attempts = attempts(evidence, partition, position);
         let total: u64 = attempts.iter().map(|(_, count, _)| count).sum();
         let is_repeated = total >= OFTEN && attempts.first().is_some_and(|it| it.0 <= RECURRING_MS);
-        let odd = partition.sample.as_ref().and_then(|sample| sample.odd.as_ref());
+        let sample = partition.sample.as_ref();
+        let odd = sample.and_then(|sample| sample.odd.as_ref());
+        let next = sample.and_then(|sample| sample.first_offset).unwrap_or(position);
         // Kafka's consumer keeps a record that it cannot decode, and does not fetch it again. Where
         // fetches are unknown, it has to be the very next one.
         let is_blocked = waited_ms >= evidence.patience_ms
@@ -159,18 +164,21 @@ pub(super) fn poison(evidence: &Evidence) -> Option<Finding> {
             && odd.is_some_and(|(offset, _)| match pace(evidence, partition) {
                 Pace::Working => false,
                 Pace::Hung => true,
-                Pace::Uncommitted | Pace::Unknown => *offset == position,
+                Pace::Uncommitted | Pace::Unknown => *offset == next,
             });
         if !(is_repeated && waited_ms >= limit_ms || is_blocked) {
             return None;
         }
         let (subject, name) = (&evidence.subject, partition.name());
-        let offset = odd.map_or(position, |(offset, _)| *offset);
+        let offset = odd.map_or(next, |(offset, _)| *offset);
         let how = match odd {
-            Some((_, flaw)) => format!("that record {flaw}"),
-            None => format!("it has fetched that record {} without getting past it", times(total)),
+            Some((_, flaw)) if offset == next => format!(": that record {flaw}"),
+            Some((_, flaw)) => format!(", perhaps because the record at offset {offset} {flaw}"),
+            None => {
+                format!(": it has fetched that record {} without getting past it", times(total))
+            }
         };
-        let sentence = capital(&format!("{subject} is stuck at offset {offset} of {name}: {how}."));
+        let sentence = capital(&format!("{subject} is stuck at offset {next} of {name}{how}."));
         let mut finding = Finding::of(Cause::PoisonRecord, sentence);
         finding.record = partition.record(offset);
         finding.evidence.push(last_commit(evidence, partition));
@@ -185,8 +193,17 @@ pub(super) fn poison(evidence: &Evidence) -> Option<Finding> {
         if odd.is_none() {
             finding.now("The record at fault may also be a later one of the same poll.".to_owned());
         }
-        let place = format!("{}:{}", partition.topic, partition.partition);
-        let names = [evidence.group_name()?, &place, &offset.saturating_add(1).to_string()];
+        let (topic, number) = (&*partition.topic, partition.partition.to_string());
+        // A reset skips every record before its offset, so it can skip only the next one alone.
+        if offset != next {
+            let between = count(offset.saturating_sub(next), "offset");
+            finding.now(format!("That record is {between} ahead; the next one may be at fault."));
+            let names = [topic, &number, &offset.to_string()];
+            let look = command("consume {} --partition {} --offset {} --max-records 1", &names);
+            return Some(finding.advise(LOOK_AT_RECORD, look));
+        }
+        let place = format!("{topic}:{number}");
+        let names = [evidence.group_name()?, &place, &next.saturating_add(1).to_string()];
         Some(finding.advise(SKIP_RECORD, command("groups reset {} --topic {} --to {}", &names)))
     })
 }

@@ -167,6 +167,22 @@ fn without_fetch_positions_a_standstill_cannot_be_told_unless_the_record_is_odd(
 }
 
 #[test]
+fn only_the_next_record_of_a_group_is_offered_for_skipping() {
+    let command = |first_offset, odd_offset| {
+        let mut evidence = stuck();
+        let (first_offset, odd) = (Some(first_offset), Some((odd_offset, "is odd".to_owned())));
+        let sample = Sample { from: 30_000, first_offset, odd, ..Sample::default() };
+        evidence.partitions[0].sample = Some(sample);
+        diagnose(&evidence).finding.command.unwrap()
+    };
+    assert!(command(30_000, 30_000).ends_with("reset billing --topic orders:0 --to 30001"));
+    assert!(command(30_001, 30_001).ends_with("--to 30002"), "after a marker");
+    assert!(
+        command(30_000, 30_390).starts_with("ottla consume orders --partition 0 --offset 30390")
+    );
+}
+
+#[test]
 fn a_member_that_gives_no_reason_is_recognized_by_its_period() {
     let mut evidence = stuck();
     let course = [(200, GroupChange::Joined), (108, GroupChange::Left)];
