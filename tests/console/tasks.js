@@ -192,6 +192,7 @@ test("reset the offsets of a group, and delete it", async () => {
   await runShown("--to=-23 --execute");
   await fill({ value: "-10" });
   await page.shows("--to=-10");
+  await page.shows("the group repeats up to 10 records");
   await page.push("Reset offsets");
   await done("Reset 1 offset of group billing");
   await until(async () => (await page.locator(".figure dd").first().innerText()) === "33");

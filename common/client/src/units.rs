@@ -88,8 +88,8 @@ fn scaled(number: &str, factor: u64) -> Option<u64> {
 }
 
 /// Parses a point in time into milliseconds since 1970: `now`, `today`, `yesterday`, a duration ago
-/// (`2h`, `-2h`, `2h ago`), `@MILLISECONDS`, or a date with an optional time. Without `Z` or an
-/// offset, a date is in the local time zone. A bare number is refused: it could be an offset.
+/// (`2h`, `-2h`, `2h ago`), `@` with a Unix time, or a date with an optional time. Without `Z` or
+/// an offset, a date is in the local time zone. A bare number is refused: it could be an offset.
 pub fn time_ms(text: &str, now_ms: i64) -> Result<i64, String> {
     time_in(text, now_ms, local_zone)
 }
@@ -111,7 +111,7 @@ fn time_in(text: &str, now_ms: i64, zone: fn() -> Result<TimeZone, String>) -> R
         let day = now.and_then(|now| if text == "today" { Ok(now) } else { now.yesterday() });
         day.and_then(|day| day.start_of_day()).ok().map(|day| day.timestamp().as_millisecond())
     } else if let Some(number) = text.strip_prefix('@') {
-        number.parse().ok()
+        number.parse().ok().map(unix_time_ms).transpose()?
     } else if ago.bytes().all(|byte| byte.is_ascii_digit()) {
         None
     } else if let Ok(duration) = duration_ms(ago) {
@@ -125,6 +125,17 @@ fn time_in(text: &str, now_ms: i64, zone: fn() -> Result<TimeZone, String>) -> R
     };
     // ListOffsets gives negative timestamps other meanings.
     time.map(|time| time.max(0)).ok_or_else(expected)
+}
+
+/// Nine or ten digits count seconds, from 1973 to 2286: as milliseconds they are all in early 1970.
+fn unix_time_ms(number: i64) -> Result<i64, String> {
+    match number {
+        100_000_000..10_000_000_000 => Ok(number * 1000),
+        100_000_000_000_000.. => {
+            Err("too many digits: a Unix time counts seconds or milliseconds".to_owned())
+        }
+        _ => Ok(number),
+    }
 }
 
 /// UTC on a system that has no time zone, such as a container.
@@ -202,6 +213,8 @@ mod tests {
         assert_eq!(time("today"), time("2023-11-13T23:00:00Z"));
         assert_eq!(time("yesterday"), time("2023-11-13"));
         assert_eq!(time("9999w"), Ok(0));
+        assert_eq!(["@1700000000", "@1500"].map(time), [now, 1500].map(Ok));
+        assert!(time("@1700000000000000").is_err(), "microseconds");
         for wrong in ["", "17", "-17", "20231114", "01/02/2024", "soon", "6M", "-6M", "6 M ago"] {
             assert!(time(wrong).is_err(), "{wrong}");
         }

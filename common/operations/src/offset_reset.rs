@@ -1,11 +1,15 @@
 //! Computes and commits new offsets for a group without members.
 
+use std::fmt;
+
 use ottla_common::kafka_client::ClientError;
+use ottla_common::quantities::count_of;
 use ottla_common::types::TopicPartition;
 use ottla_protocol::error_code::ErrorCode;
 
 use super::OperationError;
 use super::lag::{Offsets, committed_offsets, start_offsets};
+use super::record_offsets::{self, ANSWER_TIMEOUT};
 use ottla_client::admin::Admin;
 use ottla_client::cluster::{EARLIEST_TIMESTAMP, Isolation, LATEST_TIMESTAMP};
 
@@ -22,6 +26,78 @@ pub enum Target {
     Shift(i64),
     /// The first record at or after this time, in milliseconds since 1970.
     Time(i64),
+}
+
+/// From here on, a number beyond the end of a log is more likely a Unix time than an offset.
+const UNIX_TIME_MIN: i64 = 1_000_000_000;
+
+impl Target {
+    /// A sentence, if [`target_offsets`] has put another offset in place of the one that was named.
+    pub fn deviation(self, new: &Offsets) -> Option<String> {
+        let Self::Offset(wanted) = self else { return None };
+        let mut others = new.iter().filter(|(_, offset)| **offset != wanted);
+        let (name, offset) = others.next()?;
+        let limit = if *offset < wanted { "end" } else { "start" };
+        let more = match others.count() {
+            0 => String::new(),
+            count => format!("; likewise in {}", count_of(count, "other partition")),
+        };
+        Some(format!("{name} has no offset {wanted}, so it gets its {limit}, {offset}{more}"))
+    }
+
+    /// Fails for an offset that looks like a Unix time and is beyond every end.
+    pub fn check_not_a_time(self, new: &Offsets) -> Result<(), String> {
+        match (self, new.values().max()) {
+            (Self::Offset(wanted @ UNIX_TIME_MIN..), Some(end)) if *end < wanted => Err(format!(
+                "no partition has offset {wanted}; write @{wanted} for a Unix time, or latest for \
+                 the end"
+            )),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// What new offsets mean for a group. It counts offsets, of which markers and compaction leave some
+/// without a record.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Movement {
+    pub skipped: i64,
+    pub repeated: i64,
+}
+
+impl Movement {
+    /// A partition without a committed offset counts from its start. One whose leader does not
+    /// answer counts the whole distance.
+    pub async fn of(admin: &Admin, committed: &Offsets, new: &Offsets) -> Self {
+        let names: Vec<TopicPartition> = new.keys().cloned().collect();
+        let (cluster, isolation) = (admin.cluster(), Isolation::ReadUncommitted);
+        let list = |time| record_offsets::list(cluster, &names, time, isolation, ANSWER_TIMEOUT);
+        let starts = list(EARLIEST_TIMESTAMP).await.offsets;
+        let ends = list(LATEST_TIMESTAMP).await.offsets;
+        let mut movement = Self::default();
+        for (name, to) in new {
+            let start = starts.get(name).copied().unwrap_or(0);
+            let end = ends.get(name).copied().unwrap_or(i64::MAX);
+            let from = committed.get(name).copied().unwrap_or(start);
+            let [from, to] = [from, *to].map(|offset| offset.min(end).max(start));
+            movement.skipped = movement.skipped.saturating_add((to - from).max(0));
+            movement.repeated = movement.repeated.saturating_add((from - to).max(0));
+        }
+        movement
+    }
+}
+
+/// Continues a sentence whose subject is the group.
+impl fmt::Display for Movement {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [skipped, repeated] = [self.skipped, self.repeated].map(|it| count_of(it, "record"));
+        match (self.skipped, self.repeated) {
+            (0, 0) => f.write_str("skips and repeats no records"),
+            (_, 0) => write!(f, "skips up to {skipped}"),
+            (0, _) => write!(f, "repeats up to {repeated}"),
+            _ => write!(f, "skips up to {skipped} and repeats up to {repeated}"),
+        }
+    }
 }
 
 /// The offsets that a reset moves.

@@ -137,3 +137,24 @@ fn a_group_commits_nothing_that_its_output_has_lost() {
         assert_eq!(fixture.run_ok(&read).lines().count(), 100, "{group}");
     }
 }
+
+#[test]
+fn a_reset_understands_unix_times_and_says_what_it_skips_or_repeats() {
+    let fixture = Fixture::start();
+    let file = fixture.file("five", b"1\n2\n3\n4\n5\n");
+    let hour_ago_s = ottla_common::clock::wall_time_ms() / 1000 - 3600;
+    for time_s in [hour_ago_s - 60, hour_ago_s + 60] {
+        fixture.run_ok(&["produce", "orders", "--timestamp-ms", &format!("{time_s}000"), &file]);
+    }
+    for (to, code, words) in [
+        (format!("@{hour_ago_s}"), 0, "the group skips up to 5 records"),
+        (hour_ago_s.to_string(), 2, "for a Unix time"),
+        ("-2".to_owned(), 0, "the group repeats up to 2 records"),
+        ("99".to_owned(), 0, "Warning: orders-0 has no offset 99, so it gets its end, 10"),
+    ] {
+        let reset = ["groups", "reset", "g", "--topic", "orders", "--execute", "--to", &to];
+        let output = fixture.run(&reset);
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(code) && stderr.contains(words), "{to}: {stderr}");
+    }
+}

@@ -4,7 +4,7 @@ use futures_util::FutureExt;
 use ottla_client::units::time_ms;
 use ottla_common::clock::wall_time_ms;
 use ottla_common::types::TopicPartition;
-use ottla_operations::offset_reset::{self, OffsetKind, Target};
+use ottla_operations::offset_reset::{self, Movement, OffsetKind, Target};
 
 use super::form::{Done, Form, Plan, effect, field, number};
 use crate::failure::{Failure, FailureKind, Outcome};
@@ -20,6 +20,8 @@ const TARGETS: [(&str, &str); 5] = [
     ("shift", "A number of offsets forward or back"),
 ];
 const HAS_MEMBERS: &str = "The group has members. Stop its consumers first.";
+const IS_A_TIME: &str = "no partition has that offset; for a Unix time, choose \"A time\" and put @ \
+                         before the number";
 
 /// The target, and the same as the value of `--to`.
 fn target(kind: &str, value: &str) -> Outcome<(Target, String)> {
@@ -78,13 +80,18 @@ pub(super) async fn reset_offsets(visit: &Visit, form: &mut Form) -> Outcome<Pla
         return Err(Failure::invalid("the group has no committed offsets"));
     }
     let offsets = offset_reset::target_offsets(&admin, &names, target, &committed).await?;
+    target.check_not_a_time(&offsets).map_err(|_| Failure::invalid(IS_A_TIME))?;
     let before =
         |name: &TopicPartition| committed.get(name).map(|at| count(*at)).unwrap_or_default();
     let effects =
         offsets.iter().map(|(name, at)| [name.to_string(), before(name), count(*at)]).collect();
     let command =
         visit.command("groups reset").argument(&id).flag("--topic", &selection).flag("--to", &to);
-    let warning = (group.members > Some(0)).then(|| HAS_MEMBERS.to_owned());
+    let movement = Movement::of(&admin, &committed, &offsets).await;
+    let mut notes = vec![format!("With these offsets the group {movement}.")];
+    notes.extend(target.deviation(&offsets).map(|text| format!("Partition {text}.")));
+    notes.extend((group.members > Some(0)).then(|| HAS_MEMBERS.to_owned()));
+    let warning = Some(notes.join(" "));
     let run = async move {
         if !offset_reset::is_inactive(&offset_reset::group_state(&admin, &id).await?) {
             return Err(Failure::invalid(HAS_MEMBERS));

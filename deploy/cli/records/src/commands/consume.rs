@@ -54,7 +54,7 @@ pub struct ConsumeArguments {
     #[arg(short, long, group = "start", allow_hyphen_values = true)]
     offset: Option<Start>,
     /// Start at a time: 2h (ago), yesterday, 2026-01-31, '2026-01-31 12:00' (local time),
-    /// 2026-01-31T12:00:00Z, or @MILLISECONDS since 1970.
+    /// 2026-01-31T12:00:00Z, or @ with a Unix time in seconds or milliseconds.
     #[arg(
         long,
         alias = "since",

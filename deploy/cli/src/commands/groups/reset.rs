@@ -7,7 +7,7 @@ use clap::Args;
 use ottla_cli_records::flag_values::time;
 use ottla_client::admin::Admin;
 use ottla_operations::offset_reset::{
-    OffsetKind, Target, group_state, is_inactive, target_offsets,
+    Movement, OffsetKind, Target, group_state, is_inactive, target_offsets,
 };
 use serde_json::json;
 
@@ -25,7 +25,7 @@ pub(crate) struct ResetArguments {
     #[arg(short, long = "topic", value_name = "TOPIC[:PARTITIONS]")]
     topics: Vec<String>,
     /// The new offset: earliest, latest, current, a number, +N or -N relative to the committed one,
-    /// or a time: 2h (ago), 2026-01-31, 2026-01-31T12:00:00Z, @MILLISECONDS since 1970.
+    /// or a time: 2h (ago), 2026-01-31, 2026-01-31T12:00:00Z, or @ with a Unix time.
     #[arg(
         long,
         value_name = "WHERE",
@@ -86,13 +86,19 @@ pub(crate) async fn run(
                 [] => committed.keys().cloned().collect(),
                 topics => selected_partitions(admin, topics).await?,
             };
-            target_offsets(admin, &names, target, &committed).await?
+            let offsets = target_offsets(admin, &names, target, &committed).await?;
+            target.check_not_a_time(&offsets).map_err(misuse)?;
+            if let Some(deviation) = target.deviation(&offsets) {
+                eprintln!("Warning: {deviation}");
+            }
+            offsets
         }
         (None, None) => return Err(misuse("expected --to or --from-file")),
     };
     if new.is_empty() {
         return Err(misuse("the group has no committed offsets; name topics with --topic"));
     }
+    let movement = Movement::of(admin, &committed, &new).await;
     if arguments.execute {
         let state = group_state(admin, &arguments.group).await?;
         ensure!(
@@ -109,6 +115,7 @@ pub(crate) async fn run(
             [json!(name.topic), name.partition.into(), from.into(), (*offset).into()]
         }),
     )?;
+    eprintln!("With these offsets the group {movement}");
     match arguments.execute {
         true => Ok(()),
         false => output.done("Nothing was changed; run it again with --execute"),

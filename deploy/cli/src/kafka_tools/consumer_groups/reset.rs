@@ -8,12 +8,12 @@ use ottla_common::clock;
 use ottla_common::types::TopicPartition;
 use ottla_operations::lag::{Offsets, committed_offsets};
 use ottla_operations::offset_reset::{
-    OffsetKind, Target, clamped, group_state, is_inactive, target_offsets,
+    Movement, OffsetKind, Target, clamped, group_state, is_inactive, target_offsets,
 };
 
 use super::{ConsumerGroups, ResetFlags, print, print_error};
 use crate::offsets_file::OffsetsFile;
-use crate::output::misuse;
+use crate::output::{misuse, printable};
 use crate::partitions::selected_partitions;
 
 /// The longest text without quotes in the CSV output, as in Jackson's CSV writer.
@@ -43,8 +43,27 @@ impl ResetPlan {
         Ok(Self::File(file))
     }
 
-    /// The new offsets of a group in these partitions. Without any, a file applies as a whole.
+    /// The new offsets of a group in these partitions. Without any, a file applies as a whole. Says
+    /// on standard error what they mean for the group.
     pub(crate) async fn offsets(
+        &self,
+        admin: &Admin,
+        group: &str,
+        names: &[TopicPartition],
+        current: &Offsets,
+    ) -> anyhow::Result<Offsets> {
+        let new = self.compute(admin, group, names, current).await?;
+        if let Self::To(target) = self
+            && let Some(deviation) = target.deviation(&new)
+        {
+            eprintln!("Note: {deviation}");
+        }
+        let movement = Movement::of(admin, current, &new).await;
+        eprintln!("Note: with these offsets group {} {movement}", printable(group));
+        Ok(new)
+    }
+
+    async fn compute(
         &self,
         admin: &Admin,
         group: &str,
