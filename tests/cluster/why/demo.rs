@@ -1,8 +1,10 @@
 //! `ottla dev --demo` and `ottla why`, as processes.
 
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use ottla_tests::process::{DevProcess, ottla_binary, printed};
+use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 
 use super::rig::TIMEOUT;
@@ -49,4 +51,20 @@ async fn the_demo_leaves_other_topics_with_its_names_alone() {
     let ended = tokio::time::timeout(TIMEOUT, demo.kill_on_drop(true).output()).await;
     let refusal = String::from_utf8(ended.unwrap().unwrap().stderr).unwrap();
     assert!(refusal.contains("it would write to your topic orders"), "{refusal}");
+}
+
+#[tokio::test]
+async fn the_demo_starts_where_the_usual_data_folder_has_one_of_its_names() {
+    let dir = ottla_testing::folder();
+    let mut dev = DevProcess::start(&dir.path().join("ottla-data"), &[]).unwrap();
+    until(&dev, "topics create orders", "Created topic orders");
+    dev.stop().unwrap();
+    let mut demo = Command::new(ottla_binary().unwrap());
+    demo.args(["dev", "--demo", "--json", "--port", "0", "--coordinator-port", "0"]);
+    demo.current_dir(dir.path()).stdout(Stdio::piped()).kill_on_drop(true);
+    let (mut demo, mut ready) = (demo.spawn().unwrap(), String::new());
+    let mut output = BufReader::new(demo.stdout.take().unwrap());
+    tokio::time::timeout(TIMEOUT, output.read_line(&mut ready)).await.unwrap().unwrap();
+    demo.kill().await.unwrap();
+    assert!(ready.contains("ottla-data/demo"), "{ready}");
 }

@@ -17,9 +17,9 @@ use crate::output::{Output, misuse};
 /// Flags of `ottla dev`.
 #[derive(Args, Debug)]
 pub(crate) struct DevArguments {
-    /// The data folder.
-    #[arg(long, value_name = "DIR", default_value = "ottla-data")]
-    dir: PathBuf,
+    /// The data folder [default: ottla-data, or ottla-data/demo with --demo]
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
     /// The port of the first broker; further brokers use the following ports. 0 chooses free ports.
     #[arg(long, default_value_t = 9092)]
     port: u16,
@@ -61,11 +61,14 @@ pub(crate) struct DevArguments {
 /// Runs the cluster until SIGINT or SIGTERM, or until the coordinator fails.
 pub(crate) fn run(output: Output, arguments: DevArguments) -> anyhow::Result<()> {
     let began = Instant::now();
-    let is_secure = arguments.secure || LocalSecurity::exists(&arguments.dir);
-    let security = is_secure.then(|| LocalSecurity::open(&arguments.dir)).transpose()?;
+    // The shop's topics have common names, so it stays out of the user's own cluster.
+    let usual = if arguments.demo { "ottla-data/demo" } else { "ottla-data" };
+    let dir = arguments.dir.unwrap_or_else(|| usual.into());
+    let is_secure = arguments.secure || LocalSecurity::exists(&dir);
+    let security = is_secure.then(|| LocalSecurity::open(&dir)).transpose()?;
     let security = security.as_ref();
     let options = DevOptions {
-        dir: arguments.dir,
+        dir,
         port: arguments.port,
         coordinator_port: arguments.coordinator_port,
         http_port: arguments.http_port,
