@@ -20,8 +20,8 @@ const TARGETS: [(&str, &str); 5] = [
     ("shift", "A number of offsets forward or back"),
 ];
 const HAS_MEMBERS: &str = "The group has members. Stop its consumers first.";
-const IS_A_TIME: &str = "no partition has that offset; for a Unix time, choose \"A time\" and put @ \
-                         before the number";
+const IS_A_TIME: &str = "no partition has that offset; for a Unix time, choose \"A time\" and \
+                         put @ before the number";
 
 /// The target, and the same as the value of `--to`.
 fn target(kind: &str, value: &str) -> Outcome<(Target, String)> {

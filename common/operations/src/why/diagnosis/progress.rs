@@ -19,8 +19,8 @@ const MATCHED: &str =
 const SKIP_RECORD: &str = "Look at the record and at the consumer's log. Fix the consumer, or stop \
                            it and skip the record with this command and --execute.";
 
-const LOOK_AT_RECORD: &str = "Look at the record and at the consumer's log, and fix the consumer. A \
-                              reset past that record would also skip those before it.";
+const LOOK_AT_RECORD: &str = "Look at the record and at the consumer's log, and fix the consumer. \
+                              A reset past that record would also skip those before it.";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Pace {

@@ -192,23 +192,35 @@ impl Reader<'_> {
             to.flush()?;
             self.written.append(&mut reached);
             if self.committed_at.elapsed() >= COMMIT_INTERVAL {
-                self.commit_all().await?;
+                self.until_arrived().await?;
+                self.commit().await?;
             }
         }
-        self.commit_all().await
+        self.until_arrived().await
     }
 
-    /// Commits all that is written, however long the reader of a pipe takes for it.
-    async fn commit_all(&mut self) -> anyhow::Result<()> {
-        self.commit().await?;
-        while !self.written.is_empty() {
+    /// Stays in the group however long the reader of a pipe takes for what is written.
+    async fn until_arrived(&mut self) -> anyhow::Result<()> {
+        while !self.confirm().await? {
             if Instant::now() >= self.heartbeat_at {
                 self.heartbeat().await?;
             }
-            self.commit().await?;
             self.partitions.restart_timeout();
         }
         Ok(())
+    }
+
+    /// Returns whether the written records have arrived. Fails like a write if the reader of a pipe
+    /// has ended before that.
+    async fn confirm(&mut self) -> std::io::Result<bool> {
+        if self.role.follows_pipe && !self.written.is_empty() {
+            match tokio::time::timeout(PIPE_TIMEOUT, pipe::until_read()).await {
+                Ok(read) => read?,
+                Err(_) => return Ok(false),
+            }
+        }
+        self.next.append(&mut self.written);
+        Ok(true)
     }
 
     /// Joins again after a change of the topics. In the consumer protocol the broker assigns new
@@ -322,18 +334,12 @@ impl Reader<'_> {
         self.committed.retain(|name, _| kept.contains(name));
     }
 
-    /// Commits the offsets of records that have arrived. Fails like a write if the reader of a pipe
-    /// has ended before it has read all.
+    /// Commits the offsets of records that have arrived, even if later ones never will.
     async fn commit(&mut self) -> anyhow::Result<()> {
-        let arrived = match self.role.follows_pipe && !self.written.is_empty() {
-            true => tokio::time::timeout(PIPE_TIMEOUT, pipe::until_read()).await.ok(),
-            false => Some(Ok(())),
-        };
-        if matches!(arrived, Some(Ok(()))) {
-            self.next.append(&mut self.written);
-        }
+        let confirmed = self.confirm().await;
         self.send_offsets().await?;
-        Ok(arrived.unwrap_or(Ok(()))?)
+        confirmed?;
+        Ok(())
     }
 
     /// During a rebalance the group refuses the offsets: the records are then read again, by this
