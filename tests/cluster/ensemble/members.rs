@@ -112,6 +112,11 @@ async fn a_member_can_join_a_running_ensemble_and_another_can_leave_it() {
     // Member 4 is configured with all four members. It waits until it is added.
     members.push(four.start(4, 4));
     let (peer, client) = (four.peers[3].as_str(), four.clients[3].as_str());
+    for [peer, client] in [[four.peers[1].as_str(), client], [peer, four.clients[1].as_str()]] {
+        let add = ["add", "4", "--peer", peer, "--client", client];
+        let refused = four.ottla(&[1, 2, 3], &add).await.unwrap_err().to_string();
+        assert!(refused.contains("is an address of member 2"), "{refused}");
+    }
     let add = ["add", "4", "--peer", peer, "--client", client];
     four.ottla(&[1, 2, 3], &add).await.unwrap();
     four.voters(1, &["1", "2", "3", "4"]).await;

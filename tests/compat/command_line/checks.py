@@ -176,7 +176,7 @@ def addresses():
     for flags in (["--command-config", prefixed], ["-b", f"PLAINTEXT://{ADDRESS}"], ["-c", servers.coordinators]):
         until(lambda: "found" in ottla("topics", "list", *flags, env=bare).stdout, f"{flags} finds the cluster")
     assert "found" in lines(run("links/kafka-topics.sh", "--list", "--bootstrap-server", f"PLAINTEXT://{ADDRESS}"))
-    says(ottla("topics", "list", "-c", NOBODY), 0, "not of --coordinators")
+    says(ottla("topics", "list", "-c", NOBODY), 0, "cannot tell whether they are one cluster")
     commented = file("commented.properties", f"\nbootstrap.servers={ADDRESS} # here\n")
     says(ottla("topics", "list", "--command-config", commented), 2, "commented.properties line 2")
 

@@ -1,5 +1,7 @@
 //! The global flags, the connection to the cluster, and the runtime of each command.
 
+mod one_cluster;
+
 use std::future::Future;
 use std::path::PathBuf;
 use std::pin::{Pin, pin};
@@ -14,6 +16,7 @@ use crate::output::{Output, misuse, refuse, warn_of};
 use crate::profiles;
 use crate::properties::Properties;
 use crate::waiting::{announced, watch};
+use one_cluster::{Listed, Pair, Side};
 
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Global options")]
@@ -111,7 +114,9 @@ impl GlobalArguments {
 
 #[derive(Clone, Debug)]
 pub struct Context {
+    /// Empty if the chosen file names only coordinators, and they cannot be asked for brokers.
     pub bootstrap_servers: Vec<String>,
+    /// Empty if the chosen file names only brokers.
     pub coordinators: Vec<String>,
     pub output: Output,
     /// From --command-config or the profile; empty without either.
@@ -120,12 +125,8 @@ pub struct Context {
     pub cluster_flags: String,
     /// The file of `properties`, if the command line does not name it.
     profile: Option<PathBuf>,
-    /// Where the brokers' addresses come from, if a flag names only coordinators.
-    brokers_place: Option<String>,
-    /// Whether a flag names brokers and none names coordinators.
-    names_only_brokers: bool,
-    /// Whether brokers are named somewhere and coordinators nowhere.
-    lacks_coordinators: bool,
+    /// Where the addresses come from.
+    origin: Pair,
 }
 
 /// Runs a command on its own runtime.
@@ -144,10 +145,7 @@ fn block_on_pinned(
 }
 
 impl Context {
-    /// Reads the client properties. Addresses come from the first of: their flag, a file or profile
-    /// that is named, their environment variable, the usual file. Without any for brokers, clients
-    /// ask the coordinators of the flag or the file, unless they use TLS or a login: those are the
-    /// brokers'.
+    /// Reads the client properties, and chooses the addresses as [`Pair::choose`] describes.
     pub fn new(arguments: &GlobalArguments) -> anyhow::Result<Self> {
         let GlobalArguments { bootstrap_server, coordinators, command_config, .. } = arguments;
         let name = arguments.profile.clone().or_else(profiles::in_environment);
@@ -158,68 +156,50 @@ impl Context {
         };
         let properties = Properties::new(command_config.as_deref().or(profile.as_deref()), [])?;
         let is_named = command_config.is_some() || name.is_some();
-        // Each list comes with its place.
-        let in_file = |key: &str| properties.get(key).zip(properties.place(key));
-        let configured = |key: &str, variable: &str| {
-            let in_variable = std::env::var(variable).ok().filter(|list| !list.is_empty());
-            let in_variable = in_variable.map(|list| (list, format!("${variable}")));
-            if is_named { in_file(key).or(in_variable) } else { in_variable.or(in_file(key)) }
+        let in_file =
+            |key: &str| Some(Listed { list: properties.get(key)?, place: properties.place(key)? });
+        let variable = |name: &str| {
+            let list = std::env::var(name).ok().filter(|list| !list.is_empty())?;
+            Some(Listed { list, place: format!("${name}") })
         };
-        let flag = |list: &Option<String>, flag: &str| Some((list.clone()?, flag.to_owned()));
-        let brokers = flag(bootstrap_server, "--bootstrap-server")
-            .or_else(|| configured("bootstrap.servers", "OTTLA_BOOTSTRAP_SERVER"));
-        let members = flag(coordinators, "--coordinators")
-            .or_else(|| configured("coordinator.connect", "OTTLA_COORDINATORS"));
-        // A profile for another cluster must not lead to the local one by a misspelt key.
+        let flag = |list: &Option<String>, name: &str| {
+            list.clone().map(|list| Listed { list, place: name.to_owned() })
+        };
+        let flags = Pair::new(
+            flag(bootstrap_server, "--bootstrap-server"),
+            flag(coordinators, "--coordinators"),
+        );
+        let variables =
+            Pair::new(variable("OTTLA_BOOTSTRAP_SERVER"), variable("OTTLA_COORDINATORS"));
+        let file = Pair::new(in_file("bootstrap.servers"), in_file("coordinator.connect"));
+        // A profile for another cluster must not lead elsewhere by a misspelt key.
         let is_for_cluster = |file: &&PathBuf| !file.ends_with("client.properties");
-        if let (Some(file), None, None) =
-            (profile.as_ref().filter(is_for_cluster), &brokers, &members)
-            && (name.is_some() || std::env::var_os("OTTLA_COMMAND_CONFIG").is_none())
+        let is_usual = name.is_none() && std::env::var_os("OTTLA_COMMAND_CONFIG").is_none();
+        if let Some(path) = profile.as_ref().filter(is_for_cluster)
+            && (flags.is_empty() && file.is_empty())
+            && (name.is_some() || is_usual && variables.is_empty())
         {
             properties.warn_of_unused(&[]);
-            return Err(misuse(format!("{} has no line bootstrap.servers=…", file.display())));
+            return Err(misuse(format!("{} has no line bootstrap.servers=…", path.display())));
         }
-        let checked = |found: &Option<(String, String)>, port| match found {
-            Some((list, place)) => checked_addresses(list, port, place),
-            None => Ok(addresses("127.0.0.1", port)),
-        };
-        let asks_members = asks_members(coordinators.is_some(), &properties);
-        let bootstrap_servers = match brokers {
-            None if asks_members => checked(&members, 2181)?,
-            _ => checked(&brokers, 9092)?,
-        };
-        let names_only_members = coordinators.is_some() && bootstrap_server.is_none();
-        let brokers_place = match &brokers {
-            Some((_, place)) => Some(place.clone()),
-            None => (!asks_members).then(|| "the default address".to_owned()),
-        };
+        let mut origin = Pair::choose(flags, variables, file, is_named);
+        if asks_members(coordinators.is_some(), &properties) {
+            origin.ask_members_for_brokers();
+        }
         Ok(Self {
-            lacks_coordinators: brokers.is_some() && members.is_none(),
-            bootstrap_servers,
-            coordinators: checked(&members, 2181)?,
+            bootstrap_servers: origin.addresses(Side::Brokers)?,
+            coordinators: origin.addresses(Side::Coordinators)?,
             output: arguments.output(),
             properties: Arc::new(properties),
             cluster_flags: arguments.cluster_flags(),
             profile,
-            brokers_place: brokers_place.filter(|_| names_only_members),
-            names_only_brokers: bootstrap_server.is_some() && coordinators.is_none(),
+            origin,
         })
     }
 
     /// The same context with other coordinator members.
     pub fn with_coordinators(&self, coordinators: Vec<String>) -> Self {
         Self { coordinators, ..self.clone() }
-    }
-
-    /// Empty if only brokers are named: the default coordinators may be those of another cluster.
-    pub fn known_coordinators(&self) -> Vec<String> {
-        if self.lacks_coordinators { Vec::new() } else { self.coordinators.clone() }
-    }
-
-    /// For commands that talk only to coordinators.
-    pub fn warn_of_brokers(&self) {
-        let advice = format!("this command asks the coordinators {}", self.coordinators.join(","));
-        warn_of("--bootstrap-server", self.names_only_brokers, &advice);
     }
 
     /// Connects to the cluster.
@@ -239,13 +219,13 @@ impl Context {
 
     async fn connect(&self, defaults: ClusterOptions) -> anyhow::Result<Cluster> {
         let connected = async {
+            self.require_brokers()?;
             let options = self.properties.cluster_options(defaults)?;
             // The list names keys that count as used besides those of the client: none here.
             self.properties.warn_of_unused(&[]);
-            if let Some(place) = &self.brokers_place {
-                eprintln!("Warning: the brokers are those of {place}, not of --coordinators");
-            }
-            connect(&self.bootstrap_servers, options).await
+            let cluster = connect(&self.bootstrap_servers, options).await?;
+            self.check_brokers(&cluster).await?;
+            anyhow::Ok(cluster)
         };
         // A profile is easy to forget.
         connected.await.map_err(|error| match &self.profile {

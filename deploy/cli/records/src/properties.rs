@@ -1,7 +1,7 @@
 //! The properties of Kafka's clients, from the file of `--command-config` or a profile, and from
 //! the flags of Kafka's tools.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use ottla_client::cluster::ClusterOptions;
 use ottla_client::units::duration_ms;
@@ -50,6 +50,50 @@ fn with_escapes(text: &str) -> String {
     lines(text).map(escaped).collect()
 }
 
+/// Whether a key names a file, such as `ssl.truststore.location`.
+fn is_path_key(key: &str) -> bool {
+    key.ends_with(".location") || key.ends_with("ssl.crl")
+}
+
+/// Where a relative path of a file leads: to the working directory, as in Kafka, unless only the
+/// file's own folder has it.
+fn located(path: &str, file: Option<&Path>) -> PathBuf {
+    let beside = file.and_then(Path::parent).map(|folder| folder.join(path));
+    let path = beside.filter(|it| it.exists() && !Path::new(path).exists()).unwrap_or(path.into());
+    std::path::absolute(&path).unwrap_or(path)
+}
+
+/// The value with absolute paths, if it has relative ones: as a whole, or in variables of
+/// providers. `file` is where the value comes from.
+pub fn with_absolute_paths(key: &str, value: &str, file: Option<&Path>) -> Option<String> {
+    let absolute = |path: &str| match path.trim() {
+        path if path.is_empty() || path.starts_with(['/', '$']) => path.to_owned(),
+        path => located(path, file).display().to_string(),
+    };
+    let mut changed = match value.strip_prefix("file:") {
+        Some(path) if key.ends_with(".url") => format!("file:{}", absolute(path)),
+        _ if is_path_key(key) => absolute(value),
+        _ => value.to_owned(),
+    };
+    for opening in ["${file:", "${directory:"] {
+        let mut parts: Vec<String> = changed.split(opening).map(str::to_owned).collect();
+        for part in parts.iter_mut().skip(1) {
+            if let Some((path, rest)) = part.split_once(':') {
+                *part = format!("{}:{rest}", absolute(path));
+            }
+        }
+        changed = parts.join(opening);
+    }
+    (changed != value).then_some(changed)
+}
+
+/// The entries of a file, without filling in its variables.
+pub fn entries(file: &Path, text: &str) -> anyhow::Result<Vec<(String, String)>> {
+    let mut settings = Settings::new();
+    settings.add_properties(&file.display().to_string(), &with_escapes(text))?;
+    Ok(Properties(settings).pairs())
+}
+
 /// The properties of a file and of `--…-property key=value` flags. Flags override the file.
 #[derive(Debug, Default)]
 pub struct Properties(Settings);
@@ -65,6 +109,14 @@ impl Properties {
             match read_text(file) {
                 Ok(text) => settings.add_properties(&path, &with_escapes(&text))?,
                 Err(error) => return Err(ConfigError::Unreadable { path, error }.into()),
+            }
+            let mut moved = Vec::new();
+            for (key, setting) in settings.iter().filter(|(key, _)| is_path_key(key)) {
+                let value = with_absolute_paths(key, &setting.value, Some(file));
+                moved.extend(value.map(|value| (key.to_owned(), value, setting.clone())));
+            }
+            for (key, value, setting) in moved {
+                settings.set(key, value, setting.source, setting.place);
             }
         }
         for text in texts {

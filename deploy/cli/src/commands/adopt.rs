@@ -243,6 +243,7 @@ fn setting(nodes: &[KafkaNode], key: &str) -> Option<String> {
 /// Uses the brokers' login if their files have one: they must be able to change the znodes that
 /// this creates.
 async fn connect(context: &Context, nodes: &[KafkaNode]) -> anyhow::Result<Client> {
+    context.require_coordinators()?;
     let mut config = ClientConfig::new(context.coordinators.clone(), "ottla adopt");
     let brokers = CoordinatorLogin::from_properties(&|key| setting(nodes, key));
     config.login = brokers.map_err(anyhow::Error::msg)?;

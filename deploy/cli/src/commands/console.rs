@@ -76,6 +76,10 @@ pub(crate) struct DevCluster<'a> {
 pub(crate) async fn run(context: &Context, arguments: ConsoleArguments) -> anyhow::Result<()> {
     let ConsoleArguments { listen, shared_login, insecure, .. } = &arguments;
     let (servers, coordinators) = (context.bootstrap_servers.clone(), context.known_coordinators());
+    context.require_brokers()?;
+    if !coordinators.is_empty() {
+        context.check_pair().await?;
+    }
     let mut options = options(&context.properties, servers, coordinators, *shared_login)?;
     context.properties.warn_of_unused(&[]);
     let url = arguments.registry.registry.clone();

@@ -71,7 +71,10 @@ pub(crate) enum CoordinatorCommand {
 /// Runs a command of `ottla coordinator`, except `serve`, which needs a runtime of its own.
 pub(crate) async fn run(context: &Context, command: CoordinatorCommand) -> anyhow::Result<()> {
     use CoordinatorCommand as Do;
-    context.warn_of_brokers();
+    let has_own_addresses = matches!(&command, Do::Import(arguments) if arguments.names_members());
+    if !has_own_addresses && !matches!(command, Do::Restore(_) | Do::NewEnsemble(_)) {
+        context.check_coordinators().await?;
+    }
     let members = format!("the coordinators at {}", context.coordinators.join(","));
     let subject = match &command {
         Do::Znode(znodes::ZnodeCommand::Watch { path, .. }) => {

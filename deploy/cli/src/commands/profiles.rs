@@ -8,7 +8,7 @@ use std::path::Path;
 use anyhow::Context as _;
 use clap::Subcommand;
 use ottla_cli_records::profiles::{DEFAULT, Profiles, in_environment};
-use ottla_cli_records::properties::{Properties, is_verbatim};
+use ottla_cli_records::properties::{Properties, entries, is_verbatim, with_absolute_paths};
 use ottla_common::text::lines;
 use serde_json::Value;
 
@@ -120,11 +120,20 @@ fn changed_text(global: &GlobalArguments, file: &Path, texts: &[String]) -> anyh
         None if file.exists() => files::text(file)?,
         None => String::new(),
     };
+    // A profile is used from any folder.
+    if let Some(source) = &global.command_config {
+        for (key, value) in entries(source, &text)? {
+            if let Some(value) = with_absolute_paths(&key, &value, Some(source)) {
+                text = with_property(&text, &key, &value)?;
+            }
+        }
+    }
     for (key, value) in &changes {
         if [BOOTSTRAP, COORDINATORS].contains(&key.as_str()) && !value.is_empty() {
             checked_addresses(value, 9092, key)?;
         }
-        text = with_property(&text, key, value)?;
+        let absolute = with_absolute_paths(key, value, None);
+        text = with_property(&text, key, absolute.as_ref().unwrap_or(value))?;
     }
     Ok(text)
 }

@@ -26,7 +26,7 @@ async fn ensure_known(context: &Context, admin: &Admin, broker: BrokerId) -> any
     if drain::is_up(admin, broker).await? || drain::has_replicas(admin, broker).await? {
         return Ok(());
     }
-    let client = connect(context).await?;
+    let client = connect(context, admin).await?;
     let has_configs = drain::has_configs(&client, broker).await;
     client.close().await;
     ensure!(
@@ -71,14 +71,15 @@ pub(crate) async fn remove(context: &Context, broker: BrokerId) -> anyhow::Resul
         let next = "is drained; stop it, then run this command again to remove it";
         return print_state("drained", format!("Broker {broker} {next}"));
     }
-    let client = connect(context).await?;
+    let client = connect(context, &admin).await?;
     let removed = drain::remove(&admin, &client, broker).await;
     client.close().await;
     removed?;
     print_state("forgotten", format!("Removed broker {broker}"))
 }
 
-async fn connect(context: &Context) -> anyhow::Result<Client> {
+async fn connect(context: &Context, admin: &Admin) -> anyhow::Result<Client> {
+    context.check_same_as(admin.cluster()).await?;
     let subject = || format!("the coordinators at {}", context.coordinators.join(","));
     announced(subject, coordinator::connect(context)).await
 }

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use super::ensemble_client::EnsembleClient;
 use crate::context::Context;
-use crate::output::Output;
+use crate::output::{Output, misuse};
 
 /// How many times `verify` looks for a zxid for which all answering members have a digest.
 const VERIFY_ROUNDS: usize = 10;
@@ -228,8 +228,41 @@ pub(crate) async fn add(context: &Context, arguments: AddArguments) -> anyhow::R
         ..MemberInfo::default()
     };
     let mut ensemble = arguments.auth.open(context).await?;
+    let at_leader = ensemble.members_at(ensemble.known.leader_id).await;
+    check_addresses(id, &member, &at_leader.as_ref().unwrap_or(&ensemble.known).members)?;
     ensemble.send_to_leader(AdminRequest::AddMember { id, member }).await?;
     context.output.done(format_args!("Added member {id}"))
+}
+
+/// Fails for an address of another member: the ensemble would count a voter that does not exist.
+fn check_addresses(
+    id: MemberId,
+    member: &MemberInfo,
+    members: &BTreeMap<MemberId, MemberInfo>,
+) -> anyhow::Result<()> {
+    let plain = |address: &str| {
+        let address = address.trim().to_ascii_lowercase();
+        address
+            .strip_prefix("localhost:")
+            .map(|port| format!("127.0.0.1:{port}"))
+            .unwrap_or(address)
+    };
+    for (flag, address) in [("--peer", &member.peer_address), ("--client", &member.client_address)]
+    {
+        let has_it = |other: &MemberInfo| {
+            [&other.peer_address, &other.client_address]
+                .iter()
+                .any(|it| plain(it) == plain(address))
+        };
+        let owner = members.iter().find(|(other, info)| **other != id && has_it(info));
+        if let Some((owner, _)) = owner.filter(|_| !address.is_empty()) {
+            return Err(misuse(format!(
+                "{flag} {address} is an address of member {owner}; give member {id} its own, or \
+                 remove member {owner} first"
+            )));
+        }
+    }
+    Ok(())
 }
 
 pub(crate) async fn remove(context: &Context, arguments: RemoveArguments) -> anyhow::Result<()> {

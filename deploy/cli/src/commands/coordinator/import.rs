@@ -133,6 +133,12 @@ pub(crate) async fn run(context: &Context, arguments: ImportArguments) -> anyhow
     done
 }
 
+impl ImportArguments {
+    pub(super) fn names_members(&self) -> bool {
+        self.to.is_some()
+    }
+}
+
 /// Fails if a member is too old to apply the log records of an import, which would stop it.
 async fn check_members(context: &Context, members: &[String]) -> anyhow::Result<()> {
     let mut ensemble = EnsembleClient::open(&context.with_coordinators(members.to_vec())).await?;
