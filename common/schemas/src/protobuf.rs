@@ -9,6 +9,7 @@ mod encoder;
 mod linker;
 mod model;
 mod normalizer;
+mod option_names;
 mod options;
 mod printer;
 #[cfg(test)]
@@ -16,7 +17,7 @@ mod tests;
 mod tokens;
 mod wire;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use prost_reflect::prost_types::FileDescriptorProto;
@@ -35,6 +36,8 @@ pub(super) struct Protobuf {
     /// The same declarations in the same order, with full names and without most options.
     linked: Arc<FileDescriptorProto>,
     model: Model,
+    /// The full names of the extensions that the file sees, among them its custom options.
+    extensions: HashSet<String>,
 }
 
 impl Protobuf {
@@ -45,7 +48,9 @@ impl Protobuf {
         };
         let file = linker::link(&source, imports)?;
         let linked = Arc::new(linker::linked(&file, &source));
-        Ok(Protobuf { linked, model: Model::new(&file), source })
+        let extensions = file.parent_pool().all_extensions();
+        let extensions = extensions.map(|extension| extension.full_name().to_owned()).collect();
+        Ok(Protobuf { linked, model: Model::new(&file), source, extensions })
     }
 
     pub(super) fn linked(&self) -> Arc<FileDescriptorProto> {
@@ -57,7 +62,9 @@ impl Protobuf {
     }
 
     pub(super) fn normalized(&self) -> Result<String, SchemaError> {
-        printer::print(&normalizer::normalize(&self.source, &self.linked), true)
+        let mut file = normalizer::normalize(&self.source, &self.linked);
+        option_names::qualify(&mut file, &self.extensions);
+        printer::print(&file, true)
     }
 
     pub(super) fn serialized(&self, imports: &Files<'_>) -> String {

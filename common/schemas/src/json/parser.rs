@@ -176,7 +176,7 @@ impl Parser<'_> {
                 return self.peek();
             }
             if self.skip("//") {
-                self.skip_while(|byte| byte != b'\n');
+                self.skip_while(|byte| byte != b'\n' && byte != b'\r');
             } else if let Some(comment) = self.text[self.at..].strip_prefix("/*")
                 && let Some(length) = comment.find("*/")
             {

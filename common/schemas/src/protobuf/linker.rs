@@ -25,6 +25,8 @@ const PATH_BYTES_MAX: usize = 64 << 20;
 pub(super) type OptionFilter = fn(&UninterpretedOption) -> bool;
 
 pub(super) fn parse_source(text: &str) -> Result<FileDescriptorProto, SchemaError> {
+    // Only a line feed ends a comment for the parser, so a lone CR would hide the rest of the file.
+    let text = &text.replace("\r\n", "\n").replace('\r', "\n");
     tokens::check_limits(text)?;
     // Only the debug form of the error has the line and the column.
     let parsed = protox::file::File::from_source("", text).map_err(|error| {

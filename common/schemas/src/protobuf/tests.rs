@@ -112,6 +112,31 @@ fn normalizing_resolves_names_and_sorts_all_but_messages() {
 }
 
 #[test]
+fn normalizing_writes_the_names_of_options_in_full() {
+    let with = |option: &str| {
+        let text = format!(
+            "package a.b; import 'google/protobuf/descriptor.proto';
+             extend google.protobuf.FieldOptions {{ bool masked = 50001; }}
+             message M {{ message N {{ string s = 1 [({option}) = true, (unknown) = 1]; }} }}"
+        );
+        proto3(&text).normalized()
+    };
+    let full = with("a.b.masked");
+    assert!(full.contains("(a.b.masked) = true") && full.contains("(unknown) = 1"), "{full}");
+    for option in ["masked", "b.masked", ".a.b.masked"] {
+        assert_eq!(with(option), full, "{option}");
+    }
+}
+
+#[test]
+fn a_comment_ends_with_its_line_on_every_system() {
+    let text = "message A {} // the first\nmessage B {}\n";
+    for end in ["\r", "\r\n"] {
+        assert_eq!(proto3(&text.replace('\n', end)).text(), proto3(text).text(), "{end:?}");
+    }
+}
+
+#[test]
 fn message_indexes_count_only_messages_that_the_text_shows() {
     let text = proto3(
         "package p; enum E { Z = 0; } message A {} message B { map<bool, A> m = 1; message C {} }",
