@@ -36,6 +36,15 @@ use self::protobuf::Protobuf;
 /// Whether this build can check payloads against a JSON Schema.
 pub const JSON_PAYLOADS: bool = cfg!(feature = "json-payloads");
 
+/// Test suites tell the builds apart by this text, so a build with the feature must not contain it.
+const NO_JSON_PAYLOADS: Option<&str> = match JSON_PAYLOADS {
+    true => None,
+    false => Some(
+        "this build cannot check payloads against a JSON Schema: use a released package, or build \
+         with --features json-payloads",
+    ),
+};
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Format {
     #[default]
@@ -233,10 +242,7 @@ impl Schema {
                 schema.validate(payload, self.text(), &|| texts(&transitive(imports)))
             }
             #[cfg(not(feature = "json-payloads"))]
-            Model::Json(_) => Err(PayloadError::new(
-                "this build cannot check payloads against a JSON Schema: use a released package, \
-                 or build with --features json-payloads",
-            )),
+            Model::Json(_) => Err(PayloadError::new(self.unchecked().unwrap_or_default())),
         }
     }
 
@@ -254,7 +260,7 @@ impl Schema {
         bytes_max: usize,
     ) -> Result<String, PayloadError> {
         match &self.0.model {
-            Model::Avro(avro) => avro::decode(avro, payload, bytes_max),
+            Model::Avro(avro) => avro::decode(avro, payload, bytes_max, false),
             Model::Protobuf(protobuf) => protobuf.decode(path, payload, bytes_max),
             Model::Json(_) if payload.len() > bytes_max => {
                 Err(PayloadError::too_large_to_decode(bytes_max))
@@ -266,7 +272,21 @@ impl Schema {
         }
     }
 
-    /// Turns JSON into a payload without framing. It accepts what [`Schema::decode`] prints.
+    /// [`Schema::decode`] for JSON that will be encoded again: an Avro union names its branch.
+    pub fn decode_for_editing(&self, path: &[u32], payload: &[u8]) -> Result<String, PayloadError> {
+        match &self.0.model {
+            Model::Avro(avro) => avro::decode(avro, payload, DECODED_BYTES_MAX, true),
+            _ => self.decode(path, payload),
+        }
+    }
+
+    /// Why [`Schema::encode`] takes JSON that does not fit this schema, if it does.
+    pub fn unchecked(&self) -> Option<&'static str> {
+        NO_JSON_PAYLOADS.filter(|_| self.format() == Format::Json)
+    }
+
+    /// Turns JSON into a payload without framing. It accepts what [`Schema::decode`] prints, unless
+    /// that fits several records of an Avro union.
     pub fn encode(&self, path: &[u32], json: &str) -> Result<Vec<u8>, PayloadError> {
         let value = Json::parse(json)?;
         match &self.0.model {

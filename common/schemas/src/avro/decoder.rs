@@ -12,16 +12,17 @@ use crate::json::{fits_as_string, write_display, write_float, write_string};
 use crate::limits::{PAYLOAD_NESTING_MAX, payload_values_max};
 
 pub(crate) fn validate(avro: &Avro, payload: &[u8]) -> Result<(), PayloadError> {
-    walk(avro, payload, None, 0)
+    walk(avro, payload, None, 0, false)
 }
 
 pub(crate) fn decode(
     avro: &Avro,
     payload: &[u8],
     bytes_max: usize,
+    names_branches: bool,
 ) -> Result<String, PayloadError> {
     let mut out = String::new();
-    walk(avro, payload, Some(&mut out), bytes_max)?;
+    walk(avro, payload, Some(&mut out), bytes_max, names_branches)?;
     Ok(out)
 }
 
@@ -30,10 +31,17 @@ fn walk(
     payload: &[u8],
     out: Option<&mut String>,
     bytes_max: usize,
+    names_branches: bool,
 ) -> Result<(), PayloadError> {
     let values_left = payload_values_max(payload.len());
-    let mut decoder =
-        Decoder { types: &avro.types, input: Input(payload), out, bytes_max, values_left };
+    let mut decoder = Decoder {
+        types: &avro.types,
+        input: Input(payload),
+        out,
+        bytes_max,
+        values_left,
+        names_branches,
+    };
     decoder.value(avro.root, 0)?;
     match decoder.input.0.len() {
         0 => Ok(()),
@@ -48,6 +56,8 @@ struct Decoder<'a> {
     /// The limit of `out`.
     bytes_max: usize,
     values_left: usize,
+    /// Whether a union that has a choice besides null is printed as `{"type": value}`.
+    names_branches: bool,
 }
 
 impl<'a> Decoder<'a> {
@@ -106,7 +116,19 @@ impl<'a> Decoder<'a> {
             }
             Kind::Union(branches) => {
                 let index = self.index(branches.len(), "union branch")?;
+                let types = self.types;
+                let is_value = |branch: &usize| !matches!(types[*branch].kind, Kind::Null);
+                let is_named = self.names_branches
+                    && is_value(&branches[index])
+                    && branches.iter().filter(|branch| is_value(branch)).count() > 1;
+                if is_named {
+                    self.print("{");
+                    self.print_start(0, Some(types[branches[index]].label()));
+                }
                 self.value(branches[index], depth)?;
+                if is_named {
+                    self.print("}");
+                }
             }
             _ if depth == PAYLOAD_NESTING_MAX => return Err(PayloadError::too_deep()),
             Kind::Array(items) => self.blocks(*items, false, depth + 1)?,

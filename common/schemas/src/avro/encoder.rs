@@ -119,7 +119,8 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    /// Takes the first branch that fits, trying those first that keep the value exactly.
+    /// Takes the first branch that fits, trying those first that keep the value exactly. Between
+    /// records that fit equally well it does not choose: they are different kinds of events.
     fn union(
         &mut self,
         branches: &[usize],
@@ -143,7 +144,12 @@ impl Encoder<'_> {
         let mut closest: Option<PayloadError> = None;
         for (attempt, (index, inner)) in attempts.iter().enumerate() {
             write_zigzag(&mut self.out, *index as i64);
-            let Err(error) = self.value(branches[*index], inner, depth) else { return Ok(()) };
+            let Err(error) = self.value(branches[*index], inner, depth) else {
+                return match std::ptr::eq(*inner, value) && !self.in_default {
+                    true => self.check_rivals(&branches[*index..], value, depth),
+                    false => Ok(()),
+                };
+            };
             if self.is_exhausted() {
                 return Err(error);
             }
@@ -160,6 +166,38 @@ impl Encoder<'_> {
             let labels: Vec<&str> = (0..branches.len()).map(|i| branch(i).label()).collect();
             PayloadError::expected(&shortened(&labels.join(" or "), 200), value)
         }))
+    }
+
+    /// Fails if the first of `branches` is a record, and a later one takes the value as well.
+    fn check_rivals(
+        &mut self,
+        branches: &[usize],
+        value: &Json,
+        depth: usize,
+    ) -> Result<(), PayloadError> {
+        let types = self.types;
+        let (chosen, end) = (&types[branches[0]], self.out.len());
+        for index in branches[1..].iter().filter(|_| matches!(chosen.kind, Kind::Record(_))) {
+            let rival = &types[*index];
+            if rank(rival, value) != rank(chosen, value) {
+                continue;
+            }
+            let Kind::Record(record) = &rival.kind else { continue };
+            let entries = value.as_object().unwrap_or_default();
+            if !entries.iter().all(|(key, _)| record.indexes.contains_key(key)) {
+                continue;
+            }
+            self.steps += weight(value);
+            if self.value(*index, value, depth).is_ok() {
+                let (one, other) = (chosen.label(), rival.label());
+                return Err(PayloadError::new(format!(
+                    "the value is too ambiguous: it fits both {one} and {other}; write \
+                     {{\"{one}\": …}} or {{\"{other}\": …}}"
+                )));
+            }
+            self.out.truncate(end);
+        }
+        Ok(())
     }
 
     fn is_exhausted(&self) -> bool {
@@ -186,8 +224,11 @@ fn rank(ty: &Type, value: &Json) -> Option<u8> {
         (Kind::Null, Json::Null)
         | (Kind::Boolean, Json::Bool(_))
         | (Kind::Array(_), Json::Array(_))
-        | (Kind::Record(_), Json::Object(_))
         | (Kind::Enum(_), Json::String(_)) => 0,
+        // The decoder prints all fields, so a record that needs no default comes first.
+        (Kind::Record(record), Json::Object(entries)) => {
+            u8::from(record.fields.len() != entries.len())
+        }
         (Kind::Int | Kind::Long, Json::Number(_)) => {
             if value.as_i64().is_some() {
                 0
@@ -196,10 +237,10 @@ fn rank(ty: &Type, value: &Json) -> Option<u8> {
             }
         }
         (_, Json::Number(_)) if ty.decimal.is_some() => 0,
+        (Kind::String, Json::String(_)) | (Kind::Double, Json::Number(_)) => 1,
         (Kind::Map(_), Json::Object(_))
-        | (Kind::String, Json::String(_))
-        | (Kind::Double, Json::Number(_)) => 1,
-        (Kind::Float, Json::Number(_)) | (Kind::Bytes | Kind::Fixed(_), Json::String(_)) => 2,
+        | (Kind::Float, Json::Number(_))
+        | (Kind::Bytes | Kind::Fixed(_), Json::String(_)) => 2,
         (Kind::Float | Kind::Double, Json::String(_)) => read_float(value, false).map(|_| 2)?,
         _ => return None,
     })

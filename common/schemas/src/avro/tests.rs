@@ -213,3 +213,25 @@ fn a_small_payload_cannot_demand_much_work() {
         assert!(list.validate(&[], &payload(PAYLOAD_NESTING_MAX + 1)).is_err());
     });
 }
+
+#[test]
+fn a_union_of_like_records_keeps_its_branch_or_is_refused() {
+    let event = |name: &str, more: &str| {
+        format!("{{'type':'record','name':'{name}','fields':[{{'name':'n','type':'int'}}{more}]}}")
+    };
+    let noted = event("Noted", ",{'name':'note','type':'string','default':''}");
+    let schema = avro(&format!("[{noted},{},{}]", event("Sent", ""), event("Lost", "")));
+    let lost = [4, 14];
+    let json = schema.decode_for_editing(&[], &lost).unwrap();
+    assert_eq!(json, quote("{'Lost':{'n':7}}"));
+    assert_eq!(schema.encode(&[], &json).unwrap(), lost);
+    let error = encode(&schema, "{'n':7}").unwrap_err();
+    assert!(error.contains("fits both Sent and Lost"), "{error}");
+    let schema = avro(&format!("['null',{noted},{}]", event("Sent", "")));
+    assert_eq!(encode(&schema, "{'n':7}"), Ok(vec![4, 14]), "the record without a default");
+}
+
+#[test]
+fn a_comment_ends_at_a_lone_carriage_return() {
+    assert_eq!(avro("{'type': // a number\r'int'}").text(), "\"int\"");
+}
