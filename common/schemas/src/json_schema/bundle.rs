@@ -21,7 +21,11 @@ pub(super) const GUARD: &str = "x-guard";
 /// Deeper schemas move to `$defs`, since the crate recurses between guards without asking.
 const NESTING_MAX: usize = 8;
 
-pub(super) fn bundle(text: &str, imports: &[ImportText<'_>]) -> Result<Value, SchemaError> {
+/// Also returns the number of patterns.
+pub(super) fn bundle(
+    text: &str,
+    imports: &[ImportText<'_>],
+) -> Result<(Value, usize), SchemaError> {
     let root = Json::parse(text)?;
     let parsed: Result<Vec<Json>, _> = imports.iter().map(|i| Json::parse(i.text)).collect();
     let parsed = parsed?;
@@ -39,7 +43,7 @@ pub(super) fn bundle(text: &str, imports: &[ImportText<'_>]) -> Result<Value, Sc
         }
     }
     bundle["$defs"] = Value::Object(definitions);
-    Ok(bundle)
+    Ok((bundle, bundler.patterns))
 }
 
 #[derive(Default)]
@@ -111,7 +115,13 @@ impl<'a> Bundler<'a> {
                 for (name, json) in entries {
                     let value =
                         if json.as_array().is_some() { plain(json)? } else { schema(json)? };
-                    members.insert(name.clone(), value);
+                    let is_pattern = key == "patternProperties";
+                    let mut name = if is_pattern { with_ascii_classes(name) } else { name.clone() };
+                    // Two patterns may have become one text.
+                    while is_pattern && members.contains_key(&name) {
+                        name = format!("(?:{name})");
+                    }
+                    members.insert(name, value);
                 }
                 Value::Object(members)
             }
@@ -129,6 +139,7 @@ impl<'a> Bundler<'a> {
                 | "else",
                 Json::Object(_) | Json::Bool(_),
             ) => schema(json)?,
+            ("pattern", Json::String(pattern)) => Value::String(with_ascii_classes(pattern)),
             (
                 "minimum" | "maximum" | "exclusiveMinimum" | "exclusiveMaximum" | "multipleOf"
                 | "minLength" | "maxLength" | "minItems" | "maxItems" | "minContains"
@@ -195,6 +206,26 @@ fn modern_keyword<'k>(place: &Place<'_>, key: &'k str) -> Option<&'k str> {
         }
         _ => key,
     })
+}
+
+/// Spells out `\d` and `\w`, which cover only ASCII in JSON Schema. The crate gives them all of
+/// Unicode in a pattern with look-around, and refuses a class such as `[\w-.]`. `\<` and `\>` are
+/// plain characters, and no word boundaries.
+fn with_ascii_classes(pattern: &str) -> String {
+    let (mut out, mut characters) = (String::new(), pattern.chars());
+    while let Some(character) = characters.next() {
+        let escaped = if character == '\\' { characters.next() } else { None };
+        match escaped {
+            None => out.push(character),
+            Some('d') => out.push_str("[0-9]"),
+            Some('D') => out.push_str("[^0-9]"),
+            Some('w') => out.push_str("[0-9A-Za-z_]"),
+            Some('W') => out.push_str("[^0-9A-Za-z_]"),
+            Some(plain @ ('<' | '>')) => out.push(plain),
+            Some(other) => out.extend(['\\', other]),
+        }
+    }
+    out
 }
 
 fn plain(json: &Json) -> Result<Value, SchemaError> {

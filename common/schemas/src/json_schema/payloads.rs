@@ -17,7 +17,10 @@ use crate::limits::json_payload_steps_max;
 const STACK_BYTES_MAX: usize = 1 << 20;
 /// How many guards the crate may compile. It compiles some schemas several times.
 const COMPILED_GUARDS_MAX: usize = 100_000;
-const PATTERN_BYTES_MAX: usize = 512 << 10;
+/// The compiled patterns of one schema share this. A class of Unicode takes some 50 KiB for each
+/// repetition, so `\p{L}{1,255}` needs 12 MiB.
+const PATTERNS_BYTES_MAX: usize = 512 << 20;
+const PATTERN_BYTES_MAX: usize = 16 << 20;
 const BACKTRACKS_MAX: usize = 10_000;
 
 /// Compiled for the first payload: most schemas never see one.
@@ -56,9 +59,10 @@ impl JsonSchema {
 }
 
 fn compile(text: &str, imports: &[ImportText<'_>]) -> Result<Box<Validator>, String> {
-    let schema = bundle(text, imports).map_err(|error| error.to_string())?;
+    let (schema, count) = bundle(text, imports).map_err(|error| error.to_string())?;
+    let bytes_max = (PATTERNS_BYTES_MAX / count.max(1)).min(PATTERN_BYTES_MAX);
     let patterns =
-        PatternOptions::fancy_regex().backtrack_limit(BACKTRACKS_MAX).size_limit(PATTERN_BYTES_MAX);
+        PatternOptions::fancy_regex().backtrack_limit(BACKTRACKS_MAX).size_limit(bytes_max);
     Budget::start(COMPILED_GUARDS_MAX);
     let options =
         jsonschema::options().with_draft(Draft::Draft201909).with_pattern_options(patterns);

@@ -221,6 +221,30 @@ fn payloads_are_checked_by_the_draft_of_their_schema() {
 
 #[cfg(feature = "json-payloads")]
 #[test]
+fn patterns_mean_what_they_mean_in_json_schema() {
+    for (pattern, good, bad) in [
+        (r"^\p{L}{1,50}$", "Zoë", "Zoë 2"),
+        (r"^[\p{L} .-]{1,255}$", "李 Ann-Marie", "1"),
+        (r"^(?=.*\d)\w{8,64}$", "password1", "password٣"),
+        (r"^[\w-\.]+@\w+$", "a-b.c@d", "a,b@d"),
+        (r"^\<\d+\>$", "<7>", "7"),
+    ] {
+        let schema = json(&format!("{{'pattern':'{}'}}", pattern.replace('\\', r"\\")));
+        let check = |text: &str| schema.validate(&[], format!("\"{text}\"").as_bytes());
+        assert_eq!(check(good), Ok(()), "{pattern}");
+        assert!(check(bad).is_err(), "{pattern}");
+    }
+}
+
+#[test]
+fn a_build_says_whether_it_checks_what_it_encodes() {
+    let schema = json("{'type':'object'}");
+    assert_eq!(schema.unchecked().is_some(), schema.encode(&[], "[]").is_ok());
+    assert_eq!(schema.unchecked().is_none(), JSON_PAYLOADS);
+}
+
+#[cfg(feature = "json-payloads")]
+#[test]
 fn no_schema_makes_a_payload_check_run_away() {
     crate::tests::on_small_stack(|| {
         let chain = |link: &str, length: usize| {
