@@ -6,6 +6,10 @@
 //! - 10004, 2 bytes: the epoch before the current one. Without it, a retried InitProducerId would
 //!   be fenced after a change of coordinator.
 //! - 10005: the [`owed`](super::owed) markers, if there are any.
+//!
+//! Value version 0 has no tagged fields, and Kafka before 3.5 cannot load a partition with any
+//! other. So at `transaction.version` 0, a value that needs them is written twice: in version 0,
+//! where Kafka stops reading, and behind that in version 1. `ottla adopt --back` relies on this.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -48,8 +52,7 @@ impl TransactionRecord {
 }
 
 /// Encodes the state of a transactional id. `finalized_version` is the cluster's level of the
-/// feature `transaction.version`. At level 0, this writes value version 0, which older brokers can
-/// read, unless the state needs the tagged fields of version 1.
+/// feature `transaction.version`. At level 0, the value always begins in version 0.
 ///
 /// # Errors
 /// A text that is too long, which requests cannot carry.
@@ -63,9 +66,20 @@ pub(crate) fn encode(
         || transaction.next_producer_id.is_some()
         || transaction.version != 0
         || !transaction.owed.is_empty();
-    let version = i16::from(finalized_version >= 1 || has_tagged_fields);
-    let value = encoded_value(transaction);
-    Record::new(TransactionLogKey::TYPE, &key(transactional_id), version, &value)
+    let key = key(transactional_id);
+    let record = |version, value: TransactionLogValue| {
+        Record::new(TransactionLogKey::TYPE, &key, version, &value)
+    };
+    if finalized_version >= 1 {
+        return record(1, tagged_value(transaction));
+    }
+    let mut plain = record(0, plain_value(transaction))?;
+    if has_tagged_fields {
+        let tagged = record(1, tagged_value(transaction))?;
+        let both = plain.value.iter().chain(&tagged.value).flat_map(|value| value.iter().copied());
+        plain.value = Some(both.collect::<Vec<u8>>().into());
+    }
+    Ok(plain)
 }
 
 /// Encodes the record that deletes a transactional id.
@@ -80,24 +94,33 @@ fn key(transactional_id: &str) -> TransactionLogKey {
     TransactionLogKey { transactional_id: transactional_id.into() }
 }
 
-fn encoded_value(transaction: &Transaction) -> TransactionLogValue {
-    let last_epoch =
-        transaction.last_epoch.map(|epoch| tagged_field(LAST_EPOCH_TAG, &epoch.to_be_bytes()));
+fn tagged_value(transaction: &Transaction) -> TransactionLogValue {
+    let last_epoch = transaction.last_epoch.map(|epoch| UnknownTaggedField {
+        tag: LAST_EPOCH_TAG,
+        data: Bytes::copy_from_slice(&epoch.to_be_bytes()),
+    });
     let owed = (!transaction.owed.is_empty())
         .then(|| UnknownTaggedField { tag: OWED_TAG, data: transaction.owed.encode() });
+    TransactionLogValue {
+        previous_producer_id: transaction.previous_producer_id.unwrap_or(-1),
+        next_producer_id: transaction.next_producer_id.unwrap_or(-1),
+        client_transaction_version: transaction.version,
+        unknown_tagged_fields: last_epoch.into_iter().chain(owed).collect(),
+        ..plain_value(transaction)
+    }
+}
+
+/// The fields of version 0.
+fn plain_value(transaction: &Transaction) -> TransactionLogValue {
     let is_empty = transaction.state == TransactionState::Empty;
     TransactionLogValue {
         producer_id: transaction.producer.id,
-        previous_producer_id: transaction.previous_producer_id.unwrap_or(-1),
-        next_producer_id: transaction.next_producer_id.unwrap_or(-1),
         producer_epoch: transaction.producer.epoch,
         transaction_timeout_ms: transaction.timeout_ms,
         transaction_status: transaction.state.id(),
         transaction_partitions: (!is_empty).then(|| by_topic(&transaction.partitions)),
         transaction_last_update_timestamp_ms: transaction.updated_at_ms,
         transaction_start_timestamp_ms: transaction.started_at_ms.unwrap_or(-1),
-        client_transaction_version: transaction.version,
-        unknown_tagged_fields: last_epoch.into_iter().chain(owed).collect(),
         ..TransactionLogValue::default()
     }
 }
@@ -120,7 +143,11 @@ fn by_topic(partitions: &BTreeSet<TopicPartition>) -> Vec<PartitionsSchema> {
 fn decode_value(bytes: &Bytes) -> Result<Transaction, WireError> {
     let mut reader = Reader::new(bytes.clone());
     let version = reader.i16()?;
-    let value = TransactionLogValue::decode(&mut reader, version)?;
+    let mut value = TransactionLogValue::decode(&mut reader, version)?;
+    if version == 0 && reader.remaining() > 0 {
+        let version = reader.i16()?;
+        value = TransactionLogValue::decode(&mut reader, version)?;
+    }
     let status = value.transaction_status;
     let state = TransactionState::from_id(status)
         .ok_or(WireError::UnsupportedVersion("state of a transaction", i16::from(status)))?;
@@ -204,11 +231,20 @@ mod tests {
             Transaction { next_producer_id: Some(6), ..plain.clone() },
             Transaction { version: 2, ..plain },
         ];
+        let for_kafka = encode("id", &transaction(), 0).unwrap().value.unwrap();
         for transaction in changed {
             let record = encode("id", &transaction, 0).unwrap();
-            assert_eq!(record.value.as_deref().unwrap()[..2], [0, 1]);
+            assert!(record.value.as_deref().unwrap().starts_with(&for_kafka));
             assert_eq!(decoded(&record), transaction);
         }
+    }
+
+    #[test]
+    fn a_stored_value_in_both_versions_is_read() {
+        let stored = include_bytes!("../../../tests/released/adoption/transaction-value");
+        let value = Some(Bytes::from_static(stored));
+        let record = Record { value, ..tombstone("id").unwrap() };
+        assert_eq!(decoded(&record), Transaction { last_epoch: Some(2), ..transaction() });
     }
 
     #[test]
