@@ -8,6 +8,8 @@
 //! | build the parts | `parts` | follows the metadata; replicas, groups, transactions, logins |
 //! | join | `joining` | registers, campaigns for the controller, waits for elections |
 //! | serve | `listeners` | accepts clients, which find a broker that knows the cluster |
+//!
+//! If a phase can fail because of a setting, `preflight` must try that step too.
 
 mod adoption;
 mod coordination;
@@ -19,6 +21,7 @@ mod live;
 mod logins;
 mod logs;
 mod parts;
+pub(crate) mod preflight;
 mod waiting;
 
 use std::collections::BTreeMap;

@@ -15,6 +15,7 @@
 pub mod acls;
 pub mod admin;
 mod admin_error;
+mod adoption;
 pub mod campaign;
 pub(crate) mod config_markers;
 pub mod configs;

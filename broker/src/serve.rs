@@ -1,9 +1,10 @@
 //! The `serve` command of `ottla-broker`: its flags, how they combine with a configuration file and
 //! the environment, start and stop.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::pin::pin;
 
+use futures_util::future::BoxFuture;
 use ottla_common::config::{ConfigError, Settings, Source};
 use ottla_common::logging;
 use ottla_common::logging::LogFormat;
@@ -12,7 +13,7 @@ use ottla_common::process::{freed_memory, open_files};
 use ottla_common::shutdown::{Shutdown, signalled};
 use ottla_metadata::config::broker::{BrokerConfig, Variables, environment};
 
-use crate::broker::Broker;
+use crate::broker::{Broker, preflight};
 
 /// The flags of a broker.
 #[derive(Debug, clap::Args)]
@@ -64,6 +65,22 @@ impl Serve {
         set("--coordinators", "coordinator.connect", self.coordinators.clone());
         ConfigError::after(errors, Variables::read(&environment()).below(&settings))
     }
+}
+
+/// The config of `ottla broker --config FILE --override …` in the environment of this process.
+///
+/// # Errors
+/// All mistakes in the settings.
+pub fn config_of(file: &Path, overrides: &[String]) -> Result<BrokerConfig, ConfigError> {
+    let (config, overrides) = (Some(file.to_owned()), overrides.to_vec());
+    Serve { id: None, dir: None, listen: None, coordinators: None, config, overrides }.config()
+}
+
+/// Why a broker with this config would not start. Changes nothing.
+// Boxed for the same reason as `Broker::start`.
+#[inline(never)]
+pub fn start_problems(config: &BrokerConfig) -> BoxFuture<'_, Vec<String>> {
+    Box::pin(preflight::problems(config))
 }
 
 /// Runs a broker until SIGINT or SIGTERM, on a runtime of its own.

@@ -13,6 +13,7 @@
 //! | `/cluster/restored` | none; see [`RESTORED_PATH`] |
 //! | `/cluster/producer_id_range` | [`ProducerIdRange`] |
 //! | `/cluster/adoption` | [`AdoptionPhase`] |
+//! | `/adoption/deleted/<topic>-<n>` | [`RequestedStart`] |
 //! | `/brokers/ids/<id>` | [`BrokerRegistration`] |
 //! | `/brokers/directories/<id>` | [`BrokerDirectories`] |
 //! | `/brokers/logs/<id>-<page>` | [`LogReport`] |
@@ -62,7 +63,7 @@ use crate::acl::{PatternType, ResourcePattern};
 use crate::text::percent_encoded;
 use crate::types::{BrokerId, TopicId, Uuid, Zxid};
 pub use acls::ResourceAcls;
-pub use adoption::AdoptionPhase;
+pub use adoption::{AdoptionPhase, RequestedStart};
 pub use brokers::{BrokerDirectories, BrokerRegistration, Endpoint, SupportedFeature};
 pub use configs::{ConfigKind, ConfigOverrides};
 pub use disks::{DiskCondition, DiskReport, TroubledDisk};

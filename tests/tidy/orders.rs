@@ -39,7 +39,10 @@ const COMMON: Order = &[
     ("tls", &["config", "log_throttle", "problems", "shutdown"]),
     ("http", &["metrics", "net", "protected_mode", "mac", "http_client"]),
     ("http_client", &["tls"]),
-    ("kafka_client", &["http_client", "jaas", "net", "scram", "security_protocol", "tasks"]),
+    (
+        "kafka_client",
+        &["clock", "http_client", "jaas", "net", "scram", "security_protocol", "tasks"],
+    ),
     ("coordination", &["clock", "net", "tasks", "tls", "types"]),
     ("cluster_tree", &["acl", "coordination", "mac", "mirror"]),
 ];
@@ -129,7 +132,8 @@ const ADOPT: Order = &[
     ("state", &["kraft", "tree"]),
     ("comparison", &["state"]),
     ("plan", &["comparison"]),
-    ("inspection", &["node", "plan"]),
+    ("controller_settings", &["node"]),
+    ("inspection", &["controller_settings", "plan"]),
     ("take_over", &["inspection"]),
     ("outdated", &["node", "state"]),
     ("give_back", &["outdated"]),

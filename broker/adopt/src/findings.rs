@@ -1,5 +1,8 @@
 //! What stands in the way of an adoption, and what the operator should know. Checks collect all of
 //! it, so that it can be corrected at once.
+//!
+//! People follow advice to the letter. None may cost records, offsets or the protection of an ACL,
+//! unless it says so: Kafka applies its default retention as soon as a config is gone.
 
 use serde::Serialize;
 
@@ -14,11 +17,11 @@ pub struct Findings {
 }
 
 impl Findings {
-    pub(crate) fn problem(&mut self, sentence: impl Into<String>) {
+    pub fn problem(&mut self, sentence: impl Into<String>) {
         self.problems.push(sentence.into());
     }
 
-    pub(crate) fn warning(&mut self, sentence: impl Into<String>) {
+    pub fn warning(&mut self, sentence: impl Into<String>) {
         let sentence = sentence.into();
         if !self.warnings.contains(&sentence) {
             self.warnings.push(sentence);

@@ -171,13 +171,15 @@ async fn export(client: &Client, tree: &TreeCopy) -> anyhow::Result<(Findings, O
     findings.warning_of(
         "features were raised after the adoption",
         &raised.map(|name| (*name).to_owned()).collect::<Vec<_>>(),
-        "Kafka gets the levels that it had",
+        "Kafka gets the levels that it had. Start Kafka 3.5 or later: an older one cannot load the \
+         offsets and transactions that were written since",
     );
     if is_first {
         let advice = "Stop them; the registration of a crashed one ends within seconds";
         findings.problem_of("brokers are running", &registered_brokers(&tree.znodes), advice);
         let mirrors: Vec<String> = tree.children("/mirrors").map(str::to_owned).collect();
-        findings.problem_of("Kafka cannot continue these mirrors", &mirrors, "Delete them first");
+        let advice = "Start the brokers, promote the mirrors' topics, and then delete the mirrors";
+        findings.problem_of("Kafka cannot continue these mirrors", &mirrors, advice);
         state.returned_at_ms = wall_time_ms();
         // Brokers may have joined since. One that was left out is still Kafka's.
         let has_run = |id: &BrokerId| tree.znodes.contains_key(&BrokerDirectories::path(*id));

@@ -1,5 +1,5 @@
 //! Reads the nodes of this machine and finds what stands in the way. `ottla adopt check` is this
-//! alone; an adoption does it before it changes anything.
+//! and the broker's own check of its settings; an adoption does both before it changes anything.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -8,12 +8,12 @@ use anyhow::{Context as _, ensure};
 use ottla_common::cluster_tree::{ClusterId, ConfigKind, TreePath};
 use ottla_common::scram::ScramMechanism;
 use ottla_common::types::Uuid;
-use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::config::quotas::QuotaKey;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::checks::refuse_escaped_acls;
+use crate::cluster::checks::{is_tiering, refuse_escaped_acls, refuse_tiered};
 use crate::cluster::{Cluster, Znodes};
+use crate::controller_settings;
 use crate::findings::Findings;
 use crate::folders::survey::{LogSurvey, Scan, Survey};
 use crate::kraft::{self, Quorum};
@@ -88,6 +88,7 @@ pub(crate) fn inspect(
     }
     let mut summary = Summary { cluster_id: cluster_id.to_owned(), is_kraft, ..Summary::default() };
     let (mut reports, mut old_segments, mut copies) = (Vec::new(), Vec::new(), Vec::new());
+    controller_settings::compare(nodes, findings);
     for node in nodes {
         check_broker(node, scan, findings);
         let survey = Survey::of(&node.log_dirs, scan, findings);
@@ -119,9 +120,8 @@ fn check_broker(node: &KafkaNode, scan: Scan, findings: &mut Findings) {
     if !node.is_broker() {
         return;
     }
-    match BrokerConfig::from_settings(&node.settings) {
-        Ok(config) => config.warnings.into_iter().for_each(|warning| findings.warning(warning)),
-        Err(error) => findings.problem(format!("broker {} would not start: {error}", node.id)),
+    if node.settings.iter().any(|(key, setting)| is_tiering(key, &setting.value)) {
+        refuse_tiered(&[format!("all topics of broker {}", node.id)], findings);
     }
     if node.settings.text("zookeeper.metadata.migration.enable", "").trim() == "true" {
         findings.problem(format!("broker {} is migrating to KRaft; finish that first", node.id));
@@ -130,7 +130,8 @@ fn check_broker(node: &KafkaNode, scan: Scan, findings: &mut Findings) {
     let unclean = node.log_dirs.iter().find(|dir| !dir.join(CLEAN_SHUTDOWN_FILE).exists());
     if let Some(dir) = unclean.filter(|_| scan.is_stopped) {
         findings.problem(format!(
-            "Kafka did not close {} cleanly; start it, wait until it is in sync, and stop it",
+            "Kafka did not close {} cleanly. Run --back on the nodes that are adopted already, \
+             start all of Kafka's nodes, wait until all replicas are in sync, and stop them",
             dir.display()
         ));
     }

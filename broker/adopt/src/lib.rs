@@ -10,6 +10,7 @@
 //! | `/cluster/adoption_lock` | ephemeral: a run imports or exports the metadata |
 //! | `/adoption/report-<node>` | a node's logs and its copy of KRaft's metadata, until the import |
 //! | `/adoption/logs` | where each partition started and ended; see [`comparison`] |
+//! | `/adoption/deleted/<partition>` | how far clients have deleted records during the hold |
 //! | `/adoption/returned-<node>` | empty: the node's folders are Kafka's again |
 //!
 //! An adopted folder has `version=adopted` in its `meta.properties`, which keeps Kafka from
@@ -17,6 +18,7 @@
 
 mod cluster;
 pub mod comparison;
+mod controller_settings;
 pub mod findings;
 mod folders;
 pub mod give_back;

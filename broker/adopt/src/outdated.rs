@@ -22,8 +22,9 @@ use crate::tree::{EXCHANGE, TreeCopy};
 pub(crate) fn check_tree(tree: &TreeCopy, cluster: &Cluster, findings: &mut Findings) {
     if tree.znodes.contains_key(RESTORED_PATH) {
         findings.problem(format!(
-            "the coordinators were restored from a backup; check the topics and their configs, \
-             then delete the znode {RESTORED_PATH}"
+            "the coordinators were restored from a backup, and Kafka deletes the logs of topics \
+             that they lack. Start the brokers, check that all topics and their configs are there, \
+             and only then delete the znode {RESTORED_PATH}"
         ));
     }
     let is_lost = |marker: &&String| match TreePath::parse(marker) {
@@ -36,7 +37,8 @@ pub(crate) fn check_tree(tree: &TreeCopy, cluster: &Cluster, findings: &mut Find
     findings.problem_of(
         "the configs that belong to these znodes are missing",
         &tree.znodes.keys().filter(is_lost).cloned().collect::<Vec<_>>(),
-        "Put them back, or delete these znodes to accept the defaults",
+        "Start the brokers and set the configs again. If you delete these znodes instead, the \
+         default retention may delete records",
     );
 }
 
@@ -61,8 +63,8 @@ pub(crate) fn check_node(
     }
     ensure!(
         known.directories.iter().all(|id| dirs.contains_key(id)),
-        "broker {id} last ran with a directory that log.dirs lacks; add it, or start the broker \
-         without it, wait until it is in sync, and stop it"
+        "broker {id} last ran with a directory that log.dirs lacks; add it. If it is lost, start \
+         all brokers, wait until all replicas are in sync, and stop them"
     );
     for (directory_id, dir) in dirs {
         let held = match generation(dir)? {
@@ -73,8 +75,8 @@ pub(crate) fn check_node(
         let recorded = known.generations.get(&directory_id).copied().unwrap_or(0);
         ensure!(
             held >= recorded,
-            "{} is an older copy of broker {id}'s directory; put the newest back, or start the \
-             broker, wait until it is in sync, and stop it",
+            "{} is an older copy of broker {id}'s directory; put the newest back. If that is \
+             lost, start all brokers, wait until all replicas are in sync, and stop them",
             dir.display()
         );
         // A broker writes the file first, and may have stopped before it wrote the znode.

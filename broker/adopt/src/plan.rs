@@ -28,6 +28,7 @@ pub(crate) fn plan(
 ) -> anyhow::Result<Vec<AdoptedLog>> {
     let (mut adopted, mut doubtful, mut diverging) = (Vec::new(), Vec::new(), Vec::new());
     for (name, topic) in &mut cluster.topics {
+        let new_id = if topic.id.is_zero() { Uuid::random()? } else { topic.id };
         for (number, partition) in &mut topic.partitions {
             let folder = format!("{name}-{number}");
             let replicas = replicas_of(partition, &folder, topic.id, logs);
@@ -60,12 +61,17 @@ pub(crate) fn plan(
             let starts = replicas.iter().map(|(_, log)| log.start);
             let starts: Vec<i64> = starts.filter(|it| (lowest..=log.end).contains(it)).collect();
             let last = log.last.filter(|last| starts.iter().all(|it| *it <= last.last_offset));
-            let (topic, partition) = (name.clone(), *number);
-            adopted.push(AdoptedLog { topic, partition, starts, end: log.end, last });
+            adopted.push(AdoptedLog {
+                topic: name.clone(),
+                topic_id: Some(new_id),
+                partition: *number,
+                starts,
+                end: log.end,
+                last,
+                requested_start: 0,
+            });
         }
-        if topic.id.is_zero() {
-            topic.id = Uuid::random()?;
-        }
+        topic.id = new_id;
     }
     findings.problem_of(
         "these replicas are out of sync and end in messages from before Kafka 0.11, which do not \

@@ -8,18 +8,21 @@ use bytes::Bytes;
 use ottla_common::acl::{
     AclBinding, AclEntry, AclOperation, HostPattern, Permission, ResourcePattern, ResourceType,
 };
-use ottla_common::cluster_tree::DelegationToken;
+use ottla_common::cluster_tree::{DelegationToken, RequestedStart, TrashedTopic};
 use ottla_common::principal::Principal;
 use ottla_common::types::{BrokerId, Uuid};
 use ottla_protocol::records::{BatchBuilder, BatchOptions};
 
 use crate::cluster::checks::refuse_escaped_acls;
 use crate::cluster::{Cluster, Partition, Topic, Znodes};
+use crate::comparison::{AdoptedLog, ServedLog, not_deleted};
 use crate::findings::Findings;
 use crate::folders::survey::{LastBatch, LogSurvey, Scan, Survey};
 use crate::kraft::snapshot::Snapshot;
 use crate::kraft::{self, Quorum, RaftPosition};
 use crate::plan::plan;
+
+mod advice;
 
 const TOPIC_ID: Uuid = Uuid([7; 16]);
 const CREDENTIAL: &str = "salt=AQ==,stored_key=Ag==,server_key=Aw==,iterations=4096";
@@ -183,7 +186,7 @@ fn what_would_silently_differ_is_named() {
 #[test]
 fn a_zookeeper_tree_is_made_to_fit() {
     let gone = format!(r#"{{"version":3,"topic_id":"{TOPIC_ID}","partitions":{{"0":[1]}}}}"#);
-    let configs = r#"{"message.format.version":"2.8","remote.storage.enable":"true"}"#;
+    let configs = r#"{"message.format.version":"2.8"}"#;
     let configs = format!(r#"{{"version":1,"config":{configs}}}"#);
     let znodes = [
         ("/admin/delete_topics/gone", ""),
@@ -197,6 +200,7 @@ fn a_zookeeper_tree_is_made_to_fit() {
             r#"{"version":1,"config":{"ssl.key.password":"encryptedPassword:x"}}"#,
         ),
         ("/config/topics/t", &configs),
+        ("/config/topics/tiered", r#"{"version":1,"config":{"remote.storage.enable":"true"}}"#),
         ("/config/users/broken", "salt=secret"),
     ];
     let znodes: Znodes = znodes.map(|(path, data)| (path.to_owned(), data.into())).into();
@@ -294,6 +298,33 @@ fn a_replica_that_catches_up_may_start_later() {
     });
     let adopted = plan(&mut cluster(&[1], &[]), &logs.into(), false, &mut Findings::default());
     assert_eq!(adopted.unwrap()[0].starts, [5, 8]);
+}
+
+#[test]
+fn only_a_request_of_a_client_explains_missing_records() {
+    // As the first release stored it.
+    let stored = r#"{"topic":"t","partition":0,"starts":[5],"end":20,
+        "last":{"last_offset":19,"leader_epoch":0,"crc":1,"size":70}}"#;
+    let log: AdoptedLog = serde_json::from_str(stored).unwrap();
+    let log = AdoptedLog { topic_id: Some(TOPIC_ID), ..log };
+    let with = |path: String, data: Vec<u8>| {
+        let tree = crate::tree::TreeCopy { znodes: [(path, data)].into(), state_version: None };
+        not_deleted(vec![log.clone()], &tree).pop()
+    };
+    let requested = |offset| with(RequestedStart::path("t", 0), RequestedStart { offset }.encode());
+    let is_equal = |log: &AdoptedLog, start, end| {
+        log.difference(ServedLog { start, end, crc: Some(1) }).is_none()
+    };
+    let trimmed = requested(10).unwrap();
+    assert_eq!(
+        [4, 5, 10, 11].map(|start| is_equal(&trimmed, start, 20)),
+        [false, true, true, false]
+    );
+    assert!(!is_equal(&trimmed, 10, 19) && !is_equal(&log, 10, 20));
+    assert_eq!(requested(20), None);
+    assert_eq!(with(RequestedStart::path("t", 0), b"damaged".to_vec()).as_ref(), Some(&log));
+    assert_eq!(with(TrashedTopic::path(TOPIC_ID), Vec::new()), None);
+    assert_eq!(with(TrashedTopic::path(Uuid([8; 16])), Vec::new()).as_ref(), Some(&log));
 }
 
 #[test]

@@ -49,9 +49,13 @@ pub(crate) async fn end_previous_registration(
     other.map_or(Ok(()), |holder| Err(id_in_use(&holder)))
 }
 
-pub(crate) fn client(config: &BrokerConfig) -> Result<Client, Error> {
+pub(super) fn login(config: &BrokerConfig) -> Result<CoordinatorLogin, Error> {
     let get = |key: &str| Some(config.access.coordinator_login.get(key)?.expose().to_owned());
-    let login = CoordinatorLogin::from_properties(&get).map_err(Error::Config)?;
+    CoordinatorLogin::from_properties(&get).map_err(Error::Config)
+}
+
+pub(crate) fn client(config: &BrokerConfig) -> Result<Client, Error> {
+    let login = login(config)?;
     let sets_acls = login.has_identity() && config.access.coordinator_set_acl;
     let addresses = config.coordinator.addresses.clone();
     let name = format!("broker {}", config.broker_id);

@@ -45,8 +45,8 @@ pub(crate) async fn bind(config: &BrokerConfig) -> Result<Vec<Bound>, Error> {
         receive_buffer_size: config.network.socket_receive_buffer_bytes,
     };
     for endpoint in &config.listeners {
-        let tls = config.tls.get(&endpoint.listener).map(load_tls).transpose();
-        let tls = tls.map_err(|error| tls_error(&endpoint.listener, &error))?;
+        let tls = config.tls.get(&endpoint.listener);
+        let tls = tls.map(|tls| load_tls(&endpoint.listener, tls)).transpose()?;
         let host = if endpoint.host.is_empty() { "0.0.0.0" } else { endpoint.host.as_str() };
         let listener = options.listen(host, endpoint.port).await.map_err(|error| {
             let text = format!("cannot listen on {host}:{}: {error}", endpoint.port);
@@ -81,12 +81,12 @@ pub(crate) fn guard(config: &BrokerConfig, listeners: &mut [Bound]) -> Arc<Prote
     Arc::new(mode)
 }
 
-fn load_tls(config: &TlsConfig) -> Result<Arc<ListenerTls>, TlsError> {
-    let acceptor = Acceptor::new(&config.acceptor)?;
+pub(super) fn load_tls(listener: &str, config: &TlsConfig) -> Result<Arc<ListenerTls>, Error> {
+    let acceptor = Acceptor::new(&config.acceptor).map_err(|error| tls_error(listener, &error))?;
     Ok(Arc::new(ListenerTls { acceptor, principal_mapping: config.principal_mapping.clone() }))
 }
 
-fn tls_error(listener: &str, error: &TlsError) -> Error {
+pub(super) fn tls_error(listener: &str, error: &TlsError) -> Error {
     Error::Config(format!("TLS of the listener {listener}: {error}"))
 }
 

@@ -8,6 +8,7 @@
 //!   The low watermark in the response is the lowest of their log start offsets.
 //! - Internal topics are INVALID_TOPIC_EXCEPTION; a compacted topic without the cleanup policy
 //!   `delete` is POLICY_VIOLATION.
+//! - During the hold after an adoption, first notes the offset in the tree.
 //!
 //! Version notes: 2 flexible.
 
@@ -15,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_common::tasks;
+use ottla_common::types::TopicPartition;
 use ottla_metadata::limits::TAIL_COMMIT_TIMEOUT;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::delete_records::request::DeleteRecordsPartition;
@@ -47,6 +49,12 @@ pub(crate) async fn handle(
     for topic in &request.topics {
         let asked = topic.partitions.iter();
         begun.extend(asked.map(|asked| Deletion::begin(&context, &topic.name, asked)));
+    }
+    if context.parts.admin.is_adoption_held() {
+        let starts: Vec<_> = begun.iter().flatten().filter_map(Deletion::new_start).collect();
+        if !starts.is_empty() {
+            context.parts.admin.note_requested_starts(&starts).await;
+        }
     }
     let mut deleted = Vec::with_capacity(begun.len());
     for deletion in begun {
@@ -96,6 +104,14 @@ impl Deletion {
         }
         let uncommitted_end = partition.uncommitted_end();
         Ok(Self { partition, offset: asked.offset, uncommitted_end })
+    }
+
+    /// Where the client wants the log to start; `None` if that is outside of the log.
+    fn new_start(&self) -> Option<(TopicPartition, i64)> {
+        let Self { partition, offset, .. } = self;
+        let start = if *offset == ALL_COMMITTED { partition.high_watermark() } else { *offset };
+        let is_inside = (1..=partition.figures().offsets.end).contains(&start);
+        is_inside.then(|| (partition.topic_partition().clone(), start))
     }
 
     /// Returns the new log start offset.

@@ -3,6 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::mirrors::{decode_versioned, encode_versioned};
 use super::{InvalidValue, decode};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,5 +29,39 @@ impl AdoptionPhase {
             phase: AdoptionPhase,
         }
         decode::<Stored>(data).map(|stored| stored.phase)
+    }
+}
+
+/// How far clients have asked to delete a partition's records during the hold. Without it, `ottla
+/// adopt confirm` could not tell these records from lost ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RequestedStart {
+    pub offset: i64,
+}
+
+impl RequestedStart {
+    pub const PARENT: &str = "/adoption/deleted";
+
+    pub fn path(topic: &str, partition: i32) -> String {
+        format!("{}/{topic}-{partition}", Self::PARENT)
+    }
+
+    pub fn encode(&self) -> Vec<u8> {
+        encode_versioned(self)
+    }
+
+    pub fn decode(data: &[u8]) -> Result<Self, InvalidValue> {
+        decode_versioned(data)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_start_is_read() {
+        let stored = include_bytes!("../../../tests/released/adoption/requested-start.json");
+        assert_eq!(RequestedStart::decode(stored).unwrap(), RequestedStart { offset: 105 });
     }
 }

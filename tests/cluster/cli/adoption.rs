@@ -1,6 +1,7 @@
 //! `ottla adopt` on the folders of a real Kafka 4.4 with three brokers and a controller, which
 //! `tests/released/adoption/record.sh` has archived. `tests/compat/adopt` runs Kafka itself.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
@@ -9,6 +10,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use ottla_broker::broker::{Broker, RunningBroker};
 use ottla_common::config::Settings;
+use ottla_common::jaas::PLAIN_MODULE;
 use ottla_common::shutdown::Shutdown;
 use ottla_common::types::TopicPartition;
 use ottla_coordinator::server::{Config, Server};
@@ -68,7 +70,15 @@ impl Site {
 
     /// What the command printed: its output, or after a failure its errors too.
     async fn ottla(&self, line: &str, input: &'static str) -> Result<String, String> {
-        let mut command = Command::new(ottla_binary().unwrap());
+        self.run(Command::new(ottla_binary().unwrap()), line, input).await
+    }
+
+    async fn run(
+        &self,
+        mut command: Command,
+        line: &str,
+        input: &'static str,
+    ) -> Result<String, String> {
         command.args(line.split(' ')).current_dir(&self.data);
         command.env("OTTLA_COORDINATORS", &self.coordinator);
         if let Some(address) = self.brokers.first().and_then(|it| it.addresses.values().next()) {
@@ -254,5 +264,99 @@ async fn kafka_is_given_nothing_outdated() {
     fs::remove_file(site.data.join("3/.kafka_cleanshutdown")).unwrap();
     assert_eq!(site.adopt(&[3], "--back").await.unwrap()["returned"], json!([3]));
     other.stop().await;
+    site.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broker_that_would_not_start_is_found_before_kafka_is_locked_out() {
+    let site = Site::unpack("kafka").await;
+    let before = fs::read(site.data.join("3/meta.properties")).unwrap();
+    let store = concat!(env!("CARGO_MANIFEST_DIR"), "/../common/src/tls/fixtures/server.p12");
+    fs::copy(store, site.data.join("server.p12")).unwrap();
+    let tls = "--config 3.properties \
+               --override listeners=PLAINTEXT://127.0.0.1:0,SSL://127.0.0.1:0 \
+               --override ssl.keystore.location=server.p12 --override ssl.keystore.type=PKCS12 \
+               --override ssl.keystore.password=wrong";
+    for command in ["adopt check", "adopt"] {
+        let refusal = site.ottla(&format!("{command} {tls}"), "").await.unwrap_err();
+        assert!(refusal.contains("would not start") && refusal.contains("SSL"), "{refusal}");
+    }
+    assert_eq!(fs::read(site.data.join("3/meta.properties")).unwrap(), before);
+
+    let check_with = async |variable: &str, value: &str| {
+        let mut command = Command::new(ottla_binary().unwrap());
+        command.env(variable, value);
+        let line = "adopt check --config 3.properties --override sasl.enabled.mechanisms=PLAIN \
+                    --override listeners=PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0";
+        site.run(command, line, "").await
+    };
+    let option = "-Djava.security.auth.login.config=jaas.conf";
+    assert!(check_with("KAFKA_OPTS", option).await.unwrap_err().contains("jaas.conf"));
+    let users = format!("KafkaServer {{ {PLAIN_MODULE} required user_a=\"b\"; }};");
+    fs::write(site.data.join("jaas.conf"), users).unwrap();
+    check_with("KAFKA_OPTS", option).await.unwrap();
+
+    let mut command = Command::new(ottla_binary().unwrap());
+    command.env("OTTLA_BROKER_LOG_DIRS", "elsewhere");
+    let refusal = site.run(command, "adopt check --config 3.properties", "").await.unwrap_err();
+    assert!(refusal.contains("not Kafka's folders"), "{refusal}");
+    site.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_that_clients_have_deleted_are_told_from_lost_ones() {
+    let mut site = Site::unpack("kafka").await;
+    site.adopt(&NODES, "").await.unwrap();
+    // Nobody has asked for the records from 37 to 49 to go.
+    for dir in ["1", "2a", "2b", "3"] {
+        let file = site.data.join(dir).join("log-start-offset-checkpoint");
+        let Ok(text) = fs::read_to_string(&file) else { continue };
+        fs::write(file, text.replace("trimmed 0 37", "trimmed 0 50")).unwrap();
+    }
+    site.start(&BROKERS).await;
+    site.eventually("topics trim plain:0 --before end --yes").await;
+    site.eventually("topics trim plain:1 --before 20 --yes").await;
+    site.eventually("topics delete of-kafka --yes").await;
+    site.eventually("consume trimmed --from-beginning --exit-at-end").await;
+    let refusal = site.ottla("adopt confirm", "").await.unwrap_err();
+    assert!(refusal.contains("starts at 50") && refusal.contains("in 1 of"), "{refusal}");
+
+    site.eventually("topics trim trimmed --before 60 --yes").await;
+    let printed = site.eventually("adopt confirm").await;
+    assert!(printed.contains("deleted records of 5 partitions"), "{printed}");
+    site.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn following_the_advice_loses_nothing() {
+    let mut site = Site::unpack("kafka").await;
+    let foreign = site.data.join("3/plain-0.backup");
+    fs::create_dir(&foreign).unwrap();
+    let refusal = site.adopt(&NODES, "").await.unwrap_err();
+    assert!(refusal.contains("move it out of the log directory"), "{refusal}");
+    fs::rename(&foreign, site.data.join("plain-0.backup")).unwrap();
+    site.adopt(&NODES, "").await.unwrap();
+
+    site.start(&BROKERS).await;
+    site.eventually("configs set topic plain retention.ms=-1").await;
+    site.eventually("coordinator get /brokers/topics/plain/configured").await;
+    let records = site.eventually("consume plain --from-beginning --exit-at-end").await;
+    site.stop_brokers().await;
+    site.ottla("coordinator delete /config/topics/plain", "").await.unwrap();
+    let refusal = site.adopt(&NODES, "--back").await.unwrap_err();
+    assert!(refusal.contains("Start the brokers and set the configs again"), "{refusal}");
+    site.start(&BROKERS).await;
+    site.eventually("configs set topic plain retention.ms=-1").await;
+    site.stop_brokers().await;
+    site.adopt(&NODES, "--back").await.unwrap();
+
+    // This reads what Kafka was given.
+    site.adopt(&NODES, "").await.unwrap();
+    site.start(&BROKERS).await;
+    site.eventually("adopt confirm").await;
+    assert!(site.eventually("coordinator get /config/topics/plain").await.contains("-1"));
+    let kept = site.eventually("consume plain --from-beginning --exit-at-end").await;
+    assert_eq!(BTreeSet::from_iter(kept.lines()), BTreeSet::from_iter(records.lines()));
+    assert_eq!(kept.lines().count(), 3 * 53);
     site.stop().await;
 }

@@ -24,6 +24,14 @@ const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
 const TIMESTAMP_BOUNDS: [&str; 2] =
     ["message.timestamp.before.max.ms", "message.timestamp.after.max.ms"];
 
+/// With one of these, records lie in an object store: in Kafka, and in Confluent's and Aiven's.
+const TIERING_KEYS: [&str; 3] =
+    ["remote.storage.enable", "confluent.tier.enable", "diskless.enable"];
+
+/// Without its last ACL or its denial, a resource may be open to others.
+pub(super) const RENAME_FIRST: &str = "Move their clients to resources without % and / in the \
+    name, and remove these ACLs only once nothing is left for them to protect";
+
 const DELAY_HEADER: &str = "share.delay.header";
 
 /// The levels of `metadata.version` that brought these records: those of Kafka 3.5 and 3.6.
@@ -41,9 +49,13 @@ impl Cluster {
         if self.topics.contains_key(SHARE_GROUP_STATE) && !is_sharing {
             findings.warning(SHARE_GROUPS_OFF);
         }
-        let mut dropped = Vec::new();
+        let (mut dropped, mut tiered) = (Vec::new(), Vec::new());
         for (path, configs) in &mut self.configs {
+            let is_tiered = configs.iter().any(|(key, value)| is_tiering(key, value));
             match TreePath::parse(path) {
+                Some(TreePath::Config { kind: ConfigKind::Topics, name }) if is_tiered => {
+                    tiered.push(name);
+                }
                 Some(TreePath::Config { kind: ConfigKind::Topics, name }) => {
                     dropped.extend(fit_topic(&name, configs, findings));
                 }
@@ -52,8 +64,10 @@ impl Cluster {
                     findings.problem_of(
                         &format!("dynamic configs of broker {name} are encrypted"),
                         &encrypted.map(|(key, _)| key.clone()).collect::<Vec<_>>(),
-                        "Move them to server.properties, and delete the dynamic ones",
+                        "Copy them to server.properties, restart Kafka's brokers one by one, and \
+                         only then delete the dynamic ones",
                     );
+                    tiered.extend(is_tiered.then(|| format!("all topics of broker {name}")));
                     note_unusable(&name, configs, findings);
                 }
                 // Every later change of the group's configs would be refused because of them.
@@ -67,6 +81,7 @@ impl Cluster {
                 _ => {}
             }
         }
+        refuse_tiered(&tiered, findings);
         findings.warning_of("Ottla does not know these configs", &dropped, "They are left out");
         // An absent level is 0 in Kafka, and the default here.
         let kafkas = std::mem::take(&mut self.features);
@@ -113,7 +128,8 @@ impl Cluster {
         findings.problem_of(
             "no replica of these partitions is known to have all records",
             &leaderless.map(|(topic, number, _)| format!("{topic}-{number}")).collect::<Vec<_>>(),
-            "Start the brokers, and give them leaders first",
+            "Start all brokers, and wait until these have leaders. An unclean election may lose \
+             records",
         );
         // Not every Kafka knows eligible replicas, but all of them elect from the ISR.
         for partition in self.partitions_mut() {
@@ -140,7 +156,8 @@ impl Cluster {
         {
             if level < since {
                 let what = format!("Kafka's metadata.version {level} cannot hold these {what}");
-                findings.problem_of(&what, &names, "Delete them first");
+                let advice = "Give their clients another login, then delete them";
+                findings.problem_of(&what, &names, advice);
             }
         }
     }
@@ -164,7 +181,21 @@ pub(crate) fn refuse_escaped_acls(znodes: &Znodes, findings: &mut Findings) {
     findings.problem_of(
         "Kafka and Ottla read the names of these ACLs differently",
         &znodes.keys().filter(is_escaped).cloned().collect::<Vec<_>>(),
-        "Remove them first",
+        RENAME_FIRST,
+    );
+}
+
+pub(crate) fn is_tiering(key: &str, value: &str) -> bool {
+    TIERING_KEYS.contains(&key) && value.trim().eq_ignore_ascii_case("true")
+}
+
+/// Kafka deletes the remote records of a topic whose tiering is switched off (KIP-950).
+pub(crate) fn refuse_tiered(topics: &[String], findings: &mut Findings) {
+    findings.problem_of(
+        "these topics have records in tiered storage, which Ottla cannot read",
+        topics,
+        "Mirror the cluster instead (\"ottla mirror create\"). Leave tiering on: without it, those \
+         records are lost",
     );
 }
 
@@ -178,7 +209,7 @@ fn note_unusable(broker: &str, configs: &Overrides, findings: &mut Findings) {
     findings.warning_of(
         &format!("Ottla does not take these as dynamic configs of broker {broker}"),
         &unusable.map(|(key, _)| key.clone()).collect::<Vec<_>>(),
-        "Move those that you need to server.properties, and delete the dynamic ones",
+        "Copy those that you need to server.properties. Leave the dynamic ones while Kafka runs",
     );
 }
 
@@ -197,7 +228,10 @@ fn fit_topic(topic: &str, configs: &mut Overrides, findings: &mut Findings) -> V
             false
         }
         TopicConfigFit::Refused(reason) => {
-            findings.problem(format!("topic {topic} has {key}={value}: {reason}. Change it first"));
+            findings.problem(format!(
+                "topic {topic} has {key}={value}: {reason}. Set the nearest valid value; if you \
+                 delete the config, its default may keep fewer records"
+            ));
             true
         }
     });

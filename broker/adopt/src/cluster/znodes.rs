@@ -12,6 +12,7 @@ use ottla_common::cluster_tree::{
 };
 use ottla_common::types::{BrokerId, Uuid};
 
+use super::checks::RENAME_FIRST;
 use super::{Cluster, Partition, Topic, Znodes};
 use crate::findings::Findings;
 
@@ -27,7 +28,10 @@ impl Cluster {
             // The cause is left out where it might quote a credential.
             match cluster.read_znode(path, data) {
                 Err(_) if path.starts_with("/config/") => {
-                    findings.problem(format!("cannot read the znode {path}; correct or delete it"));
+                    findings.problem(format!(
+                        "cannot read the znode {path}. Correct it; if you delete it, the default \
+                         retention may delete records"
+                    ));
                 }
                 read => _ = findings.ok(read.context(format!("cannot read the znode {path}"))),
             }
@@ -75,7 +79,7 @@ impl Cluster {
             }
             Some(TreePath::Features) => self.features = FinalizedFeatures::decode(data)?.features,
             None if path.starts_with("/kafka-acl/") || path.starts_with("/kafka-acl-extended/") => {
-                bail!("Ottla would read its name differently; remove these ACLs")
+                bail!("Ottla would read the name of these ACLs differently. {RENAME_FIRST}")
             }
             _ => {}
         }

@@ -14,6 +14,7 @@ use ottla_adopt::give_back::give_back;
 use ottla_adopt::node::KafkaNode;
 use ottla_adopt::take_over::{TakeOver, TakeOverOptions};
 use ottla_adopt::{inspection, state};
+use ottla_broker::serve;
 use ottla_common::cluster_tree::{AdoptionPhase, access};
 use ottla_common::config::providers;
 use ottla_common::coordination::client::{Client, ClientConfig};
@@ -29,6 +30,10 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Between two looks at the phase, with --wait.
 const WAIT_PAUSE: Duration = Duration::from_millis(250);
+
+const NOT_CONFIRMED: &str = "not confirmed, so the brokers still delete nothing. Start all of \
+    them, and try again with a login that may read all topics. --force accepts the loss of what \
+    is missing";
 
 /// Flags of `ottla adopt`.
 #[derive(Args, Debug)]
@@ -92,7 +97,7 @@ enum AdoptCommand {
     Verify,
     /// Verify, then let retention and compaction run again.
     Confirm {
-        /// Also if partitions differ, as they do after records or topics were deleted.
+        /// Also if partitions differ. Brokers may then delete the last copies of missing records.
         #[arg(long)]
         force: bool,
     },
@@ -130,6 +135,7 @@ pub(crate) async fn run(
 
 async fn check(context: &Context, source: &SourceArguments) -> anyhow::Result<()> {
     let (nodes, mut findings) = (source.nodes()?, Findings::default());
+    source.check_brokers(&nodes, &mut findings).await;
     let znodes = match nodes.iter().all(|node| node.metadata_dir.is_none()) {
         true => Some(source.read_zookeeper(&nodes).await?),
         false => None,
@@ -154,6 +160,7 @@ async fn change(
         };
         outcome.returned = Some(give_back(client, nodes, read, findings).await?);
     } else {
+        arguments.source.check_brokers(nodes, findings).await;
         let AdoptArguments { convert, unclean, .. } = *arguments;
         let without = arguments.without.iter().copied().collect();
         let adoption =
@@ -191,7 +198,7 @@ async fn follow_up(
         AdoptCommand::Confirm { force } => {
             if !force {
                 let verified = verify::run(context, client).await;
-                verified.context("not confirmed (--force skips the comparison)")?;
+                verified.context(NOT_CONFIRMED)?;
             }
             state::confirm(client).await?;
             context.output.done("Confirmed the adoption. Retention and compaction run again.")
@@ -215,6 +222,30 @@ impl SourceArguments {
         let is_kraft = nodes.iter().any(|node| node.metadata_dir.is_some());
         refuse("--zookeeper", is_kraft && self.zookeeper.is_some(), "this cluster uses KRaft")?;
         Ok(nodes)
+    }
+
+    /// Reads the settings of each broker as `ottla broker` will, and tries what they name.
+    async fn check_brokers(&self, nodes: &[KafkaNode], findings: &mut Findings) {
+        for (file, node) in self.config.iter().zip(nodes) {
+            if !node.is_broker() {
+                continue;
+            }
+            let problems = match serve::config_of(file, &self.overrides) {
+                Ok(config) => {
+                    config.warnings.iter().for_each(|warning| findings.warning(warning));
+                    let mut problems = serve::start_problems(&config).await;
+                    if config.log_dirs != node.log_dirs {
+                        let dirs = &config.log_dirs;
+                        problems.push(format!("it would use {dirs:?}, not Kafka's folders"));
+                    }
+                    problems
+                }
+                Err(error) => vec![error.to_string()],
+            };
+            for problem in problems {
+                findings.problem(format!("broker {} would not start: {problem}", node.id));
+            }
+        }
     }
 
     async fn read_zookeeper(

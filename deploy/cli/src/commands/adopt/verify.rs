@@ -1,11 +1,11 @@
 //! `ottla adopt verify`: fetches each partition's last adopted batch from its leader, as a consumer
 //! would, and compares it and the partition's bounds with what Kafka left.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
-use ottla_adopt::comparison::{AdoptedLog, ServedLog, adopted_logs};
+use ottla_adopt::comparison::{AdoptedLog, AdoptedLogs, ServedLog, adopted_logs};
 use ottla_client::cluster::Cluster;
 use ottla_client::consumer::{FetchPosition, LAST_VERSION_BY_NAME, fetch_topics};
 use ottla_common::coordination::client::Client;
@@ -36,13 +36,56 @@ struct Difference<'a> {
 }
 
 pub(super) async fn run(context: &Context, client: &Client) -> anyhow::Result<()> {
-    let (cluster_id, logs) = adopted_logs(client).await?;
-    let (cluster, deadline) = (context.cluster().await?, Instant::now() + PATIENCE);
+    let (mut adopted, cluster) = (adopted_logs(client).await?, context.cluster().await?);
     let served_id = cluster.refresh_all().await?.cluster_id.clone().unwrap_or_default();
-    ensure!(*served_id == *cluster_id, "these brokers are not those of the cluster {cluster_id}");
+    let cluster_id = &adopted.cluster_id;
+    ensure!(*served_id == **cluster_id, "these brokers are not those of the cluster {cluster_id}");
+    loop {
+        let mut found = differences(&cluster, &adopted.logs).await?;
+        if found.is_empty() {
+            return print_equal(context, &adopted);
+        }
+        // A client may have deleted records during the comparison.
+        let latest = adopted_logs(client).await?;
+        let unchanged: BTreeSet<_> = latest.logs.iter().map(expectation).collect();
+        found.retain(|it| unchanged.contains(&expectation(it.log)));
+        if !found.is_empty() {
+            let rows = found
+                .iter()
+                .map(|it| [json!(it.log.topic), json!(it.log.partition), json!(it.what)]);
+            context.output.rows(["TOPIC", "PARTITION", "DIFFERENCE"], rows)?;
+            let all = count_of(adopted.logs.len(), "partition");
+            bail!("found differences in {} of {all}", found.len());
+        }
+        adopted = latest;
+    }
+}
+
+fn expectation(log: &AdoptedLog) -> (String, i32, i64) {
+    (log.topic.clone(), log.partition, log.requested_start)
+}
+
+fn print_equal(context: &Context, adopted: &AdoptedLogs) -> anyhow::Result<()> {
+    let all = count_of(adopted.logs.len(), "partition");
+    context.output.done(format!("Compared {all} with what Kafka left: all are equal."))?;
+    let is_trimmed = |log: &&AdoptedLog| log.starts.iter().any(|it| *it < log.requested_start);
+    match adopted.deleted + adopted.logs.iter().filter(is_trimmed).count() {
+        0 => Ok(()),
+        count => context.output.done(format!(
+            "Clients have deleted records of {} since; those were not compared.",
+            count_of(count, "partition")
+        )),
+    }
+}
+
+async fn differences<'a>(
+    cluster: &Cluster,
+    logs: &'a [AdoptedLog],
+) -> anyhow::Result<Vec<Difference<'a>>> {
+    let deadline = Instant::now() + PATIENCE;
     let (mut waiting, mut differences): (Vec<_>, Vec<_>) = (logs.iter().collect(), Vec::new());
     while !waiting.is_empty() {
-        for found in compare(&cluster, std::mem::take(&mut waiting)).await? {
+        for found in compare(cluster, std::mem::take(&mut waiting)).await? {
             match found.is_transient && Instant::now() < deadline {
                 true => waiting.push(found.log),
                 false => differences.push(found),
@@ -52,14 +95,7 @@ pub(super) async fn run(context: &Context, client: &Client) -> anyhow::Result<()
             tokio::time::sleep(PAUSE).await;
         }
     }
-    let all = count_of(logs.len(), "partition");
-    if differences.is_empty() {
-        return context.output.done(format!("Compared {all} with what Kafka left: all are equal."));
-    }
-    let rows =
-        differences.iter().map(|it| [json!(it.log.topic), json!(it.log.partition), json!(it.what)]);
-    context.output.rows(["TOPIC", "PARTITION", "DIFFERENCE"], rows)?;
-    bail!("found differences in {} of {all}", differences.len())
+    Ok(differences)
 }
 
 async fn compare<'a>(
