@@ -14,6 +14,7 @@
 mod bearer;
 mod connection;
 mod error;
+mod iam;
 mod sasl;
 mod security;
 mod transport;

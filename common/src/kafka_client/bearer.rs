@@ -1,5 +1,5 @@
-//! Where a client gets its tokens for OAUTHBEARER: from a file, or from an OAuth provider with its
-//! client ID and secret (RFC 6749, section 4.4).
+//! Where a client gets its tokens for OAUTHBEARER: from a file, from an OAuth provider with its
+//! client ID and secret (RFC 6749, section 4.4), or by signing them for Amazon MSK.
 
 use std::time::Duration;
 
@@ -7,6 +7,8 @@ use serde_json::Value;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
+use super::iam::IamSigner;
+use crate::clock::wall_time_ms;
 use crate::config::Secret;
 use crate::http_client::{self, FetchError};
 use crate::text::percent_encoded;
@@ -15,9 +17,15 @@ use crate::tls::ConnectorOptions;
 /// All connections of a client share one, and so its token.
 #[derive(Debug)]
 pub struct BearerSource {
-    endpoint: TokenEndpoint,
+    origin: TokenOrigin,
     /// The provider's last token, and until when it is used for logins.
     cached: Mutex<Option<(Secret, Instant)>>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum TokenOrigin {
+    Endpoint(Box<TokenEndpoint>),
+    Iam(IamSigner),
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -32,7 +40,7 @@ pub(super) struct TokenEndpoint {
 
 impl PartialEq for BearerSource {
     fn eq(&self, other: &Self) -> bool {
-        self.endpoint == other.endpoint
+        self.origin == other.origin
     }
 }
 
@@ -40,12 +48,19 @@ impl Eq for BearerSource {}
 
 impl BearerSource {
     pub(super) fn new(endpoint: TokenEndpoint) -> Self {
-        Self { endpoint, cached: Mutex::default() }
+        Self { origin: TokenOrigin::Endpoint(Box::new(endpoint)), cached: Mutex::default() }
+    }
+
+    pub(super) fn signing(signer: IamSigner) -> Self {
+        Self { origin: TokenOrigin::Iam(signer), cached: Mutex::default() }
     }
 
     /// The client's first message (RFC 7628).
     pub(super) async fn message(&self, id: &str, secret: &Secret) -> Result<String, String> {
-        let TokenEndpoint { url, extensions, .. } = &self.endpoint;
+        let (url, extensions) = match &self.origin {
+            TokenOrigin::Endpoint(endpoint) => (&*endpoint.url, endpoint.extensions.as_slice()),
+            TokenOrigin::Iam(_) => ("", [].as_slice()),
+        };
         let (token, url) = (self.token(id, secret).await, http_client::shown_url(url));
         let token = token.map_err(|error| format!("cannot get a token from {url}: {error}"))?;
         let extensions: String =
@@ -60,8 +75,12 @@ impl BearerSource {
 
     /// The current token. `id` and `secret` are the user and the password of the login.
     pub async fn token(&self, id: &str, secret: &Secret) -> Result<Secret, FetchError> {
+        let endpoint = match &self.origin {
+            TokenOrigin::Endpoint(endpoint) => endpoint,
+            TokenOrigin::Iam(signer) => return Ok(signer.token(id, secret, wall_time_ms() / 1000)),
+        };
         // Read for each login, since the file is replaced before the token expires.
-        if let Some(path) = http_client::file_path(&self.endpoint.url) {
+        if let Some(path) = http_client::file_path(&endpoint.url) {
             return checked(&crate::text::decode(tokio::fs::read(path).await?));
         }
         let mut cached = self.cached.lock().await;
@@ -69,7 +88,7 @@ impl BearerSource {
             return Ok(token.clone());
         }
         let asked_at = Instant::now();
-        let answer = self.request(id, secret).await?;
+        let answer = endpoint.request(id, secret).await?;
         let token = answer.get("access_token").and_then(Value::as_str);
         let token = checked(token.ok_or("the answer has no access_token")?)?;
         // A connection logs in again after 80% of what is left of its token's life. It must get a
@@ -79,9 +98,11 @@ impl BearerSource {
         *cached = until.map(|until| (token.clone(), until));
         Ok(token)
     }
+}
 
+impl TokenEndpoint {
     async fn request(&self, id: &str, secret: &Secret) -> Result<Value, FetchError> {
-        let TokenEndpoint { url, scope, tls, .. } = &self.endpoint;
+        let Self { url, scope, tls, .. } = self;
         // Kafka's clients and librdkafka do not form-encode these two either.
         let basic = http_client::basic_authorization(id, secret.expose());
         let scope = scope.as_ref().map(|scope| format!("&scope={}", percent_encoded(scope)));

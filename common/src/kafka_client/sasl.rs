@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use super::bearer::{BearerSource, TokenEndpoint};
+use super::iam::IamSigner;
 use crate::config::{ConfigError, Secret, Settings};
 use crate::http_client;
 use crate::jaas::{self, LoginModule};
@@ -19,8 +20,20 @@ const CLIENT_SECRET: [&str; 2] =
 const HANDLER: &str = "sasl.login.callback.handler.class";
 const METHOD: &str = "sasl.oauthbearer.method";
 
+const AWS_REGION: &str = "sasl.aws.region";
+const AWS_KEY_ID: &str = "sasl.aws.access.key.id";
+const AWS_SECRET_KEY: &str = "sasl.aws.secret.access.key";
+const AWS_SESSION_TOKEN: &str = "sasl.aws.session.token";
+const AWS_KEYS: [&str; 4] = [AWS_REGION, AWS_KEY_ID, AWS_SECRET_KEY, AWS_SESSION_TOKEN];
+
+/// The names in the properties for Amazon's Java library. A broker that takes its mechanism takes
+/// the same login as OAUTHBEARER.
+const IAM_MECHANISM: &str = "AWS_MSK_IAM";
+const IAM_MODULE: &str = "software.amazon.msk.auth.iam.IAMLoginModule";
+const IAM_HANDLER: &str = "software.amazon.msk.auth.iam.IAMOAuthBearerLoginCallbackHandler";
+
 /// The keys that [`SaslLogin::from_properties`] reads.
-pub const SASL_KEYS: [&str; 15] = [
+pub const SASL_KEYS: [&str; 19] = [
     JAAS,
     "sasl.mechanism",
     "sasl.mechanisms",
@@ -36,15 +49,19 @@ pub const SASL_KEYS: [&str; 15] = [
     "sasl.oauthbearer.extensions",
     "sasl.oauthbearer.scope",
     "https.ca.location",
+    AWS_REGION,
+    AWS_KEY_ID,
+    AWS_SECRET_KEY,
+    AWS_SESSION_TOKEN,
 ];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SaslLogin {
     pub mechanism: SaslMechanism,
-    /// A user's name, the ID of a delegation token, or an OAuth client ID. Empty for a bearer token
-    /// from a file.
+    /// A user's name, or the ID of a delegation token, an OAuth client or an access key. Empty for
+    /// a bearer token from a file.
     pub user: String,
-    /// For a delegation token, its HMAC in base64. For OAuth, the client's secret.
+    /// For a delegation token, its HMAC in base64. For OAuth and IAM, the secret of that ID.
     pub password: Secret,
 }
 
@@ -103,6 +120,16 @@ impl SaslLogin {
         let properties = SaslProperties(properties);
         let name = properties.value(&["sasl.mechanism", "sasl.mechanisms"]);
         let name = name.unwrap_or_default().trim().to_ascii_uppercase();
+        let aws_key = AWS_KEYS.into_iter().find(|key| properties.value(&[*key]).is_some());
+        let has_iam_handler =
+            properties.value(&[HANDLER]).is_some_and(|it| it.trim() == IAM_HANDLER);
+        if name == IAM_MECHANISM || name == "OAUTHBEARER" && (has_iam_handler || aws_key.is_some())
+        {
+            return Self::with_iam(properties);
+        }
+        if let Some(key) = aws_key {
+            return Err(properties.invalid(key, "needs sasl.mechanism=OAUTHBEARER"));
+        }
         let (plain, scram) = (jaas::PLAIN_MODULE, jaas::SCRAM_MODULE);
         let (mechanism, classes) = match ScramMechanism::from_name(&name) {
             Some(mechanism) => (SaslMechanism::Scram(mechanism), [scram, plain]),
@@ -141,6 +168,43 @@ impl SaslLogin {
             mechanism = SaslMechanism::Token(scram);
         }
         Ok(Self { mechanism, user: user.expose().to_owned(), password: password.clone() })
+    }
+
+    /// The key comes from these settings alone. A broker that looked for one on its machine would
+    /// lend that machine's role to everyone who may create a mirror.
+    fn with_iam(properties: SaslProperties<'_>) -> Result<Self, ConfigError> {
+        let module = properties.module([jaas::OAUTHBEARER_MODULE, IAM_MODULE])?;
+        if module.is_some_and(|module| !module.options.is_empty()) {
+            let reason = format!(
+                "Ottla reads no profile and assumes no role; remove the options, and set \
+                 {AWS_KEY_ID} and {AWS_SECRET_KEY}"
+            );
+            return Err(properties.invalid(JAAS, &reason));
+        }
+        if properties.value(&[HANDLER]).is_some_and(|class| class.trim() != IAM_HANDLER) {
+            return Err(properties.invalid(HANDLER, "Ottla loads no Java classes; remove it"));
+        }
+        let is_of_oauth = |key: &&str| key.starts_with("sasl.oauthbearer.");
+        let mut of_oauth = SASL_KEYS.into_iter().filter(is_of_oauth);
+        if let Some(key) = of_oauth.find(|key| properties.value(&[*key]).is_some()) {
+            return Err(properties.invalid(key, "is for an OAuth provider, not for an IAM login"));
+        }
+        let value = |key: &str| {
+            let text = properties.value(&[key]).map(|text| text.trim().to_owned());
+            text.filter(|text| !text.is_empty())
+        };
+        let required = |key: &str| {
+            let reason = "must be set for an IAM login; Ottla looks for no credentials by itself";
+            value(key).ok_or_else(|| properties.invalid(key, reason))
+        };
+        let (user, password) = (required(AWS_KEY_ID)?, Secret::new(required(AWS_SECRET_KEY)?));
+        let region = required(AWS_REGION)?.to_ascii_lowercase();
+        if !region.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-') {
+            return Err(properties.invalid(AWS_REGION, "expected a name such as eu-central-1"));
+        }
+        let signer = IamSigner { region, session_token: value(AWS_SESSION_TOKEN).map(Secret::new) };
+        let mechanism = SaslMechanism::OauthBearer(Arc::new(BearerSource::signing(signer)));
+        Ok(Self { mechanism, user, password })
     }
 
     fn with_bearer(properties: SaslProperties<'_>) -> Result<Self, ConfigError> {
@@ -214,6 +278,46 @@ mod tests {
         let unfinished = login(&java).unwrap_err();
         assert!(!format!("{token:?} {unfinished}").contains("hush"));
         assert!(login("sasl.mechanism=GSSAPI").unwrap_err().contains("SCRAM-SHA-512"));
+    }
+
+    const IAM_KEYS: &str = "sasl.aws.region=eu-west-1\nsasl.aws.access.key.id=FAKEKEYID\n\
+        sasl.aws.secret.access.key=hush\nsasl.aws.session.token=hush\n";
+
+    #[tokio::test]
+    async fn amazons_properties_with_a_key_name_the_same_iam_login() {
+        let own = login(&format!("{IAM_KEYS}sasl.mechanism=OAUTHBEARER")).unwrap();
+        let oauth = jaas::OAUTHBEARER_MODULE;
+        for amazons in [
+            format!("sasl.mechanism=aws_msk_iam\n{JAAS}={IAM_MODULE} required;"),
+            format!(
+                "sasl.mechanism=OAUTHBEARER\n{JAAS}={oauth} required;\n{HANDLER}={IAM_HANDLER}"
+            ),
+        ] {
+            assert_eq!(login(&format!("{IAM_KEYS}{amazons}")).unwrap(), own);
+            assert!(login(&amazons).unwrap_err().contains(AWS_KEY_ID), "no key is looked for");
+        }
+        assert!(!format!("{own:?}").contains("hush"));
+        let SaslMechanism::OauthBearer(source) = &own.mechanism else { panic!("{own:?}") };
+        let message = source.message(&own.user, &own.password).await.unwrap();
+        // "https://kafka.eu-west-1." in base64.
+        let start = "n,,\x01auth=Bearer aHR0cHM6Ly9rYWZrYS5ldS13ZXN0LTEu";
+        assert!(message.starts_with(start) && message.ends_with("\x01\x01"), "{message:?}");
+    }
+
+    #[test]
+    fn what_would_name_another_identity_is_refused_with_iam() {
+        let profile = format!("{JAAS}={IAM_MODULE} required awsProfileName=a;");
+        let provider = format!("{TOKEN_URL}=file:token");
+        for (mechanism, more, reason) in [
+            ("AWS_MSK_IAM", profile.as_str(), "no profile"),
+            ("OAUTHBEARER", provider.as_str(), "not for an IAM login"),
+            ("OAUTHBEARER", "sasl.aws.region=example.com/", "such as"),
+            ("PLAIN", "sasl.username=u\nsasl.password=p", "needs sasl.mechanism"),
+        ] {
+            let refusal =
+                login(&format!("{IAM_KEYS}sasl.mechanism={mechanism}\n{more}")).unwrap_err();
+            assert!(refusal.contains(reason) && !refusal.contains("hush"), "{refusal}");
+        }
     }
 
     #[test]
