@@ -143,7 +143,8 @@ impl Registry {
                 }
             }
             (Key::DeleteSubject(subject), Some(value)) => {
-                let last = number(value, "version")?.unwrap_or(0);
+                // Redpanda names no version, and means all.
+                let last = number(value, "version")?.unwrap_or(i32::MAX);
                 if let Some(versions) = self.subjects.get_mut(&*subject) {
                     let versions = Arc::make_mut(versions).iter_mut();
                     versions.filter(|it| it.number <= last).for_each(|it| it.is_deleted = true);

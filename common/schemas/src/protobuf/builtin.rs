@@ -2,9 +2,12 @@
 //! prost-reflect has. They declare only what decides the wire format and the JSON.
 
 pub(super) fn text(path: &str) -> Option<String> {
+    // Redpanda has this file under another path, with the same package.
+    let path = if path == REDPANDAS_DECIMAL { "confluent/type/decimal.proto" } else { path };
     let (folder, file) = path.strip_suffix(".proto")?.rsplit_once('/')?;
     let declarations = match (folder, file) {
         ("google/type", _) => google_type(file)?,
+        ("buf/validate", "validate") => return Some(buf_validate()),
         ("confluent", "meta") => CONFLUENT_META,
         ("confluent/type", "decimal") => {
             "message Decimal { bytes value = 1; uint32 precision = 2; int32 scale = 3; }"
@@ -13,6 +16,20 @@ pub(super) fn text(path: &str) -> Option<String> {
         _ => return None,
     };
     Some(format!("syntax = 'proto3'; package {}; {declarations}", folder.replace('/', ".")))
+}
+
+const REDPANDAS_DECIMAL: &str = "confluent/types/decimal.proto";
+
+/// Redpanda has protovalidate built in. Its rules are options, which need no declaration here. A
+/// schema may also extend the messages of the rules with its own.
+fn buf_validate() -> String {
+    let kinds = "Any Bool Bytes Double Duration Enum FieldMask Fixed32 Fixed64 Float Int32 Int64 \
+        Map Repeated SFixed32 SFixed64 SInt32 SInt64 String Timestamp UInt32 UInt64";
+    let mut text = "syntax = 'proto2'; package buf.validate;".to_owned();
+    for kind in kinds.split(' ') {
+        text += &format!(" message {kind}Rules {{ extensions 1000 to max; }}");
+    }
+    text
 }
 
 const CONFLUENT_META: &str = "

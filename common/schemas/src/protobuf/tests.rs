@@ -174,6 +174,20 @@ fn built_in_files_need_no_reference() {
 }
 
 #[test]
+fn redpandas_built_in_files_need_no_reference() {
+    let schema = proto3(
+        "import 'confluent/types/decimal.proto'; import 'buf/validate/validate.proto';
+         message M { confluent.type.Decimal amount = 1 [(buf.validate.field).required = true]; }",
+    );
+    assert_eq!(encode(&schema, "{'amount':{'scale':2}}").unwrap(), [10, 2, 24, 2]);
+    assert!(schema.text().contains("(buf.validate.field).required = true"));
+    let own_rule = "syntax = 'proto2'; import 'buf/validate/validate.proto';
+        extend buf.validate.StringRules { optional bool is_code = 1001; }
+        message M { optional string code = 1; }";
+    assert!(with_imports(own_rule, &[]).text().contains("is_code"));
+}
+
+#[test]
 fn imports_are_linked_compared_and_kept_in_descriptors() {
     let with_id = |ty: &str| {
         let id = import("a/id.proto", proto3(&format!("package a; message Id {{ {ty} n = 1; }}")));

@@ -67,6 +67,17 @@ fn a_foreign_log_is_served_as_it_is_and_what_makes_no_sense_is_skipped() {
 }
 
 #[test]
+fn a_subject_that_redpanda_has_deleted_stays_deleted() {
+    let deletion = SchemaRecord {
+        key: r#"{"keytype":"DELETE_SUBJECT","subject":"s","magic":0,"seq":1,"node":0}"#.to_owned(),
+        value: Some(r#"{"subject":"s"}"#.to_owned()),
+    };
+    let mut server = Server::of(vec![theirs("s", 1, 1, &record(&[])), deletion]);
+    assert_eq!(server.ask("GET /subjects"), json!([]));
+    assert_eq!(server.ask("GET /subjects?deleted=true"), json!(["s"]));
+}
+
+#[test]
 fn redpandas_keys_count_at_their_offset_and_get_their_own_tombstones() {
     let at = |seq: i32, id: i32| SchemaRecord {
         key: format!(
