@@ -173,6 +173,10 @@ impl Search {
         Ok(Some(SearchEvent::Progress(self.progress())))
     }
 
+    pub fn filter(&self) -> &Filter {
+        &self.options.filter
+    }
+
     /// Whether another hit is known without searching further.
     pub fn has_hit(&self) -> bool {
         self.ready_lane().is_some()

@@ -18,7 +18,7 @@ use ottla_protocol::wire::UnknownTaggedField;
 use crate::Filter;
 
 /// Changes when a filter gets another meaning. A broker that has another version drops no record.
-const LANGUAGE_VERSION: u8 = 1;
+const LANGUAGE_VERSION: u8 = 2;
 
 /// The first version of Fetch with tagged fields.
 pub const FETCH_VERSION_MIN: i16 = 12;

@@ -2,6 +2,7 @@
 //! offsets and times it allows, and whether the key index can answer it.
 
 mod condition;
+mod explanation;
 mod matcher;
 mod parser;
 #[cfg(test)]
@@ -59,6 +60,11 @@ impl Filter {
 
     pub(crate) fn source(&self) -> (&str, &[i64]) {
         (&self.text, &self.times)
+    }
+
+    /// What the filter asks of a record, in words, to continue "records in which".
+    pub fn explanation(&self) -> String {
+        explanation::of(&self.root)
     }
 
     /// The words to mark in a hit.
@@ -141,7 +147,7 @@ fn required_keys(condition: &Condition) -> Option<Vec<u64>> {
         Condition::Any(parts) => {
             parts.iter().map(required_keys).collect::<Option<Vec<_>>>().map(|each| each.concat())
         }
-        Condition::Key(forms) => Some(forms.hashes().collect()),
+        Condition::Key(forms) if !forms.is_object() => Some(forms.hashes().collect()),
         _ => None,
     }
 }

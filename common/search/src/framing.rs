@@ -3,6 +3,9 @@
 
 use ottla_protocol::records::RecordView;
 
+/// The length of a key or value that may be a big-endian number although it looks framed.
+pub const LONG_BYTES: usize = 8;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
     Key,

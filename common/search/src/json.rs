@@ -26,6 +26,39 @@ pub(crate) fn any_at(json: &[u8], path: &str, test: &mut dyn FnMut(Found<'_>) ->
     Walker { rest, test }.value(path.as_bytes(), 0).unwrap_or(false)
 }
 
+/// Whether two documents differ only in the white space between their tokens.
+pub(crate) fn is_same(one: &[u8], other: &[u8]) -> bool {
+    fn tokens(json: &[u8]) -> impl Iterator<Item = &u8> {
+        let (mut is_in_string, mut is_escaped) = (false, false);
+        json.iter().filter(move |byte| {
+            is_in_string ^= **byte == b'"' && !is_escaped;
+            is_escaped = **byte == b'\\' && !is_escaped;
+            is_in_string || !byte.is_ascii_whitespace()
+        })
+    }
+    tokens(one).eq(tokens(other))
+}
+
+/// The text of a string or a literal that is the whole document, or its only field.
+pub(crate) fn sole_value(json: &[u8]) -> Option<Cow<'_, [u8]>> {
+    let mut walker = Walker { rest: json, test: &mut |_| false };
+    let is_object = walker.take(b'{');
+    if is_object {
+        walker.string()?;
+        walker.take(b':').then_some(())?;
+    }
+    walker.peek()?;
+    let start = walker.rest;
+    walker.skip()?;
+    let value = start.get(..start.len() - walker.rest.len())?;
+    match value {
+        _ if is_object && !walker.take(b'}') => None,
+        [b'"', text @ .., b'"'] => Some(unescape(text)),
+        [b'[' | b'{', ..] => None,
+        literal => Some(Cow::Borrowed(literal)),
+    }
+}
+
 struct Walker<'a, 'b> {
     rest: &'a [u8],
     test: &'b mut dyn FnMut(Found<'_>) -> bool,

@@ -22,6 +22,11 @@ impl Filter {
         self.0.is_empty()
     }
 
+    /// A sentence about how the filter was understood. `None` for the empty filter.
+    pub fn explanation(&self) -> Option<String> {
+        (!self.is_empty()).then(|| format!("The filter was read as: {}", self.0.explanation()))
+    }
+
     /// The words to mark in a hit.
     pub fn highlights(&self) -> Vec<&str> {
         self.0.highlights()

@@ -8,6 +8,7 @@ use ottla_protocol::messages::fetch::response::PartitionData;
 use ottla_protocol::record_batch::{BatchError, RecordBatch};
 use ottla_protocol::records::{Record, RecordHeader, RecordView};
 use ottla_search::fetch_fields::{self, Searched};
+use ottla_search::framing::Part;
 use ottla_search::limits::RECORD_LIMITS;
 use ottla_search::{Content, Contents, Matcher, Verdict};
 
@@ -141,6 +142,8 @@ impl<'a> Matching<'a> {
                     self.gaps.push(format!("some records were searched undecoded: {reason}"));
                     Content::Bytes
                 }
+                // A long that only looks framed. As bytes it would be taken for a guess at a key.
+                None if part == Part::Key => Content::Json("null".to_owned()),
                 _ => Content::Bytes,
             };
             contents.set(part, content);

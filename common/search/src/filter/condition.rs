@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::ops::Range;
 
-use memchr::memmem::Finder;
+use memchr::memmem::{self, Finder};
 use regex::bytes::Regex;
 
 use crate::framing::Part;
@@ -46,9 +46,17 @@ pub(super) enum Test {
     IsNotNull,
     Equals(String),
     Begins(String),
+    /// What stands before, between and after the stars of a pattern.
+    Fits(Vec<String>),
     Contains(Box<Needle>),
     Matches(Regex),
-    Compares { wanted: Ordering, or_equal: bool, operand: String },
+    /// `time_ms` is what the operand means if it is a date.
+    Compares {
+        wanted: Ordering,
+        or_equal: bool,
+        operand: String,
+        time_ms: Option<i64>,
+    },
 }
 
 impl Test {
@@ -71,21 +79,46 @@ impl Test {
                         && compare_numbers(bytes, text) == Some(Ordering::Equal)
             }
             Self::Begins(text) => bytes.starts_with(text.as_bytes()),
+            Self::Fits(parts) => fits(bytes, parts).is_some(),
             Self::Contains(needle) => in_text(&mut |text| needle.is_in(text, scratch)),
             Self::Matches(regex) => in_text(&mut |text| {
                 regex.is_match(text.get(..REGEX_TEXT_BYTES_MAX).unwrap_or(text))
             }),
-            Self::Compares { wanted, or_equal, operand } => {
-                // Other operands, such as dates, are compared as text.
+            Self::Compares { wanted, or_equal, operand, time_ms } => {
+                // Other operands are compared as text, and a date with a number as a time.
                 let order = match float(operand) {
                     Some(_) => compare_numbers(bytes, operand),
-                    None if matches!(found, Found::Literal(_)) => None,
+                    None if matches!(found, Found::Literal(_)) => {
+                        time_ms.and_then(|time_ms| compare_times(bytes, time_ms))
+                    }
                     None => Some(bytes.cmp(operand.as_bytes())),
                 };
                 order.is_some_and(|order| order == *wanted || *or_equal && order.is_eq())
             }
         }
     }
+}
+
+fn fits(text: &[u8], parts: &[String]) -> Option<()> {
+    let [first, between @ .., last] = parts else { return None };
+    let mut rest = text.strip_prefix(first.as_bytes())?.strip_suffix(last.as_bytes())?;
+    for part in between {
+        rest = rest.get(memmem::find(rest, part.as_bytes())? + part.len()..)?;
+    }
+    Some(())
+}
+
+/// The size of a number tells its unit: each range covers the years from 1973 on.
+fn compare_times(found: &[u8], time_ms: i64) -> Option<Ordering> {
+    let found = float(str::from_utf8(found).ok()?)?;
+    let found_ms = match found.abs() {
+        ..1e6 => found * 86_400_000.0,
+        1e6..1e11 => found * 1e3,
+        1e11..1e14 => found,
+        1e14..1e17 => found / 1e3,
+        _ => found / 1e6,
+    };
+    found_ms.partial_cmp(&(time_ms as f64))
 }
 
 /// Exact for whole numbers, which a float would round.

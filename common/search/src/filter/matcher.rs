@@ -7,6 +7,7 @@ use super::Filter;
 use super::condition::{Axis, Condition, Place, Test};
 use crate::framing::{Part, payload};
 use crate::json::{self, Found};
+use crate::keys::KeyForms;
 
 /// In this order, "and" is the minimum and "or" the maximum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -126,8 +127,29 @@ impl<'a> Matcher<'a> {
                 Axis::Offset => record.offset,
                 Axis::Time => record.timestamp,
             })),
-            Condition::Key(forms) => record.key.is_some_and(|key| forms.matches(key)).into(),
+            Condition::Key(forms) => self.key(forms, record, contents),
             Condition::Test(place, test) => self.test(place, test, record, contents),
+        }
+    }
+
+    fn key(&mut self, forms: &KeyForms, record: &RecordView<'_>, contents: &Contents) -> Verdict {
+        let Some(key) = record.key else { return Verdict::No };
+        if contents.key == Content::Bytes {
+            let is_same_object =
+                || forms.is_object() && forms.is_decoded(payload(key).unwrap_or(key));
+            return (forms.matches(key) || is_same_object()).into();
+        }
+        // With its schema in a header, a key is all payload, and the byte "2" can be the number 25.
+        let has_header = Part::Key.schema_header_of(record).is_some();
+        let encoded = if has_header { key } else { payload(key).unwrap_or(key) };
+        match &contents.key {
+            _ if forms.is_bare(key) && !(has_header && forms.may_be(key)) => Verdict::Yes,
+            _ if !forms.may_be(encoded) => Verdict::No,
+            Content::Json(json) => forms.is_decoded(json.as_bytes()).into(),
+            _ => {
+                self.wanted = Part::Key;
+                Verdict::Maybe
+            }
         }
     }
 
@@ -155,7 +177,11 @@ impl<'a> Matcher<'a> {
                 {
                     return Verdict::Yes;
                 }
-                (Part::Value, "")
+                let in_value = self.in_decoded(Part::Value, "", test, record, contents);
+                if in_value != Verdict::No {
+                    return in_value;
+                }
+                (Part::Key, "")
             }
             Place::Whole(part) => match passes(part.of(record)) {
                 false if !matches!(test, Test::IsNull | Test::IsNotNull) => (*part, ""),
@@ -163,6 +189,17 @@ impl<'a> Matcher<'a> {
             },
             Place::Field(part, path) => (*part, path.as_str()),
         };
+        self.in_decoded(part, path, test, record, contents)
+    }
+
+    fn in_decoded(
+        &mut self,
+        part: Part,
+        path: &str,
+        test: &Test,
+        record: &RecordView<'_>,
+        contents: &Contents,
+    ) -> Verdict {
         let json = match (contents.get(part), part.of(record)) {
             (Content::Encoded, _) => {
                 self.wanted = part;
@@ -173,6 +210,6 @@ impl<'a> Matcher<'a> {
             (Content::Bytes, Some(bytes)) if !path.is_empty() => payload(bytes).unwrap_or(bytes),
             (Content::Bytes, _) => return Verdict::No,
         };
-        json::any_at(json, path, &mut |found| test.passes(found, scratch)).into()
+        json::any_at(json, path, &mut |found| test.passes(found, &mut self.scratch)).into()
     }
 }

@@ -1,11 +1,15 @@
 //! Parses the text of a filter.
 //!
 //! ```text
-//! any       = all {"OR" all}
-//! all       = single {["AND"] single}
-//! single    = ("NOT" | "-") single | "(" any ")" | field operator operand | operand
-//! operand   = word | "\"" text "\"" | "/" regex "/"
+//! any       = all {("OR" | "||") all}
+//! all       = single {["AND" | "&&"] single}
+//! single    = ("NOT" | "-") single | group | field operator (operand | group) | operand
+//! group     = "(" any ")"
+//! operand   = word | "\"" text "\"" | "'" text "'" | "/" regex "/" ["i"] | "{" json "}"
 //! ```
+//!
+//! The keywords are also words of plain text. In lower case `and` and `or` therefore count only
+//! between two conditions, and `not` only after them, or before a field or a group.
 
 use std::cmp::Ordering;
 
@@ -21,6 +25,14 @@ use crate::limits::{
 
 /// Word processors and phones replace the straight ones.
 const QUOTES: [char; 3] = ['"', '“', '”'];
+const SINGLE_QUOTES: [char; 3] = ['\'', '‘', '’'];
+
+/// What a name can begin with. `$` is the value, as in JSONPath.
+const FIELDS: [&str; 9] =
+    ["key", "value", "$", "header", "headers", "partition", "offset", "since", "until"];
+
+/// Stands among a filter's times for an operand that is not a date after all.
+const NO_TIME: i64 = i64::MIN;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Operator {
@@ -31,7 +43,11 @@ enum Operator {
 }
 
 /// An operator stands before those that are its beginning.
-const OPERATORS: [(&str, Operator); 9] = [
+const OPERATORS: [(&str, Operator); 13] = [
+    ("<>", Operator::IsNot),
+    ("!==", Operator::IsNot),
+    ("===", Operator::Is),
+    ("=~", Operator::Contains),
     (">=", Operator::Compares { wanted: Ordering::Greater, or_equal: true }),
     ("<=", Operator::Compares { wanted: Ordering::Less, or_equal: true }),
     (">", Operator::Compares { wanted: Ordering::Greater, or_equal: false }),
@@ -46,7 +62,7 @@ const OPERATORS: [(&str, Operator); 9] = [
 enum Operand<'a> {
     Word(&'a str),
     Quoted(String),
-    Regex(&'a str),
+    Regex(String),
 }
 
 pub(super) fn parse(
@@ -62,7 +78,8 @@ pub(super) fn parse(
         return Ok(Filter::default());
     }
     let (times, mark) = (Vec::new(), rest.len());
-    let mut parser = Parser { rest, mark, time, times, open: 0, conditions: 0, regexes: 0 };
+    let mut parser =
+        Parser { rest, mark, time, times, group_of: None, open: 0, conditions: 0, regexes: 0 };
     match parser.any(0) {
         Ok(root) => {
             let has_regex = parser.regexes > 0;
@@ -78,6 +95,8 @@ struct Parser<'a, 'b> {
     mark: usize,
     time: &'b mut dyn FnMut(&str) -> Result<i64, String>,
     times: Vec<i64>,
+    /// The field and the operator before the open group, which apply to each operand in it.
+    group_of: Option<(&'a str, Operator)>,
     /// Open parentheses. Outside of them, `)` is an ordinary character.
     open: usize,
     conditions: usize,
@@ -86,23 +105,27 @@ struct Parser<'a, 'b> {
 
 impl<'a> Parser<'a, '_> {
     fn any(&mut self, depth: usize) -> Result<Condition, String> {
-        let mut parts = vec![self.all(depth)?];
-        while self.take_keyword("OR") {
-            parts.push(self.all(depth)?);
+        let mut parts = vec![self.all(depth, false)?];
+        while let Some(rest) = self.after_joiner("OR", "||") {
+            self.rest = rest;
+            parts.push(self.all(depth, true)?);
         }
         Ok(joined(parts, Condition::Any))
     }
 
-    fn all(&mut self, depth: usize) -> Result<Condition, String> {
-        let mut parts = vec![self.single(depth)?];
-        while self.take_keyword("AND") || !self.is_at_end() {
-            parts.push(self.single(depth)?);
+    fn all(&mut self, depth: usize, follows_joiner: bool) -> Result<Condition, String> {
+        let mut parts = vec![self.single(depth, follows_joiner)?];
+        while !self.is_at_end() && self.after_joiner("OR", "||").is_none() {
+            let after = self.after_joiner("AND", "&&");
+            self.rest = after.unwrap_or(self.rest);
+            parts.push(self.single(depth, after.is_some())?);
         }
         Ok(joined(parts, Condition::All))
     }
 
-    fn single(&mut self, depth: usize) -> Result<Condition, String> {
-        let is_missing = self.is_at_end() || self.after_keyword("AND").is_some();
+    fn single(&mut self, depth: usize, follows_joiner: bool) -> Result<Condition, String> {
+        let is_missing = self.is_at_end()
+            || ["AND", "OR"].iter().any(|keyword| self.after_keyword(keyword).is_some());
         self.mark = self.rest.len();
         if is_missing {
             return Err("a condition is missing".to_owned());
@@ -110,12 +133,9 @@ impl<'a> Parser<'a, '_> {
         if depth > NESTING_MAX {
             return Err(format!("a filter nests at most {NESTING_MAX} deep"));
         }
-        // -5 and a lone dash are words.
-        let is_word = |rest: &str| rest.starts_with(char::is_numeric) || self.is_boundary(rest);
-        let negated = self.rest.strip_prefix('-').filter(|rest| !is_word(rest));
-        if let Some(rest) = negated.or(self.after_keyword("NOT")) {
+        if let Some(rest) = self.after_negation(follows_joiner) {
             self.rest = rest;
-            return Ok(Condition::Not(Box::new(self.single(depth + 1)?)));
+            return Ok(Condition::Not(Box::new(self.single(depth + 1, false)?)));
         }
         if let Some(rest) = self.rest.strip_prefix('(') {
             let mark = self.mark;
@@ -126,11 +146,27 @@ impl<'a> Parser<'a, '_> {
             return Ok(inner);
         }
         self.count()?;
-        if let Some((name, operator)) = self.take_field() {
-            return self.field(name, operator);
+        if let Some((name, operator)) = self.group_of {
+            return self.field(name, operator, depth);
+        }
+        if let Some((name, operator, rest)) = self.field_at(self.rest) {
+            self.rest = rest.trim_start();
+            return self.field(name, operator, depth);
         }
         let operand = self.take_operand()?;
         Ok(Condition::Test(Place::Anywhere, self.test(Operator::Contains, operand)?))
+    }
+
+    fn after_negation(&self, follows_joiner: bool) -> Option<&'a str> {
+        // -5 and a lone dash are words.
+        let is_word = |rest: &str| rest.starts_with(char::is_numeric) || self.is_boundary(rest);
+        let is_structured = |rest: &&str| rest.starts_with('(') || self.field_at(rest).is_some();
+        let in_any_case =
+            self.after_word("NOT").filter(|rest| follows_joiner || is_structured(rest));
+        (self.rest.strip_prefix('-').filter(|rest| !is_word(rest)))
+            .or(self.rest.strip_prefix('!').filter(is_structured))
+            .or(self.after_keyword("NOT"))
+            .or(in_any_case)
     }
 
     fn count(&mut self) -> Result<(), String> {
@@ -141,9 +177,20 @@ impl<'a> Parser<'a, '_> {
         }
     }
 
-    fn field(&mut self, name: &str, operator: Operator) -> Result<Condition, String> {
+    fn field(
+        &mut self,
+        name: &'a str,
+        operator: Operator,
+        depth: usize,
+    ) -> Result<Condition, String> {
         if operator == Operator::IsNot {
-            return Ok(Condition::Not(Box::new(self.field(name, Operator::Is)?)));
+            return Ok(Condition::Not(Box::new(self.field(name, Operator::Is, depth)?)));
+        }
+        if self.rest.starts_with('(') {
+            let outer = self.group_of.replace((name, operator));
+            let group = self.single(depth, false);
+            self.group_of = outer;
+            return group;
         }
         let (head, path) = name.split_at(name.find(['.', '[']).unwrap_or(name.len()));
         let (head, path) = (head.to_ascii_lowercase(), path.strip_prefix('.').unwrap_or(path));
@@ -156,7 +203,7 @@ impl<'a> Parser<'a, '_> {
             ("key", true) => Place::Whole(Part::Key),
             ("value", true) => Place::Whole(Part::Value),
             ("key", false) => Place::Field(Part::Key, fields()),
-            ("value", false) => Place::Field(Part::Value, fields()),
+            ("value" | "$", false) => Place::Field(Part::Value, fields()),
             ("header" | "headers", false) => Place::Header(path),
             ("header" | "headers", true) => return Err("name the header: header.NAME".to_owned()),
             _ => {
@@ -179,11 +226,17 @@ impl<'a> Parser<'a, '_> {
             (Operator::Compares { .. }, Operand::Regex(_)) => {
                 return Err("a regular expression cannot be compared".to_owned());
             }
-            (_, Operand::Regex(pattern)) => return self.regex(pattern),
+            (_, Operand::Regex(pattern)) => return self.regex(&pattern),
             (Operator::Is, Operand::Word("null")) => return Ok(Test::IsNull),
             (Operator::Is, Operand::Word("*")) => return Ok(Test::IsNotNull),
-            (Operator::Is, Operand::Word(word)) if word.ends_with('*') => {
-                return Ok(Test::Begins(word.trim_end_matches('*').to_owned()));
+            (Operator::Is, Operand::Word(word)) if word.contains('*') => {
+                return Ok(match word.trim_end_matches('*') {
+                    start if !start.contains('*') => Test::Begins(start.to_owned()),
+                    _ => Test::Fits(word.split('*').map(str::to_owned).collect()),
+                });
+            }
+            (Operator::Compares { .. }, Operand::Word(word)) if is_number_with_commas(word) => {
+                return Err(format!("write {word} without commas, and a fraction with a point"));
             }
             (_, Operand::Word(word)) => word.to_owned(),
             (_, Operand::Quoted(text)) => text,
@@ -193,9 +246,21 @@ impl<'a> Parser<'a, '_> {
             Operator::Contains if text.is_empty() => return Err("the quotes are empty".to_owned()),
             Operator::Contains => Test::Contains(Box::new(Needle::new(text))),
             Operator::Compares { wanted, or_equal } => {
-                Test::Compares { wanted, or_equal, operand: text }
+                Test::Compares { wanted, or_equal, time_ms: self.date(&text), operand: text }
             }
         })
+    }
+
+    /// The time of an operand that begins with a year. A broker gets the client's times in their
+    /// order, so one that fails has its place among them too.
+    fn date(&mut self, text: &str) -> Option<i64> {
+        let (year, _) = text.split_once('-')?;
+        if year.len() != 4 || !year.bytes().all(|byte| byte.is_ascii_digit()) {
+            return None;
+        }
+        let time = (self.time)(text).unwrap_or(NO_TIME);
+        self.times.push(time);
+        Some(time).filter(|time| *time != NO_TIME)
     }
 
     fn regex(&mut self, pattern: &str) -> Result<Test, String> {
@@ -250,9 +315,16 @@ impl<'a> Parser<'a, '_> {
         Ok(Condition::Within(Axis::Time, range))
     }
 
-    /// Takes a name and the operator after it, if the condition begins so.
-    fn take_field(&mut self) -> Option<(&'a str, Operator)> {
-        let text = Some(self.rest).filter(|text| text.starts_with(char::is_alphabetic))?;
+    /// The name, the operator and what follows it, if a condition begins so.
+    fn field_at(&self, text: &'a str) -> Option<(&'a str, Operator, &'a str)> {
+        if !(text.starts_with(char::is_alphabetic) || text.starts_with("$.")) {
+            return None;
+        }
+        let operator_at = |rest: &'a str| {
+            OPERATORS
+                .iter()
+                .find_map(|(sign, operator)| Some((*operator, rest.strip_prefix(sign)?)))
+        };
         let mut is_quoted = false;
         for (at, character) in text.char_indices() {
             is_quoted ^= QUOTES.contains(&character);
@@ -261,14 +333,19 @@ impl<'a> Parser<'a, '_> {
             }
             let (name, rest) = text.split_at(at);
             // A URL is a word.
-            if self.is_boundary(rest) || rest.starts_with("://") {
+            if rest.starts_with("://") {
                 break;
             }
-            for (sign, operator) in OPERATORS {
-                if let Some(rest) = rest.strip_prefix(sign) {
-                    self.rest = rest;
-                    return Some((name, operator));
-                }
+            if self.is_boundary(rest) {
+                let (operator, rest) = operator_at(rest.trim_start())?;
+                // In `error <html>` the second word only begins like an operator.
+                let head = name.split(['.', '[']).next().unwrap_or_default();
+                let is_meant = rest.starts_with(char::is_whitespace)
+                    || FIELDS.iter().any(|field| field.eq_ignore_ascii_case(head));
+                return is_meant.then_some((name, operator, rest));
+            }
+            if let Some((operator, rest)) = operator_at(rest) {
+                return Some((name, operator, rest));
             }
         }
         None
@@ -292,18 +369,29 @@ impl<'a> Parser<'a, '_> {
                 return Ok(Operand::Quoted(without_escapes(quoted)));
             }
         }
-        // A path, such as /api/users, is a word.
-        if let Some((pattern, rest)) = text.strip_prefix('/').and_then(|it| up_to(it, &['/']))
-            && self.is_boundary(rest)
-        {
+        // One that is not closed is an apostrophe.
+        let quoted = text.strip_prefix(SINGLE_QUOTES).and_then(|it| up_to(it, &SINGLE_QUOTES));
+        if let Some((quoted, rest)) = quoted.filter(|(_, rest)| self.is_boundary(rest)) {
             self.rest = rest;
-            return Ok(Operand::Regex(pattern));
+            return Ok(Operand::Quoted(without_escapes(quoted)));
+        }
+        if let Some((object, rest)) = json_object(text).filter(|(_, rest)| self.is_boundary(rest)) {
+            self.rest = rest;
+            return Ok(Operand::Quoted(object.to_owned()));
+        }
+        // A path, such as /api/users, is a word.
+        if let Some((pattern, rest)) = text.strip_prefix('/').and_then(|it| up_to(it, &['/'])) {
+            let (flags, rest) = rest.strip_prefix('i').map_or(("", rest), |rest| ("(?i)", rest));
+            if self.is_boundary(rest) {
+                self.rest = rest;
+                return Ok(Operand::Regex(format!("{flags}{pattern}")));
+            }
         }
         let end = text.char_indices().find(|(at, _)| self.is_boundary(text.split_at(*at).1));
         let (word, rest) = text.split_at(end.map_or(text.len(), |(at, _)| at));
         self.rest = rest;
         match word.is_empty() {
-            true => Err("a value must follow the operator, without a space".to_owned()),
+            true => Err("a value must follow the operator".to_owned()),
             false => Ok(Operand::Word(word)),
         }
     }
@@ -313,10 +401,10 @@ impl<'a> Parser<'a, '_> {
         rest.chars().next().is_none_or(|next| next.is_whitespace() || next == ')' && self.open > 0)
     }
 
-    /// Skips spaces, and tells whether the current list of conditions ends.
+    /// Skips spaces, and tells whether the filter or the group ends.
     fn is_at_end(&mut self) -> bool {
         self.rest = self.rest.trim_start();
-        self.is_boundary(self.rest) || self.after_keyword("OR").is_some()
+        self.is_boundary(self.rest)
     }
 
     fn after_keyword(&self, keyword: &str) -> Option<&'a str> {
@@ -324,9 +412,38 @@ impl<'a> Parser<'a, '_> {
         (self.is_boundary(rest) || rest.starts_with('(')).then_some(rest)
     }
 
-    fn take_keyword(&mut self, keyword: &str) -> bool {
-        self.after_keyword(keyword).inspect(|rest| self.rest = rest).is_some()
+    /// The condition after a keyword in any case, if there is one.
+    fn after_word(&self, keyword: &str) -> Option<&'a str> {
+        let (word, rest) = self.rest.trim_start().split_at_checked(keyword.len())?;
+        let is_apart = rest.starts_with(|next: char| next.is_whitespace() || next == '(');
+        let has_more = !self.is_boundary(rest.trim_start());
+        (word.eq_ignore_ascii_case(keyword) && is_apart && has_more).then_some(rest.trim_start())
     }
+
+    fn after_joiner(&self, keyword: &str, sign: &str) -> Option<&'a str> {
+        let after_sign = self.rest.trim_start().strip_prefix(sign);
+        after_sign.or(self.after_keyword(keyword)).or(self.after_word(keyword))
+    }
+}
+
+/// Such as `1,000`, which is a thousand or one, by the country.
+fn is_number_with_commas(word: &str) -> bool {
+    word.contains(',') && word.replace([',', '.'], "").parse::<i128>().is_ok()
+}
+
+/// Splits after the object with which a text begins. It may contain spaces.
+fn json_object(text: &str) -> Option<(&str, &str)> {
+    let (mut rest, mut depth) = (text.strip_prefix('{')?, 1_usize);
+    while depth > 0 {
+        let (mark, after) = rest.split_at(rest.find(['{', '}', '"'])?).1.split_at(1);
+        rest = after;
+        match mark {
+            "{" => depth += 1,
+            "}" => depth -= 1,
+            _ => rest = up_to(after, &['"'])?.1,
+        }
+    }
+    Some(text.split_at(text.len() - rest.len()))
 }
 
 fn joined(parts: Vec<Condition>, join: fn(Vec<Condition>) -> Condition) -> Condition {

@@ -21,15 +21,25 @@ fn parse(text: &str) -> Filter {
 
 /// The verdict on a record at offset 7 of partition 3, with timestamp 1000.
 fn verdict(filter: &str, value: Option<&[u8]>, content: Content) -> Verdict {
-    let mut builder = BatchBuilder::new(BatchOptions { base_offset: 7, ..BatchOptions::default() });
     let headers = [RecordHeader::new("trace", "abc"), RecordHeader::new("x y", "5")];
-    builder.append(1000, Some(b"user:42"), value, &headers).unwrap();
+    let mut contents = Contents::default();
+    contents.set(Part::Value, content);
+    judge(&parse(filter), b"user:42", value, &headers, &contents)
+}
+
+fn judge(
+    filter: &Filter,
+    key: &[u8],
+    value: Option<&[u8]>,
+    headers: &[RecordHeader],
+    contents: &Contents,
+) -> Verdict {
+    let mut builder = BatchBuilder::new(BatchOptions { base_offset: 7, ..BatchOptions::default() });
+    builder.append(1000, Some(key), value, headers).unwrap();
     let batch = RecordBatch::parse_one(builder.build().unwrap()).unwrap();
     let buffer = batch.record_buffer(RecordLimits::default()).unwrap();
     let record = buffer.views().next().unwrap().unwrap();
-    let mut contents = Contents::default();
-    contents.set(Part::Value, content);
-    Matcher::new(&parse(filter), 3).verdict(&record, &contents)
+    Matcher::new(filter, 3).verdict(&record, contents)
 }
 
 fn matches(filter: &str, value: &str) -> bool {
@@ -60,7 +70,7 @@ fn conditions_that_do_not_hold() {
         value:null | header.trace:ab | header.other:* | value.id:9007199254740992 | value.code:7
         value.total>120.5 | value.note:* | value.missing:null | value.sku:A1 | value.city>1
         value.items[1].sku:A1 | value.i:* | value.paid>a | key.id:42 | partition:2 | offset>7
-        since:1001 | until:1000 | /a1/ | (blue OR red) green | red or blue"#;
+        since:1001 | until:1000 | /a1/ | (blue OR red) green | not blue | red or"#;
     for filter in filters.split(['|', '\n']) {
         assert!(!matches(filter, ORDER), "{filter}");
     }
@@ -107,7 +117,9 @@ fn a_mistake_is_named_with_its_place() {
         ("a (b c", 2, "parenthesis is not closed"),
         ("a OR", 4, "condition is missing"),
         ("()", 1, "condition is missing"),
-        ("key: a", 0, "without a space"),
+        ("a key: ", 2, "a value must follow"),
+        ("total > 5", 0, "write value.total"),
+        ("value.total>1,000", 0, "without commas"),
         ("offset>x", 0, "\"x\" is not a number"),
         ("since:soon", 0, "since:soon: not a time"),
         ("/(/", 0, "unclosed group"),
@@ -138,4 +150,91 @@ fn a_filter_tells_where_to_look() {
     }
     assert_eq!(parse("a -b value.c:d key~e").highlights(), ["a", "d", "e"]);
     assert!(parse(" \r\n").is_empty() && !parse("a").is_empty());
+}
+
+#[test]
+fn filters_work_as_people_type_them() {
+    for (holds, fails) in [
+        ("value.total > 100", "value.total > 200"),
+        ("value.total >100", "value.total< 100"),
+        ("value.code == \"007\"", "value.code !== \"007\""),
+        ("value.code:'007'", "value.code = ‘7’"),
+        ("value.code<>7", "value.code<>007"),
+        ("value.paid:false or value.count:12", "value.paid:true and value.count:1"),
+        ("value.paid:false || red", "value.paid:true && blue"),
+        ("not value.paid:false", "!value.paid:true"),
+        ("red and not blue", "red and not(a1)"),
+        ("value.code:(1 OR 007)", "value.code != (1 or 007)"),
+        ("$.items[0].sku:A1", "$.total>200"),
+        ("/SKU/i", "/SKU/"),
+        ("key:*:42", "key:*:4"),
+        ("key:u*r*2", "key:user:4*42"),
+        ("offset >= 7 partition = 3", "offset > 7"),
+    ] {
+        assert!(matches(holds, ORDER), "{holds}");
+        assert!(!matches(fails, ORDER), "{fails}");
+    }
+    assert!(matches("not found <b>", "<b>Not found") && matches("it's 'tis", "it's, 'tis"));
+}
+
+#[test]
+fn a_date_is_compared_with_a_number_in_any_unit() {
+    let time = |text: &str| match text {
+        "2026-01-01" => Ok(1_767_225_600_000),
+        _ => Err(String::new()),
+    };
+    let text = "value.at>2026-01-01 OR value.at>2026-x";
+    let filter = Filter::parse(text, &mut |text| time(text)).unwrap();
+    assert_eq!(filter.source().1.len(), 2, "a broker takes one time for each");
+    for (later, earlier) in [
+        ("20455", "20454"),
+        ("1767225601", "1767225599.5"),
+        ("1767225600001", "1767225600000"),
+        ("1767225601000000", "1767225599000000"),
+        ("1767225601000000000", "1767225599000000000"),
+    ] {
+        let verdicts = [later, earlier].map(|at| {
+            let value = format!("{{\"at\":{at}}}");
+            judge(&filter, b"", Some(value.as_bytes()), &[], &Contents::default())
+        });
+        assert_eq!(verdicts, [Verdict::Yes, Verdict::No], "{later}");
+    }
+}
+
+#[test]
+fn a_key_with_a_schema_is_found_by_what_it_means() {
+    let header = [RecordHeader::new("__key_schema_id", "any")];
+    let cases: [(&str, &[u8], &str, bool); 9] = [
+        ("key:2", b"\x04", r#"{"id":2}"#, true),
+        ("key:2", b"2", r#"{"id":25}"#, false),
+        ("key:2", b"\x022", r#"{"a":1,"b":25}"#, false),
+        ("key:2", b"\x02\x04", r#"{"id":2}"#, true),
+        ("key:300", b"\0\x08\xac\x02", r#"{"id":300}"#, true),
+        ("key:ab", b"\x04ab", r#""ab""#, true),
+        (r#"key:{"a": 1, "b": "x y"}"#, b"\x02\x06x y", r#"{"a":1,"b":"x y"}"#, true),
+        (r#"key:{"id":7}"#, b"\x10", r#"{"id":8}"#, false),
+        ("77", b"\x9a\x01", r#"{"id":77}"#, true),
+    ];
+    for (text, payload, json, is_match) in cases {
+        let (filter, prefixed) = (parse(text), [b"\0\0\0\0\x01", payload].concat());
+        for (key, headers) in [(prefixed.as_slice(), &header[..0]), (payload, &header[..])] {
+            let mut contents = Contents::default();
+            contents.set(Part::Key, Content::Encoded);
+            assert_eq!(judge(&filter, key, None, headers, &contents), Verdict::Maybe, "{text}");
+            contents.set(Part::Key, Content::Json(json.to_owned()));
+            let verdict = judge(&filter, key, None, headers, &contents);
+            assert_eq!(verdict, Verdict::from(is_match), "{text} in {json}");
+            let is_indexed = |all: Vec<u64>| crate::keys::hashes(key).any(|it| all.contains(&it));
+            assert!(filter.key_hashes().is_none_or(is_indexed), "{text}");
+        }
+    }
+}
+
+#[test]
+fn a_filter_says_how_it_was_understood() {
+    assert_eq!(
+        parse("value.state in (paid or -open) offset<5").explanation(),
+        "any part contains \"value.state\" AND any part contains \"in\" AND (any part contains \
+         \"paid\" OR NOT (any part contains \"open\")) AND the offset is less than 5"
+    );
 }
