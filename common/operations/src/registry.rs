@@ -7,6 +7,7 @@ mod diff;
 mod encoder;
 mod error;
 pub mod import;
+mod resolver;
 mod schema;
 mod transport;
 
@@ -21,7 +22,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-pub use decoder::{Decoded, Decoder};
+pub use decoder::{Decoded, Decoder, Editable};
 pub use diff::{DiffLine, diff};
 pub use encoder::Encoder;
 pub use error::RegistryError;

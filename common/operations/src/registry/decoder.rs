@@ -4,14 +4,13 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_common::http_client::encode_segment;
 use ottla_protocol::records::{Record, RecordView};
-use ottla_schemas::{Framed, SchemaId};
-use ottla_search::framing::{Part, payload};
+use ottla_schemas::{Format, Frame, Framed, SchemaId};
+use ottla_search::framing::{LONG_BYTES, Part, payload};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::compile::{Compiled, compile};
+use super::resolver::{Resolved, Wanted, resolve};
 use super::{RegistryClient, RegistryError};
 
 /// The cache starts over beyond these. A parsed schema takes up to 50 times its text.
@@ -34,18 +33,22 @@ pub struct Decoded {
     pub schema_type: String,
 }
 
+/// What it takes to write a key or a value again as the same type.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Editable {
+    /// An Avro union names its branch.
+    pub json: String,
+    /// `SUBJECT:VERSION`.
+    pub schema: String,
+    /// The full name of a Protobuf message.
+    pub message: Option<String>,
+}
+
 /// Clones share the cache, which holds what the client's login may read.
 #[derive(Clone, Debug)]
 pub struct Decoder {
     client: RegistryClient,
     cache: Arc<Mutex<Cache>>,
-}
-
-/// An ID counts within a context, which the subject selects.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Wanted {
-    subject: String,
-    id: SchemaId,
 }
 
 #[derive(Debug)]
@@ -57,13 +60,13 @@ struct Failure {
 
 #[derive(Debug, Default)]
 struct Cache {
-    schemas: HashMap<Wanted, ottla_schemas::Schema>,
+    schemas: HashMap<Wanted, Arc<Resolved>>,
     text_bytes: usize,
     failures: Vec<Failure>,
 }
 
 impl Cache {
-    fn get(&mut self, wanted: &Wanted) -> Option<Result<ottla_schemas::Schema, String>> {
+    fn get(&mut self, wanted: &Wanted) -> Option<Result<Arc<Resolved>, RegistryError>> {
         if let Some(schema) = self.schemas.get(wanted) {
             return Some(Ok(schema.clone()));
         }
@@ -72,23 +75,21 @@ impl Cache {
             failure.wanted == *wanted || matches!(failure.error, RegistryError::Unreachable { .. })
         };
         if let Some(failure) = self.failures.iter().find(applies) {
-            return Some(Err(failure.error.to_string()));
+            return Some(Err(failure.error.clone()));
         }
         let same_subject = self.failures.iter().filter(|it| it.wanted.subject == wanted.subject);
-        let reason =
-            || Err("not looked up, because too many other look-ups have failed".to_owned());
-        (same_subject.count() >= FAILURES_MAX).then(reason)
+        (same_subject.count() >= FAILURES_MAX).then_some(Err(RegistryError::NotLookedUp))
     }
 
-    fn put(&mut self, wanted: Wanted, result: &Result<Compiled, RegistryError>) {
+    fn put(&mut self, wanted: Wanted, result: &Result<Arc<Resolved>, RegistryError>) {
         match result {
-            Ok(Compiled { schema, text_bytes }) => {
-                self.text_bytes += text_bytes;
+            Ok(resolved) => {
+                self.text_bytes += resolved.text_bytes;
                 if self.schemas.len() >= CACHED_MAX || self.text_bytes > CACHED_TEXT_BYTES_MAX {
                     self.schemas.clear();
-                    self.text_bytes = *text_bytes;
+                    self.text_bytes = resolved.text_bytes;
                 }
-                self.schemas.insert(wanted, schema.clone());
+                self.schemas.insert(wanted, Arc::clone(resolved));
             }
             Err(error) => {
                 self.failures.push(Failure { wanted, error: error.clone(), at: Instant::now() });
@@ -106,18 +107,16 @@ impl Decoder {
         &self.client
     }
 
-    /// `None` if the part is null or not framed. An error says why a part that looks framed cannot
-    /// be decoded.
+    /// `None` if the part is null or has no schema. An error says why a part that looks framed
+    /// cannot be decoded.
     pub async fn decode(
         &self,
         topic: &str,
         record: &Record,
         part: Part,
     ) -> Option<Result<Decoded, String>> {
-        let bytes = if part == Part::Key { &record.key } else { &record.value };
-        let header = record.headers.iter().rfind(|header| header.key == part.schema_header());
-        let header = header.and_then(|header| header.value.as_deref());
-        self.decode_bytes(topic, part, header, bytes.as_deref()?).await
+        let (header, bytes) = framing_of(record, part)?;
+        Some(self.read(topic, part, header, bytes).await?.and_then(|read| read.decoded()))
     }
 
     /// Like [`Self::decode`]. It is ready at once if the schema is cached.
@@ -127,59 +126,97 @@ impl Decoder {
         record: &RecordView<'_>,
         part: Part,
     ) -> Option<Result<Decoded, String>> {
-        self.decode_bytes(topic, part, part.schema_header_of(record), part.of(record)?).await
+        let (header, bytes) = (part.schema_header_of(record), part.of(record)?);
+        Some(self.read(topic, part, header, bytes).await?.and_then(|read| read.decoded()))
     }
 
-    async fn decode_bytes(
+    /// Like [`Self::decode`], for an [`Encoder`](super::Encoder).
+    pub async fn editable(
+        &self,
+        topic: &str,
+        record: &Record,
+        part: Part,
+    ) -> Option<Result<Editable, String>> {
+        let (header, bytes) = framing_of(record, part)?;
+        Some(self.read(topic, part, header, bytes).await?.and_then(|read| read.editable()))
+    }
+
+    async fn read<'a>(
         &self,
         topic: &str,
         part: Part,
-        header: Option<&[u8]>,
-        bytes: &[u8],
-    ) -> Option<Result<Decoded, String>> {
+        header: Option<&'a [u8]>,
+        bytes: &'a [u8],
+    ) -> Option<Result<Read<'a>, String>> {
         header.or(payload(bytes))?;
         let framed = match Framed::read(header, bytes) {
             Ok(framed) => framed,
             Err(error) => return Some(Err(error.to_string())),
         };
         let suffix = if part == Part::Key { "key" } else { "value" };
-        let schema =
-            self.schema(Wanted { subject: format!("{topic}-{suffix}"), id: framed.id }).await;
-        let decoded = schema.and_then(|schema| {
-            let frame = framed.split(schema.format());
-            let json = frame.and_then(|frame| schema.decode(&frame.path, frame.payload));
-            Ok(Decoded {
-                json: json.map_err(|error| error.to_string())?,
-                schema_id: if let SchemaId::Id(id) = framed.id { Some(id) } else { None },
-                schema_type: schema.format().name().to_owned(),
-            })
+        let wanted = Wanted { subject: format!("{topic}-{suffix}"), id: framed.id };
+        let resolved = self.resolve(wanted).await;
+        // Any long from 16,777,216 on begins like a schema ID, so only the registry can tell.
+        let is_long = match &resolved {
+            Ok(resolved) => resolved.is_of_another_topic,
+            Err(error) => error.is_not_found() || *error == RegistryError::NotLookedUp,
+        };
+        if header.is_none() && bytes.len() == LONG_BYTES && is_long {
+            return None;
+        }
+        let read = resolved.map_err(|error| error.to_string()).and_then(|resolved| {
+            let frame = framed.split(resolved.schema.format()).map_err(|it| it.to_string())?;
+            Ok(Read { id: framed.id, resolved, frame })
         });
-        Some(decoded.map_err(|reason| format!("schema {}: {reason}", framed.id)))
+        Some(read.map_err(|reason| format!("schema {}: {reason}", framed.id)))
     }
 
-    async fn schema(&self, wanted: Wanted) -> Result<ottla_schemas::Schema, String> {
+    async fn resolve(&self, wanted: Wanted) -> Result<Arc<Resolved>, RegistryError> {
         let cached = self.cache.lock().get(&wanted);
         if let Some(cached) = cached {
             return cached;
         }
         // Boxed, so that the future for each record stays small.
-        let result = Box::pin(self.fetch(&wanted)).await;
+        let result = Box::pin(resolve(&self.client, &wanted)).await.map(Arc::new);
         self.cache.lock().put(wanted, &result);
-        result.map(|compiled| compiled.schema).map_err(|error| error.to_string())
+        result
+    }
+}
+
+/// The value of the header that names the part's schema, and the part.
+fn framing_of(record: &Record, part: Part) -> Option<(Option<&[u8]>, &[u8])> {
+    let bytes = if part == Part::Key { &record.key } else { &record.value };
+    let header = record.headers.iter().rfind(|header| header.key == part.schema_header());
+    Some((header.and_then(|header| header.value.as_deref()), bytes.as_deref()?))
+}
+
+/// A payload with its schema.
+struct Read<'a> {
+    id: SchemaId,
+    resolved: Arc<Resolved>,
+    frame: Frame<'a>,
+}
+
+impl Read<'_> {
+    fn decoded(&self) -> Result<Decoded, String> {
+        let schema = &self.resolved.schema;
+        let json = schema.decode(&self.frame.path, self.frame.payload);
+        Ok(Decoded {
+            json: json.map_err(|error| format!("schema {}: {error}", self.id))?,
+            schema_id: if let SchemaId::Id(id) = self.id { Some(id) } else { None },
+            schema_type: schema.format().name().to_owned(),
+        })
     }
 
-    async fn fetch(&self, wanted: &Wanted) -> Result<Compiled, RegistryError> {
-        let schema = match wanted.id {
-            SchemaId::Guid(_) => self.client.get(&format!("/schemas/guids/{}", wanted.id)).await?,
-            SchemaId::Id(id) => {
-                let path = format!("/schemas/ids/{id}?subject={}", encode_segment(&wanted.subject));
-                match self.client.get(&path).await {
-                    // The subject may be named after the record instead of the topic.
-                    Err(error) if error.is_not_found() => self.client.schema(id).await?,
-                    schema => schema?,
-                }
-            }
-        };
-        compile(&self.client, &wanted.subject, schema).await
+    fn editable(&self) -> Result<Editable, String> {
+        let (schema, path) = (&self.resolved.schema, &self.frame.path);
+        let json = schema.decode_for_editing(path, self.frame.payload);
+        let holder = self.resolved.holder.as_ref();
+        let holder = holder.ok_or_else(|| format!("schema {} has no subject", self.id))?;
+        Ok(Editable {
+            json: json.map_err(|error| format!("schema {}: {error}", self.id))?,
+            schema: format!("{}:{}", holder.subject, holder.version),
+            message: schema.record_name(path).filter(|_| schema.format() == Format::Protobuf),
+        })
     }
 }

@@ -37,6 +37,28 @@ impl Encoder {
         Ok(Self { schema, path, prefix })
     }
 
+    /// Like [`Self::new`], for `SUBJECT` or `SUBJECT:VERSION`.
+    pub async fn named(
+        client: &RegistryClient,
+        name: &str,
+        message: Option<&str>,
+    ) -> Result<Self, RegistryError> {
+        let numbered =
+            name.rsplit_once(':').and_then(|(it, number)| Some((it, number.parse().ok()?)));
+        let (subject, version) = numbered.map_or((name, None), |(it, number)| (it, Some(number)));
+        Self::new(client, subject, version, message).await
+    }
+
+    /// Why [`Self::encode`] takes JSON that does not fit the schema, if it does.
+    pub fn unchecked(&self) -> Option<&'static str> {
+        self.schema.unchecked()
+    }
+
+    /// The name of the message or the record that it writes.
+    pub fn record_name(&self) -> Option<String> {
+        self.schema.record_name(&self.path)
+    }
+
     /// An error names the field that does not fit.
     pub fn encode(&self, json: &[u8]) -> Result<Bytes, String> {
         let json = str::from_utf8(json).map_err(|_| "expected JSON in UTF-8")?;

@@ -16,6 +16,8 @@ pub enum RegistryError {
     /// A schema cannot be parsed, or does not have what was asked for.
     #[error("{0}")]
     Schema(String),
+    #[error("not looked up, because too many other look-ups have failed")]
+    NotLookedUp,
     #[error("cannot find the cluster's schema registry: {0}")]
     Cluster(ClientError),
 }
