@@ -3,7 +3,7 @@
 //! to another (KIP-480, KIP-794).
 
 /// The partition for a key in a topic with `partitions` (at least 1) partitions.
-pub(crate) fn partition_for_key(key: &[u8], partitions: i32) -> i32 {
+pub fn partition_for_key(key: &[u8], partitions: i32) -> i32 {
     (murmur2(key) & i32::MAX) % partitions.max(1)
 }
 

@@ -19,6 +19,7 @@ pub mod quotas;
 pub mod rates;
 pub mod reassignment;
 pub mod record_offsets;
+pub mod record_text;
 pub mod registry;
 pub mod replication_factor;
 pub mod search;

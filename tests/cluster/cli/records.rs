@@ -158,3 +158,32 @@ fn a_reset_understands_unix_times_and_says_what_it_skips_or_repeats() {
         assert!(output.status.code() == Some(code) && stderr.contains(words), "{to}: {stderr}");
     }
 }
+
+#[test]
+fn a_copy_says_that_it_keeps_partitions_unless_it_places_by_key() {
+    let fixture = Fixture::start();
+    let lines: String = (0..12).map(|number| format!("k{number}:v\n")).collect();
+    let file = fixture.file("keyed", lines.as_bytes());
+    for (topic, count) in [("narrow", "1"), ("source", "2"), ("wide", "5"), ("model", "5")] {
+        fixture.run_ok(&["topics", "create", topic, "-p", count]);
+    }
+    for topic in ["source", "model"] {
+        fixture.run_ok(&["produce", topic, "-K", ":", &file]);
+    }
+    let dump = fixture.run_ok(&["consume", "source", "-f", "-e", "--json"]);
+    let dump = fixture.file("dump", dump.as_bytes());
+    let copy = |topic: &'static str| ["produce", topic, "--input-format", "json", dump.as_str()];
+    assert!(fixture.run_failing(&copy("narrow")).contains("--repartition"));
+
+    fixture.run_ok(&[&copy("wide")[..], &["--repartition"]].concat());
+    let places = |topic: &str| {
+        let all = fixture.run_ok(&["consume", topic, "-f", "-e", "--format", "%k %p\\n"]);
+        all.lines().map(str::to_owned).collect::<std::collections::BTreeSet<_>>()
+    };
+    assert_eq!(places("wide"), places("model"));
+    let stderr = String::from_utf8(fixture.run(&copy("wide")).stderr).unwrap();
+    assert!(
+        stderr.contains("Warning: records keep") && stderr.contains("--repartition"),
+        "{stderr}"
+    );
+}

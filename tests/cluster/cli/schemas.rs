@@ -172,3 +172,60 @@ fn a_registry_is_imported_with_its_ids() {
         "{refusal}"
     );
 }
+
+#[test]
+fn references_are_those_of_the_schemas_own_context() {
+    let dev = Dev::start();
+    let pair = |first: &str, second: &str| {
+        let fields = [first, second].map(|name| format!(r#"{{"name":"{name}","type":"int"}}"#));
+        format!(r#"{{"type":"record","name":"Pair","fields":[{}]}}"#, fields.join(","))
+    };
+    dev.ok("schemas register pair -", &pair("width", "height"));
+    dev.ok("schemas register :.eu:pair -", &pair("height", "width"));
+    let tile = r#"{"type":"record","name":"Tile","fields":[{"name":"size","type":"Pair"}]}"#;
+    dev.ok("schemas register :.eu:tiles-value - -r Pair=pair:1", tile);
+    let record = "{\"size\":{\"height\":1,\"width\":2}}\n";
+    dev.ok("produce tiles --schema :.eu:tiles-value", record);
+    assert_eq!(dev.ok("consume tiles -f -e --decode", ""), record);
+    assert_eq!(dev.ok("search tiles value.size.height:1 --format %o", ""), "0");
+}
+
+#[test]
+fn a_key_is_found_and_shown_as_what_it_is() {
+    let dev = Dev::start();
+    let key = r#"{"type":"record","name":"Key","fields":[{"name":"id","type":"int"}]}"#;
+    dev.ok("schemas register rows-key -", key);
+    // In Avro, 25 is the byte of the digit 2.
+    let rows = "{\"id\":2}\ta\n{\"id\":25}\tb\n{\"id\":9000}\tc\n";
+    dev.ok("produce rows --key-schema rows-key -K \\t", rows);
+    for (filter, value) in [("key:2", "a"), ("key:{\"id\":25}", "b"), ("9000", "c")] {
+        assert_eq!(dev.ok(&format!("search rows {filter} --format %s"), ""), value, "{filter}");
+    }
+
+    // The bytes of the last key above: the ID 1, and 9000 in three bytes.
+    let long = 0x01d0_8c01_i64.to_string();
+    dev.ok(&format!("produce longs --key-encoding long --key {long}"), "d\n");
+    assert_eq!(dev.ok("search longs key:9000", ""), "");
+    let shown = dev.ok("search longs -n 1", "");
+    assert!(shown.ends_with("\td\n") && !shown.contains("9000}"), "{shown}");
+    assert_eq!(
+        dev.ok(&format!("search longs key:{long} --key-encoding long --format %k"), ""),
+        long
+    );
+
+    let nothing = dev.process.ottla(&["search", "rows", "key.id in 2"], "").unwrap();
+    let said = String::from_utf8_lossy(&nothing.stderr);
+    assert!(said.contains("was read as: any part contains \"key.id\" AND"), "{said}");
+}
+
+#[test]
+fn a_record_that_breaks_its_json_schema_is_refused_or_a_warning_says_why_not() {
+    let dev = Dev::start();
+    let schema = r#"{"type":"object","properties":{"id":{"type":"integer"}}}"#;
+    dev.ok("schemas register ids-value - --type JSON", schema);
+    let produce = ["produce", "ids", "--quiet", "--schema", "ids-value"];
+    let output = dev.process.ottla(&produce, "{\"id\":\"one\"}\n").unwrap();
+    let words = if output.status.success() { "records are not checked" } else { "field id" };
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(said.contains(words), "{said}");
+}

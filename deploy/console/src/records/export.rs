@@ -5,9 +5,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ottla_common::http::{BodySender, HttpResponse};
 use ottla_common::tasks;
+use ottla_operations::record_text::RecordLine;
 use ottla_operations::registry::Part;
 use ottla_operations::search::{Hit, Order, Search, SearchEvent};
-use ottla_schemas::Json;
 
 use super::{Content, query};
 use crate::failure::{Failure, Outcome};
@@ -81,7 +81,7 @@ async fn write(
                 chunk += &if is_csv {
                     csv_line(hit, &key, &value)
                 } else {
-                    json_line(hit, &key, &value)
+                    json_line(topic, hit, &key, &value)?
                 };
                 if chunk.len() < CHUNK_BYTES {
                     continue;
@@ -102,37 +102,30 @@ async fn write(
     }
 }
 
-/// `"name":value`: decoded records as JSON, text as a string, all else as `name_base64`.
-fn member(name: &str, content: &Content) -> String {
-    match content {
-        Content::Null => format!("\"{name}\":null"),
-        Content::Decoded(decoded) => format!("\"{name}\":{}", decoded.json),
-        Content::Text(_) => {
-            format!("\"{name}\":{}", Json::String(content.text().unwrap_or_default().to_owned()))
-        }
-        Content::Binary(bytes) | Content::Undecodable(bytes, _) => {
-            format!("\"{name}_base64\":\"{}\"", STANDARD.encode(bytes))
-        }
+fn line_of<'a>(topic: &'a str, hit: &'a Hit) -> RecordLine<'a> {
+    let Hit { partition, record } = hit;
+    RecordLine {
+        topic,
+        partition: *partition,
+        offset: record.offset,
+        timestamp_ms: record.timestamp,
+        key: record.key.as_deref(),
+        value: record.value.as_deref(),
+        headers: record.headers.iter().map(|it| (&*it.key, it.value.as_deref())).collect(),
+        is_export: true,
+        ..RecordLine::default()
     }
 }
 
-fn headers(hit: &Hit) -> String {
-    let mut all = Vec::new();
-    for header in &hit.record.headers {
-        let (key, value) =
-            (Content::plain(Some(&header.key)), Content::plain(header.value.as_ref()));
-        all.push(format!("{{{},{}}}", member("key", &key), member("value", &value)));
-    }
-    format!("[{}]", all.join(","))
-}
-
-fn json_line(hit: &Hit, key: &Content, value: &Content) -> String {
-    let (partition, offset, timestamp) = (hit.partition, hit.record.offset, hit.record.timestamp);
-    let (key, value, headers) = (member("key", key), member("value", value), headers(hit));
-    format!(
-        "{{\"partition\":{partition},\"offset\":{offset},\"timestamp\":{timestamp},\
-         {key},{value},\"headers\":{headers}}}\n"
-    )
+fn json_line(topic: &str, hit: &Hit, key: &Content, value: &Content) -> Outcome<String> {
+    let decoded = [key, value].map(|content| match content {
+        Content::Decoded(decoded) => Some(decoded),
+        _ => None,
+    });
+    let mut line = Vec::new();
+    let written = RecordLine { decoded, ..line_of(topic, hit) }.write(&mut line);
+    written.map_err(|error| Failure::unavailable(&error.to_string()))?;
+    Ok(String::from_utf8_lossy(&line).into_owned())
 }
 
 /// A spreadsheet takes some first characters for the start of a formula, unless a `'` precedes.
@@ -152,7 +145,8 @@ fn csv_line(hit: &Hit, key: &Content, value: &Content) -> String {
     };
     let (partition, offset) = (hit.partition, hit.record.offset);
     let time = utc(hit.record.timestamp).filter(|_| hit.record.timestamp >= 0).unwrap_or_default();
-    let (key, value, headers) = (cell(key), cell(value), csv_cell(&headers(hit)));
+    let (key, value, headers) =
+        (cell(key), cell(value), csv_cell(&line_of("", hit).headers_text()));
     format!("{partition},{offset},{time},{key},{value},{headers}\r\n")
 }
 

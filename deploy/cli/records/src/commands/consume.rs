@@ -21,7 +21,7 @@ use ottla_protocol::records::RecordLimits;
 
 use super::decoding::Decoding;
 pub(crate) use super::decoding::Shown;
-use super::encoding::Encoding;
+use super::encoding::{Encoding, encodings};
 use crate::context::Context;
 use crate::flag_values::time;
 use crate::output::{misuse, refuse};
@@ -85,15 +85,15 @@ pub struct ConsumeArguments {
     /// sign, \n, \t.
     #[arg(long, value_name = "TEXT")]
     format: Option<String>,
-    /// How to print keys [default: raw]
-    #[arg(long, value_name = "ENCODING")]
+    /// How to print keys [default: text]
+    #[arg(long, value_name = "ENCODING", value_parser = encodings())]
     key_encoding: Option<Encoding>,
-    /// How to print values [default: raw]
-    #[arg(long, value_name = "ENCODING")]
+    /// How to print values [default: text]
+    #[arg(long, value_name = "ENCODING", value_parser = encodings())]
     value_encoding: Option<Encoding>,
-    /// Print keys and values that have a schema as JSON [default: on a terminal, or with
-    /// --registry]
-    #[arg(short, long, conflicts_with_all = ["key_encoding", "value_encoding"])]
+    /// Print keys and values that have a schema as JSON, unless they have an encoding [default: on
+    /// a terminal, or with --registry]
+    #[arg(short, long)]
     decode: bool,
     /// Print their bytes, also on a terminal.
     #[arg(long, conflicts_with_all = ["decode", "registry"])]
@@ -152,17 +152,22 @@ impl ConsumeArguments {
 
     /// Scripts get the bytes of records unless they ask for more.
     async fn decoding(&self, context: &Context, cluster: &Cluster) -> anyhow::Result<Decoding> {
-        let wants_bytes = self.raw || self.key_encoding.or(self.value_encoding).is_some();
+        let keeps_bytes = [self.key_encoding.is_some(), self.value_encoding.is_some()];
+        let wants_bytes = self.raw || keeps_bytes == [true; 2];
         let is_named = self.registry.registry.is_some();
-        refuse("--registry", is_named && wants_bytes, "an encoding prints the bytes")?;
-        let is_json = context.output.json;
-        Ok(if self.decode || is_named {
-            Decoding::new(Some(self.registry.require(context, Some(cluster)).await?), is_json)
+        for (flag, is_given) in [("--registry", is_named), ("--decode", self.decode)] {
+            refuse(flag, is_given && wants_bytes, "both the key and the value have an encoding")?;
+        }
+        let registry = if self.decode || is_named {
+            Some(self.registry.require(context, Some(cluster)).await?)
         } else if !wants_bytes && std::io::stdout().is_terminal() {
-            Decoding::new(self.registry.find(context, Some(cluster)).await?, is_json)
+            self.registry.find(context, Some(cluster)).await?
         } else {
-            Decoding::new(None, is_json)
-        })
+            None
+        };
+        let mut decoding = Decoding::new(registry, context.output.json);
+        decoding.keeps_bytes = keeps_bytes;
+        Ok(decoding)
     }
 
     /// `None` without `--share`.

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures_util::FutureExt;
 use ottla_common::tasks;
 use ottla_common::types::TopicPartition;
+use ottla_operations::record_text::RecordLine;
 use ottla_operations::registry::{Decoded, Decoder, Part, RegistryClient};
 use ottla_protocol::record_batch::BatchHeader;
 use ottla_protocol::records::RecordView;
@@ -23,10 +24,28 @@ pub(crate) struct Shown<'a> {
     pub delivery_count: Option<i16>,
 }
 
+impl Shown<'_> {
+    pub(super) fn line(&self) -> RecordLine<'_> {
+        RecordLine {
+            topic: &self.partition.topic,
+            partition: self.partition.partition,
+            offset: self.record.offset,
+            timestamp_ms: self.record.timestamp,
+            key: self.record.key,
+            value: self.record.value,
+            headers: self.record.headers.iter().collect(),
+            delivery_count: self.delivery_count,
+            ..RecordLine::default()
+        }
+    }
+}
+
 type WriteRecord<'a> = &'a dyn Fn(&mut dyn Write, &Shown<'_>) -> io::Result<()>;
 
 pub(crate) struct Decoding {
     pub decoder: Option<Decoder>,
+    /// For the key and the value: whether to leave it alone, whatever it looks like.
+    pub keeps_bytes: [bool; 2],
     is_json: bool,
     has_warned: AtomicBool,
 }
@@ -34,7 +53,8 @@ pub(crate) struct Decoding {
 impl Decoding {
     /// Without a registry, records are printed as they are.
     pub(crate) fn new(registry: Option<RegistryClient>, is_json: bool) -> Self {
-        Self { decoder: registry.map(Decoder::new), is_json, has_warned: AtomicBool::new(false) }
+        let decoder = registry.map(Decoder::new);
+        Self { decoder, keeps_bytes: [false; 2], is_json, has_warned: AtomicBool::new(false) }
     }
 
     /// Prints a record with `write`. As text, the decoded key and value replace the bytes. As JSON
@@ -46,27 +66,16 @@ impl Decoding {
         write: WriteRecord<'_>,
     ) -> io::Result<()> {
         let Some(decoder) = &self.decoder else { return write(to, shown) };
-        let [key, value] = [Part::Key, Part::Value].map(|part| self.decode(decoder, shown, part));
-        if !self.is_json {
-            let [key, value] = [&key, &value].map(|it| it.as_ref().map(|it| it.json.as_bytes()));
-            let (key, value) = (key.or(shown.record.key), value.or(shown.record.value));
-            return write(
-                to,
-                &Shown { record: RecordView { key, value, ..shown.record }, ..*shown },
-            );
+        let [keeps_key, keeps_value] = self.keeps_bytes;
+        let key = if keeps_key { None } else { self.decode(decoder, shown, Part::Key) };
+        let value = if keeps_value { None } else { self.decode(decoder, shown, Part::Value) };
+        if self.is_json {
+            return RecordLine { decoded: [key.as_ref(), value.as_ref()], ..shown.line() }
+                .write(to);
         }
-        let mut line = Vec::new();
-        write(&mut line, shown)?;
-        // The decoded text is spliced in, since parsing it would round large numbers.
-        to.write_all(line.trim_ascii_end().strip_suffix(b"}").unwrap_or_default())?;
-        for (name, decoded) in [("key", key), ("value", value)] {
-            let Some(Decoded { json, schema_id, .. }) = decoded else { continue };
-            write!(to, ",\"{name}_json\":{json}")?;
-            if let Some(id) = schema_id {
-                write!(to, ",\"{name}_schema_id\":{id}")?;
-            }
-        }
-        to.write_all(b"}\n")
+        let [key, value] = [&key, &value].map(|it| it.as_ref().map(|it| it.json.as_bytes()));
+        let (key, value) = (key.or(shown.record.key), value.or(shown.record.value));
+        write(to, &Shown { record: RecordView { key, value, ..shown.record }, ..*shown })
     }
 
     /// Blocks while a schema is fetched.

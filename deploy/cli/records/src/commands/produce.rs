@@ -4,7 +4,7 @@
 //! commands that stand in for Kafka's tools.
 
 mod input;
-mod json;
+mod placement;
 mod schemas;
 mod sender;
 mod transactions;
@@ -13,25 +13,26 @@ use std::borrow::Cow;
 use std::io::IsTerminal;
 use std::path::PathBuf;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, anyhow};
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use ottla_client::producer::{Acks, ProducerOptions, ProducerRecord, TransactionError};
 use ottla_client::units::{config_value, duration_ms, size_bytes};
 use ottla_common::kafka_client::ClientError;
 use ottla_common::quantities::count_of;
+use ottla_operations::record_text::JsonRecord;
 use ottla_protocol::compression::Compression;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::records::RecordHeader;
 use tokio::io::AsyncReadExt as _;
 
-use super::encoding::Encoding;
+use super::encoding::{Encoding, encodings};
 use crate::context::Context;
 use crate::flag_values::timestamp_ms;
 use crate::key_values::pairs;
 use crate::output::{Output, misuse, refuse};
 use crate::waiting::announced;
-use json::JsonRecord;
+use placement::Placement;
 use schemas::SchemaArguments;
 use transactions::TransactionArguments;
 
@@ -60,6 +61,9 @@ pub struct ProduceArguments {
     /// The partition of every record [default: chosen by the key]
     #[arg(short, long)]
     partition: Option<i32>,
+    /// Choose the partition by the key, also for a record in JSON that names one.
+    #[arg(long, conflicts_with = "partition")]
+    repartition: bool,
     /// The timestamp of every record, in milliseconds since 1970 or as a date [default: now]
     #[arg(long, alias = "timestamp", value_name = "TIME", value_parser = timestamp_ms)]
     timestamp_ms: Option<i64>,
@@ -72,11 +76,11 @@ pub struct ProduceArguments {
     /// Write an empty value as a tombstone, which deletes its key from a compacted topic.
     #[arg(short = 'Z', long, alias = "tombstones")]
     tombstone: bool,
-    /// How keys are written in the input and in --key [default: raw]
-    #[arg(long, value_name = "ENCODING")]
+    /// How keys are written in the input and in --key [default: text]
+    #[arg(long, value_name = "ENCODING", value_parser = encodings())]
     key_encoding: Option<Encoding>,
-    /// How values are written in the input [default: raw]
-    #[arg(long, value_name = "ENCODING")]
+    /// How values are written in the input [default: text]
+    #[arg(long, value_name = "ENCODING", value_parser = encodings())]
     value_encoding: Option<Encoding>,
     #[command(flatten)]
     schemas: SchemaArguments,
@@ -94,8 +98,9 @@ enum InputFormat {
     /// The value of a record, whatever it contains.
     Lines,
     // Double quotes here would break the completions of fish.
-    /// A whole record, as ottla consume --json or kcat -J prints it: an object with value (or
-    /// value_base64), and optionally key (or key_base64), headers, partition and timestamp_ms.
+    /// A whole record, as ottla consume --json, an export of the console or kcat -J has it: an
+    /// object with value (or value_base64), and optionally key (or key_base64), headers, partition
+    /// and timestamp_ms.
     Json,
 }
 
@@ -114,6 +119,8 @@ impl ProduceArguments {
             let advice = "each line is a record in JSON; --input-format lines reads plain values";
             refuse(flag, is_given && is_json, advice)?;
         }
+        let advice = "only records in JSON name a partition; others go by their key anyway";
+        refuse("--repartition", self.repartition && !is_json, advice)?;
         let has_keys = self.key.is_some() || self.key_separator.is_some();
         let advice = "name keys with --key or --key-separator";
         refuse("--key-encoding", self.key_encoding.is_some() && !has_keys, advice)?;
@@ -129,11 +136,13 @@ impl ProduceArguments {
 
     fn key<'a>(&self, text: Option<&'a [u8]>) -> anyhow::Result<Option<Cow<'a, [u8]>>> {
         let encoding = self.key_encoding.unwrap_or_default();
-        text.map(|text| encoding.decode(text).context("the key")).transpose()
+        text.map(|text| encoding.read(text).map_err(|reason| anyhow!("the key: {reason}")))
+            .transpose()
     }
 
     fn value<'a>(&self, text: &'a [u8]) -> anyhow::Result<Option<Cow<'a, [u8]>>> {
-        let value = self.value_encoding.unwrap_or_default().decode(text).context("the value")?;
+        let value = self.value_encoding.unwrap_or_default().read(text);
+        let value = value.map_err(|reason| anyhow!("the value: {reason}"))?;
         Ok(Some(value).filter(|value| !(self.tombstone && value.is_empty())))
     }
 }
@@ -225,9 +234,10 @@ pub(crate) async fn run(context: &Context, arguments: &ProduceArguments) -> anyh
         headers: &headers,
         timestamp_ms: arguments.timestamp_ms,
     };
+    let placement = is_json.then(|| Placement::new(&cluster, arguments.repartition));
     let sending = async |sender: &mut Sender| match arguments.whole {
         true => send_files(sender, arguments, template).await,
-        false => send_lines(sender, arguments, template, is_json).await,
+        false => send_lines(sender, arguments, template, placement).await,
     };
     let sent = sender.run(sending).await;
     if !arguments.quiet {
@@ -266,12 +276,14 @@ async fn send_files(
     Ok(())
 }
 
+/// With a `placement`, each line is a whole record.
 async fn send_lines(
     sender: &mut Sender,
     arguments: &ProduceArguments,
     template: ProducerRecord<'_>,
-    json: bool,
+    mut placement: Option<Placement>,
 ) -> anyhow::Result<()> {
+    let (json, mut has_noted) = (placement.is_some(), false);
     let delimiter = match &arguments.delimiter {
         Some(text) => Delimiter::Exact(Bytes::from(text.clone())),
         None => Delimiter::Line,
@@ -293,10 +305,21 @@ async fn send_lines(
             if holds_json && line.trim_ascii().is_empty() {
                 continue;
             }
-            if json {
-                let record = JsonRecord::parse(line).with_context(place)?;
-                let headers = [record.headers.as_slice(), template.headers].concat();
-                sender.send(record.record(template, &headers)).await.with_context(place)?;
+            if let Some(placement) = &mut placement {
+                let parsed = JsonRecord::parse(line).map_err(anyhow::Error::msg);
+                let parsed = parsed.with_context(place)?;
+                if parsed.has_decoded && !std::mem::replace(&mut has_noted, true) {
+                    eprintln!(
+                        "Note: records are written with their bytes; changes to key_json and \
+                         value_json have no effect"
+                    );
+                }
+                let headers = [parsed.headers.as_slice(), template.headers].concat();
+                let mut record = parsed.record(template, &headers);
+                if template.partition.is_none() {
+                    record.partition = placement.of(&record).await.with_context(place)?;
+                }
+                sender.send(record).await.with_context(place)?;
                 continue;
             }
             let (key, value) = match &arguments.key_separator {
@@ -358,9 +381,9 @@ fn with_advice(error: anyhow::Error) -> anyhow::Error {
                 "allow it here with --batch-size {mebibytes}MiB, and on the topic with \
                  max.message.bytes"
             );
-            anyhow::anyhow!("{error:#}; {advice}")
+            anyhow!("{error:#}; {advice}")
         }
-        Some(cause) if is_fenced(cause) => anyhow::anyhow!(
+        Some(cause) if is_fenced(cause) => anyhow!(
             "{error:#}; either the transaction was open for longer than --transaction-timeout-ms, \
              or another producer has taken over its --transactional-id"
         ),

@@ -17,6 +17,7 @@ use serde_json::json;
 
 use super::consume::{Shown, Template, write_json};
 use super::decoding::Decoding;
+use super::encoding::{Encoding, encodings};
 use crate::context::Context;
 use crate::output::{misuse, printable, refuse};
 use crate::registry::RegistryArguments;
@@ -25,11 +26,11 @@ const FILTERS: &str = "\
 Filters:
   timeout \"not found\"   text in the key, the value or a header, in any case
   /err(or)?\\d+/         a regular expression
-  key:42                this key, found by the index; also key:user* key~part key:null
+  key:42                this key, found by the index; also key:user* key:*-1 key~part key:null
   header.trace:abc      a header's value; header.trace:* for any
   value.total>100       a field of JSON or of a decoded value, with : != < <= > >= ~
   partition:3 offset>=1200 since:1h until:2026-01-31T12:00
-  All conditions must hold. Combine them with OR, NOT and parentheses.";
+  All conditions must hold. Combine them with OR, NOT and parentheses: value.state:(a OR b).";
 
 /// Flags of `ottla search`.
 #[derive(Args, Debug)]
@@ -57,6 +58,12 @@ pub struct SearchArguments {
     /// The format of a record, as for "ottla consume" [default: time, partition/offset, key, value]
     #[arg(long, value_name = "TEXT")]
     format: Option<String>,
+    /// How to print keys [default: by their schema, or else as text]
+    #[arg(long, value_name = "ENCODING", value_parser = encodings())]
+    key_encoding: Option<Encoding>,
+    /// How to print values [default: by their schema, or else as text]
+    #[arg(long, value_name = "ENCODING", value_parser = encodings())]
+    value_encoding: Option<Encoding>,
     /// Do not decode keys and values that have a schema.
     #[arg(long, conflicts_with = "registry")]
     raw: bool,
@@ -70,22 +77,24 @@ pub struct SearchArguments {
 /// Runs `ottla search`.
 pub(crate) async fn run(context: &Context, arguments: &SearchArguments) -> anyhow::Result<()> {
     let is_json = context.output.json;
-    refuse("--format", is_json && arguments.format.is_some(), "--json prints all fields")?;
-    let template = arguments.format.as_deref().map(Template::new).transpose().map_err(misuse)?;
+    let template = arguments.template(is_json)?;
     let filter = parse_filter(&arguments.filter.join(" "))?;
     let cluster = context.cluster().await?;
     let registry = match arguments.raw {
         true => None,
         false => arguments.registry.find(context, Some(&cluster)).await?,
     };
-    let (decoding, started) = (Decoding::new(registry, is_json), Instant::now());
+    let (mut decoding, started) = (Decoding::new(registry, is_json), Instant::now());
+    let encodings = [arguments.key_encoding, arguments.value_encoding];
+    decoding.keeps_bytes = encodings.map(|encoding| encoding.is_some());
+    let explanation = filter.explanation();
     let options =
         SearchOptions { filter, decoder: decoding.decoder.clone(), ..arguments.options() };
     let mut search = Search::start(&cluster, options).await?;
     let write = |to: &mut dyn Write, shown: &Shown<'_>| match &template {
         Some(template) => template.write(to, shown),
         None if is_json => write_json(to, shown),
-        None => write_line(to, shown),
+        None => write_line(to, shown, encodings.map(Option::unwrap_or_default)),
     };
     let mut to = BufWriter::new(io::stdout().lock());
     let mut status = StatusLine { is_shown: false };
@@ -110,13 +119,32 @@ pub(crate) async fn run(context: &Context, arguments: &SearchArguments) -> anyho
     let progress = search.progress();
     let is_stopped = arguments.max_records == Some(progress.hits);
     if !arguments.quiet {
-        report(&progress, search.cursor().filter(|_| is_stopped), started, is_json);
+        let cursor = search.cursor().filter(|_| is_stopped);
+        report(&progress, cursor, explanation.filter(|_| progress.hits == 0), started, is_json);
     }
     anyhow::ensure!(progress.is_complete || is_stopped, "not every record could be searched");
     Ok(())
 }
 
 impl SearchArguments {
+    fn template(&self, is_json: bool) -> anyhow::Result<Option<Template>> {
+        let (has_key, has_value) = (self.key_encoding.is_some(), self.value_encoding.is_some());
+        for (flag, is_given) in [
+            ("--format", self.format.is_some()),
+            ("--key-encoding", has_key),
+            ("--value-encoding", has_value),
+        ] {
+            refuse(flag, is_json && is_given, "--json prints all fields")?;
+        }
+        let Some(format) = &self.format else { return Ok(None) };
+        let mut template = Template::new(format).map_err(misuse)?;
+        refuse("--key-encoding", has_key && !template.has_key(), "--format has no %k")?;
+        refuse("--value-encoding", has_value && !template.has_value(), "--format has no %s")?;
+        template.key_encoding = self.key_encoding.unwrap_or_default();
+        template.value_encoding = self.value_encoding.unwrap_or_default();
+        Ok(Some(template))
+    }
+
     fn options(&self) -> SearchOptions {
         SearchOptions {
             topic: self.topic.clone(),
@@ -160,8 +188,10 @@ fn with_shown(
     Ok(print(&Shown { partition, batch: &batch.header, record: record?, delivery_count: None })?)
 }
 
-fn write_line(to: &mut dyn Write, shown: &Shown<'_>) -> io::Result<()> {
+fn write_line(to: &mut dyn Write, shown: &Shown<'_>, encodings: [Encoding; 2]) -> io::Result<()> {
     let record = &shown.record;
+    let key = record.key.map(|bytes| encodings[0].show(bytes));
+    let value = record.value.map(|bytes| encodings[1].show(bytes));
     let time = jiff::Timestamp::from_millisecond(record.timestamp).ok();
     let time =
         time.filter(|_| record.timestamp >= 0).map_or("-".to_owned(), |it| format!("{it:.3}"));
@@ -170,7 +200,8 @@ fn write_line(to: &mut dyn Write, shown: &Shown<'_>) -> io::Result<()> {
         Some((_, Ok(text))) => printable(text).into_owned(),
         Some((bytes, Err(_))) => bytes.escape_ascii().to_string(),
     };
-    let (partition, key, value) = (shown.partition.partition, text(record.key), text(record.value));
+    let (partition, key, value) =
+        (shown.partition.partition, text(key.as_deref()), text(value.as_deref()));
     writeln!(to, "{time}\t{partition}/{}\t{key}\t{value}", record.offset)
 }
 
@@ -199,7 +230,13 @@ impl Drop for StatusLine {
     }
 }
 
-fn report(progress: &Progress, cursor: Option<Cursor>, started: Instant, is_json: bool) {
+fn report(
+    progress: &Progress,
+    cursor: Option<Cursor>,
+    explanation: Option<String>,
+    started: Instant,
+    is_json: bool,
+) {
     let seconds = started.elapsed().as_secs_f64();
     if is_json {
         let report = json!({
@@ -207,7 +244,7 @@ fn report(progress: &Progress, cursor: Option<Cursor>, started: Instant, is_json
             "offsets_searched": progress.offsets_searched, "offsets_total": progress.offsets_total,
             "bytes_scanned": progress.bytes_scanned, "bytes_received": progress.bytes_received,
             "in_broker": progress.in_broker, "used_index": progress.used_index,
-            "cursor": cursor.map(|cursor| cursor.to_string()),
+            "cursor": cursor.map(|cursor| cursor.to_string()), "explanation": explanation,
         });
         return eprintln!("{report}");
     }
@@ -226,6 +263,9 @@ fn report(progress: &Progress, cursor: Option<Cursor>, started: Instant, is_json
     let (found, bytes) =
         (count_of(progress.hits, "record"), size_text(progress.bytes_scanned as f64));
     eprintln!("Found {found} in {covered} ({seconds:.2} s, {bytes} {how})");
+    if let Some(explanation) = explanation {
+        eprintln!("{}", printable(&explanation));
+    }
     if let Some(cursor) = cursor {
         eprintln!("Continue with --cursor {cursor}");
     }

@@ -2,10 +2,6 @@
 
 use std::io::{self, Write};
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD as BASE64;
-use serde_json::{Map, Value, json};
-
 use super::Shown;
 use crate::commands::encoding::Encoding;
 
@@ -97,7 +93,7 @@ impl Template {
         let record = &shown.record;
         let size = |part: Option<&[u8]>| part.map_or(-1, |bytes| bytes.len() as i64);
         let write_part = |to: &mut dyn Write, part: Option<&[u8]>, encoding: Encoding| match part {
-            Some(bytes) => encoding.write(to, bytes),
+            Some(bytes) => to.write_all(&encoding.show(bytes)),
             None => to.write_all(self.null.as_bytes()),
         };
         for piece in &self.pieces {
@@ -156,40 +152,7 @@ fn write_headers(to: &mut dyn Write, shown: &Shown<'_>) -> io::Result<()> {
 
 /// Prints a record as one line of JSON, which `ottla produce --input-format json` reads.
 pub(crate) fn write_json(to: &mut dyn Write, shown: &Shown<'_>) -> io::Result<()> {
-    let record = &shown.record;
-    let mut object = Map::new();
-    object.insert("topic".to_owned(), shown.partition.topic.as_ref().into());
-    object.insert("partition".to_owned(), shown.partition.partition.into());
-    object.insert("offset".to_owned(), record.offset.into());
-    object.insert("timestamp_ms".to_owned(), record.timestamp.into());
-    if let Some(count) = shown.delivery_count {
-        object.insert("delivery_count".to_owned(), count.into());
-    }
-    insert(&mut object, "key", record.key);
-    insert(&mut object, "value", record.value);
-    if !record.headers.is_empty() {
-        let headers = record.headers.iter().map(|(key, value)| {
-            let mut header = Map::new();
-            insert(&mut header, "key", Some(key));
-            insert(&mut header, "value", value);
-            Value::Object(header)
-        });
-        object.insert("headers".to_owned(), headers.collect());
-    }
-    serde_json::to_writer(&mut *to, &json!(object))?;
-    to.write_all(b"\n")
-}
-
-/// Inserts bytes as text, or as base64 under `<name>_base64` if they are not UTF-8.
-fn insert(object: &mut Map<String, Value>, name: &str, bytes: Option<&[u8]>) {
-    match bytes.map(std::str::from_utf8) {
-        None => object.insert(name.to_owned(), Value::Null),
-        Some(Ok(text)) => object.insert(name.to_owned(), text.into()),
-        Some(Err(_)) => {
-            let encoded = BASE64.encode(bytes.unwrap_or_default());
-            object.insert(format!("{name}_base64"), encoded.into())
-        }
-    };
+    shown.line().write(to)
 }
 
 #[cfg(test)]
@@ -197,6 +160,7 @@ mod tests {
     use ottla_common::types::TopicPartition;
     use ottla_protocol::record_batch::RecordBatch;
     use ottla_protocol::records::{BatchBuilder, BatchOptions, RecordHeader, RecordLimits};
+    use serde_json::{Value, json};
 
     use super::*;
 

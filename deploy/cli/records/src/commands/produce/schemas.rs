@@ -64,10 +64,12 @@ async fn encoder(
     message: Option<&str>,
 ) -> anyhow::Result<Option<Encoder>> {
     let Some(name) = name else { return Ok(None) };
-    let numbered = name.rsplit_once(':').and_then(|(it, number)| Some((it, number.parse().ok()?)));
-    let (subject, version) = numbered.map_or((name, None), |(it, number)| (it, Some(number)));
-    let encoder = Encoder::new(registry, subject, version, message).await;
-    encoder.map(Some).with_context(|| format!("cannot use the schema {name}"))
+    let encoder = Encoder::named(registry, name, message).await;
+    let encoder = encoder.with_context(|| format!("cannot use the schema {name}"))?;
+    if let Some(reason) = encoder.unchecked() {
+        eprintln!("Warning: records are not checked against {name}, since {reason}");
+    }
+    Ok(Some(encoder))
 }
 
 impl Encoders {

@@ -1,9 +1,8 @@
-//! Records as JSON: as `ottla consume --json` prints them, or as kcat does with `-J`.
+//! Reads records as JSON: as our tools write them, or as kcat does with `-J`.
 //!
 //! An unknown field is an error: a record whose value has another name would otherwise become a
 //! tombstone, which deletes the key from a compacted topic.
 
-use anyhow::{Context, bail};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
@@ -32,6 +31,8 @@ struct Fields {
     partition: Option<i32>,
     #[serde(alias = "ts")]
     timestamp_ms: Option<i64>,
+    /// The same in the console's exports.
+    timestamp: Option<i64>,
     /// The source of the record. The destination is the topic on the command line.
     #[serde(rename = "topic")]
     _topic: Option<IgnoredAny>,
@@ -44,12 +45,10 @@ struct Fields {
     #[serde(rename = "broker")]
     _broker: Option<IgnoredAny>,
     /// What decoding adds to the bytes.
-    #[serde(rename = "key_json")]
-    _key_json: Option<IgnoredAny>,
+    key_json: Option<IgnoredAny>,
     #[serde(rename = "key_schema_id")]
     _key_schema_id: Option<IgnoredAny>,
-    #[serde(rename = "value_json")]
-    _value_json: Option<IgnoredAny>,
+    value_json: Option<IgnoredAny>,
     #[serde(rename = "value_schema_id")]
     _value_schema_id: Option<IgnoredAny>,
 }
@@ -87,13 +86,14 @@ fn present<'de, D: Deserializer<'de>>(from: D) -> Result<Text, D::Error> {
 }
 
 /// The bytes of a field, given as `name` or as `name_base64`.
-fn bytes_of(name: &str, text: Text, base64: Text) -> anyhow::Result<Option<Option<Bytes>>> {
+fn bytes_of(name: &str, text: Text, base64: Text) -> Result<Option<Option<Bytes>>, String> {
     match (text, base64) {
-        (Some(_), Some(_)) => bail!("both {name} and {name}_base64 are given"),
+        (Some(_), Some(_)) => Err(format!("both {name} and {name}_base64 are given")),
         (Some(text), None) => Ok(Some(text.map(Bytes::from))),
         (None, Some(base64)) => {
             let decoded = base64.map(|text| BASE64.decode(text)).transpose();
-            let decoded = decoded.with_context(|| format!("{name}_base64 is not base64"))?;
+            let decoded =
+                decoded.map_err(|error| format!("{name}_base64 is not base64: {error}"))?;
             Ok(Some(decoded.map(Bytes::from)))
         }
         (None, None) => Ok(None),
@@ -101,7 +101,7 @@ fn bytes_of(name: &str, text: Text, base64: Text) -> anyhow::Result<Option<Optio
 }
 
 /// Replaces the error's position by the column: the caller names the line of the input.
-fn explain(error: &serde_json::Error) -> anyhow::Error {
+fn explain(error: &serde_json::Error) -> String {
     let (text, column) = (error.to_string(), error.column());
     let place = format!(" at line {} column {column}", error.line());
     let cause = text.strip_suffix(&place).unwrap_or(&text);
@@ -109,38 +109,41 @@ fn explain(error: &serde_json::Error) -> anyhow::Error {
         true => "; without --json, or with --input-format lines, each line is a value",
         false => "; expected one JSON object per line",
     };
-    anyhow::anyhow!("{cause} (column {column}){advice}")
+    format!("{cause} (column {column}){advice}")
 }
 
 /// A record that was read.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct JsonRecord {
+pub struct JsonRecord {
     key: Option<Bytes>,
     value: Option<Bytes>,
     pub headers: Vec<RecordHeader>,
-    partition: Option<i32>,
+    pub partition: Option<i32>,
     timestamp_ms: Option<i64>,
+    /// Whether the line has a decoded part, which somebody may have edited in vain.
+    pub has_decoded: bool,
 }
 
 impl JsonRecord {
     /// Reads a line.
-    pub(crate) fn parse(line: &[u8]) -> anyhow::Result<Self> {
+    pub fn parse(line: &[u8]) -> Result<Self, String> {
         let fields: Fields = serde_json::from_slice(line).map_err(|error| explain(&error))?;
         let Some(value) = bytes_of("value", fields.value, fields.value_base64)? else {
-            bail!("the record has no value (for a tombstone, write \"value\": null)");
+            return Err("the record has no value (for a tombstone, write \"value\": null)".into());
         };
         Ok(Self {
             key: bytes_of("key", fields.key, fields.key_base64)?.flatten(),
             value,
             headers: headers_of(fields.headers)?,
             partition: fields.partition,
-            timestamp_ms: fields.timestamp_ms,
+            timestamp_ms: fields.timestamp_ms.or(fields.timestamp),
+            has_decoded: fields.key_json.is_some() || fields.value_json.is_some(),
         })
     }
 
     /// The record to send. The partition and the timestamp of `template` override its own; the key
     /// of `template` is the default.
-    pub(crate) fn record<'a>(
+    pub fn record<'a>(
         &'a self,
         template: ProducerRecord<'a>,
         headers: &'a [RecordHeader],
@@ -156,12 +159,12 @@ impl JsonRecord {
     }
 }
 
-fn headers_of(headers: Headers) -> anyhow::Result<Vec<RecordHeader>> {
+fn headers_of(headers: Headers) -> Result<Vec<RecordHeader>, String> {
     match headers {
         Headers::Named(headers) => {
             let each = headers.into_iter().map(|header| {
                 let key = bytes_of("key", header.key, header.key_base64)?.flatten();
-                let key = key.context("a header has no key")?;
+                let key = key.ok_or("a header has no key")?;
                 let value = bytes_of("value", header.value, header.value_base64)?.flatten();
                 Ok(RecordHeader { key, value })
             });
@@ -173,7 +176,7 @@ fn headers_of(headers: Headers) -> anyhow::Result<Vec<RecordHeader>> {
                     key: Bytes::from(key.clone()),
                     value: value.clone().map(Bytes::from),
                 }),
-                _ => bail!("headers must be names and values in turn"),
+                _ => Err("headers must be names and values in turn".to_owned()),
             });
             pairs.collect()
         }
@@ -185,7 +188,7 @@ mod tests {
     use super::*;
 
     fn error(line: &str) -> String {
-        format!("{:#}", JsonRecord::parse(line.as_bytes()).unwrap_err())
+        JsonRecord::parse(line.as_bytes()).unwrap_err()
     }
 
     #[test]
