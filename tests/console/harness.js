@@ -27,8 +27,10 @@ async function cleanUp() {
 }
 
 // Starts `ottla`, and returns the process.
-function background(...words) {
-  const child = Object.assign(spawn("ottla", words), { log: "" });
+const background = (...words) => start("ottla", words);
+
+function start(program, words) {
+  const child = Object.assign(spawn(program, words), { log: "" });
   child.stderr.on("data", (text) => (child.log += text));
   children.push(child);
   return child;
@@ -145,6 +147,6 @@ function file(name, content) {
 const avro = (...fields) => JSON.stringify({ type: "record", name: "Order", fields });
 
 module.exports = {
-  assert, avro, background, checkFit, checkQuality, cleanUp, file, openPage, request, run, scratch, startConsole,
-  startDev, stop, until, untilShown,
+  assert, avro, background, checkFit, checkQuality, cleanUp, file, openPage, request, run, scratch, start,
+  startConsole, startDev, stop, until, untilShown,
 };

@@ -50,7 +50,7 @@ const preview = debounced(250, async (form, isLatest) => {
 });
 
 async function showFound(text, isLatest = () => true) {
-  const page = await load(`/goto/results?${new URLSearchParams({ q: text })}`);
+  const page = await load(`${PREFIX}/goto/results?${new URLSearchParams({ q: text })}`);
   if (page && isLatest()) one("#found").replaceChildren(...page.body.children);
 }
 const find = debounced(40, showFound);
@@ -125,7 +125,7 @@ document.addEventListener("click", (event) => {
     event.preventDefault();
     openDialog(within("[data-open]").dataset.open);
   }
-  if (within("a[href^='/why/']") && !event.ctrlKey && !event.metaKey) document.body.classList.add("loading");
+  if (within(`a[href^='${PREFIX}/why/']`) && !event.ctrlKey && !event.metaKey) document.body.classList.add("loading");
 });
 
 document.addEventListener("input", ({ target }) => {
@@ -169,9 +169,9 @@ addEventListener("pageshow", () => {
 
 // A link from another site comes without the session's cookie. Our own requests have it.
 async function skipLogin() {
-  const next = new URL(new URLSearchParams(location.search).get("next") ?? "/login", location.origin);
-  if (next.origin !== location.origin || next.pathname === "/login") return;
-  if ((await fetch("/goto/results", { redirect: "manual" })).ok) location.replace(next);
+  const next = new URL(PREFIX + (new URLSearchParams(location.search).get("next") ?? "/login"), location.origin);
+  if (next.origin !== location.origin || next.pathname === `${PREFIX}/login`) return;
+  if ((await fetch(`${PREFIX}/goto/results`, { redirect: "manual" })).ok) location.replace(next);
 }
 
 onReady(() => {

@@ -3,6 +3,8 @@
 "use strict";
 
 const REFRESH_MS = 2000;
+// Empty, or the path under which a proxy serves the console.
+const PREFIX = new URL(document.currentScript.src).pathname.replace(/\/assets\/[^/]*$/, "");
 const one = (selector, root = document) => root.querySelector(selector);
 const all = (selector, root = document) => [...root.querySelectorAll(selector)];
 const onReady = (work) => document.addEventListener("DOMContentLoaded", work);
@@ -86,7 +88,7 @@ async function refresh(isAsked) {
   const isLive = isAsked || retries || one("#main[data-live], #figures");
   let page;
   try {
-    page = await load(isLive ? location.href : "/goto", { headers });
+    page = await load(isLive ? location.href : `${PREFIX}/goto`, { headers });
   } catch {
     document.body.classList.add("offline");
   }

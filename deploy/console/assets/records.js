@@ -68,7 +68,8 @@ let latestPanel = 0;
 
 async function openPanel(link) {
   const number = ++latestPanel;
-  const words = new URLSearchParams({ q: one("#query [name=q]").defaultValue });
+  const words = new URLSearchParams(link.search);
+  words.set("q", one("#query [name=q]").defaultValue);
   const page = await load(`${link.pathname}?${words}`).catch(() => null);
   if (number !== latestPanel) return;
   const record = page && one("#record", page);

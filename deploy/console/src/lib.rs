@@ -13,6 +13,7 @@ mod limits;
 mod links;
 mod options;
 mod pages;
+mod prefix;
 mod problems;
 mod records;
 mod router;

@@ -63,6 +63,25 @@ impl Content {
         }
     }
 
+    /// Like [`Self::of`], unless the visitor has chosen an encoding.
+    pub(crate) async fn chosen(
+        visit: &Visit,
+        decoder: Option<&Decoder>,
+        topic: &str,
+        record: &Record,
+        part: Part,
+    ) -> Self {
+        let bytes = if part == Part::Key { &record.key } else { &record.value };
+        match query::encoding(visit, part).zip(bytes.as_ref()) {
+            Some((encoding, bytes)) => {
+                // One byte more than a page shows, so that it says that the text is cut.
+                let shown = encoding.show(&bytes[..bytes.len().min(SHOWN_BYTES_MAX + 1)]);
+                Self::Text(String::from_utf8_lossy(&shown).into_owned().into())
+            }
+            None => Self::of(decoder, topic, record, part).await,
+        }
+    }
+
     pub(crate) fn text(&self) -> Option<&str> {
         match self {
             Self::Text(bytes) => str::from_utf8(bytes).ok(),
@@ -139,17 +158,20 @@ pub(crate) fn size_bytes(record: &Record) -> usize {
 }
 
 pub(crate) async fn row(
+    visit: &Visit,
     decoder: Option<&Decoder>,
     topic: &str,
     hit: &Hit,
     words: &[&str],
 ) -> Markup {
     let Hit { partition, record } = hit;
-    let key = Content::of(decoder, topic, record, Part::Key).await;
-    let value = Content::of(decoder, topic, record, Part::Value).await;
+    let key = Content::chosen(visit, decoder, topic, record, Part::Key).await;
+    let value = Content::chosen(visit, decoder, topic, record, Part::Value).await;
+    let encodings = ["keys", "values"].map(|name| (name, visit.parameter(name)));
+    let url = links::with(&links::record(topic, *partition, record.offset), &encodings);
     html! {
         tr {
-            td { a href=(links::record(topic, *partition, record.offset)) data-panel {
+            td { a href=(url) data-panel {
                 @if record.timestamp < 0 { "no time" } @else {
                     (ui::time(record.timestamp, "exact"))
                 }

@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use maud::{Markup, html};
 use ottla_common::config::Secret;
@@ -21,6 +20,7 @@ use crate::limits::{LOGINS_MAX, RECORD_READS_MAX, STREAMS_MAX};
 use crate::links::{self, name_in};
 use crate::options::ConsoleOptions;
 use crate::pages;
+use crate::prefix::Prefix;
 use crate::records::{export, histogram, stream};
 use crate::sessions::{Session, Sessions};
 use crate::ui::frame::{self, Page};
@@ -46,8 +46,15 @@ pub(crate) struct Router {
 }
 
 impl Handler for Router {
-    fn handle(self: Arc<Self>, request: HttpRequest) -> BoxFuture<'static, HttpResponse> {
-        async move { secured(self.answer(request).await) }.boxed()
+    fn handle(self: Arc<Self>, mut request: HttpRequest) -> BoxFuture<'static, HttpResponse> {
+        Box::pin(async move {
+            let prefix = match Prefix::of(&request) {
+                Ok(prefix) => prefix,
+                Err(reason) => return self.refuse(StatusCode::BAD_REQUEST, reason),
+            };
+            prefix.strip(&mut request);
+            secured(prefix.add_to_response(self.answer(request).await).await)
+        })
     }
 
     fn refuse(&self, status: StatusCode, reason: &str) -> HttpResponse {

@@ -68,8 +68,8 @@ pub(super) async fn page(
 ) -> Outcome<Page> {
     let (number, record) = find(visit, topic, partition, offset).await?;
     let decoder = records::decoder(visit).await;
-    let key = Content::of(decoder.as_ref(), topic, &record, Part::Key).await;
-    let value = Content::of(decoder.as_ref(), topic, &record, Part::Value).await;
+    let key = Content::chosen(visit, decoder.as_ref(), topic, &record, Part::Key).await;
+    let value = Content::chosen(visit, decoder.as_ref(), topic, &record, Part::Value).await;
     let filter = search::Filter::parse(visit.parameter("q"), 0).unwrap_or_default();
     let (url, words) = (links::record(topic, number, record.offset), filter.highlights());
     let source = [("topic", topic), ("from_partition", partition), ("from_offset", offset)];

@@ -2,14 +2,16 @@
 
 use ottla_client::cluster::Isolation;
 use ottla_common::clock::wall_time_ms;
+use ottla_operations::record_text::Encoding;
+use ottla_operations::registry::Part;
 use ottla_operations::search::{Filter, Order, Search, SearchOptions};
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::failure::{Failure, Outcome};
 use crate::visit::Visit;
 
-/// The parameters that select records; `cursor` continues a selection.
-pub(crate) const PARAMETERS: [&str; 4] = ["q", "order", "partition", "committed"];
+/// The parameters that select records and say how to show them; `cursor` continues a selection.
+pub(crate) const PARAMETERS: [&str; 6] = ["q", "order", "partition", "committed", "keys", "values"];
 
 pub(crate) const ORDERS: [(&str, &str, Order); 3] = [
     ("", "Newest", Order::NewestFirst),
@@ -20,6 +22,11 @@ pub(crate) const ORDERS: [(&str, &str, Order); 3] = [
 pub(crate) fn order(visit: &Visit) -> Order {
     let found = ORDERS.iter().find(|(name, ..)| *name == visit.parameter("order"));
     found.map_or(Order::NewestFirst, |(.., order)| *order)
+}
+
+/// `None` shows a part by its schema, or else by its looks.
+pub(crate) fn encoding(visit: &Visit, part: Part) -> Option<Encoding> {
+    Encoding::from_name(visit.parameter(if part == Part::Key { "keys" } else { "values" }))
 }
 
 pub(crate) fn options(visit: &Visit, topic: &str, limit: Option<u64>) -> Outcome<SearchOptions> {

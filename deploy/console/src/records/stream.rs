@@ -6,12 +6,14 @@ use std::time::{Duration, Instant};
 use maud::{Markup, html};
 use ottla_common::http::{BodySender, HttpResponse};
 use ottla_common::tasks;
+use ottla_common::text::printable;
 use ottla_operations::search::{Order, Progress, Search, SearchEvent};
 
 use super::query;
 use crate::failure::{Failure, Outcome};
 use crate::limits::{PAGE_ROWS, TAIL_ROWS_MAX};
 use crate::links;
+use crate::prefix::Prefix;
 use crate::text::{count, count_of, duration, size};
 use crate::ui::{self, Tone};
 use crate::visit::Visit;
@@ -27,9 +29,15 @@ pub(crate) fn respond(visit: Visit, topic: String) -> HttpResponse {
             end = run(&visit, &topic, &sender) => end,
         };
         let end = end.unwrap_or_else(|failure| ui::note(Tone::Bad, &failure.message));
-        let _ = sender.event("end", &end.0).await;
+        let _ = sender.event("end", &with_prefix(&visit, end)).await;
     });
-    response
+    // Otherwise nginx holds the events back until its buffer is full.
+    response.with_header("x-accel-buffering", "no")
+}
+
+/// The router has refused a request whose prefix is invalid.
+fn with_prefix(visit: &Visit, markup: Markup) -> String {
+    Prefix::of(&visit.request).unwrap_or_default().add_to_markup(markup.0)
 }
 
 async fn send(sender: &BodySender, name: &str, data: &str) -> Outcome<()> {
@@ -51,8 +59,8 @@ async fn run(visit: &Visit, topic: &str, sender: &BodySender) -> Outcome<Markup>
         match event {
             SearchEvent::Hit(_) if is_live && sent == TAIL_ROWS_MAX => skipped += 1_u64,
             SearchEvent::Hit(hit) => {
-                let row = super::row(decoder.as_ref(), topic, &hit, &words).await;
-                send(sender, "rows", &row.0).await?;
+                let row = super::row(visit, decoder.as_ref(), topic, &hit, &words).await;
+                send(sender, "rows", &with_prefix(visit, row)).await?;
                 sent += 1;
             }
             SearchEvent::Warning(text) => {
@@ -109,6 +117,10 @@ pub(crate) fn ending(visit: &Visit, topic: &str, search: &Search) -> Markup {
     let hint = match progress.is_complete {
         true => format!("The whole range was searched: {covered}."),
         false => format!("Only a part of the range could be searched: {covered}."),
+    };
+    let hint = match search.filter().explanation() {
+        Some(explanation) => format!("{hint} {}.", printable(&explanation)),
+        None => hint,
     };
     let label = if query::order(visit) == Order::OldestFirst { "Newer" } else { "Older" };
     html! {

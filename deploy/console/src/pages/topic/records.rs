@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use maud::{Markup, html};
+use ottla_operations::record_text::Encoding;
 use ottla_operations::search::{Order, SearchEvent};
 
 use crate::failure::{Failure, Outcome};
@@ -86,6 +87,7 @@ fn controls(visit: &Visit, topic: &TopicRow) -> Markup {
                     checked[visit.request.query.flag("committed")];
                 "Committed"
             }
+            (decoders(visit))
             details.menu {
                 summary.button { "Syntax" }
                 dl.syntax {
@@ -102,6 +104,30 @@ fn controls(visit: &Visit, topic: &TopicRow) -> Markup {
                 div {
                     a href=(export("jsonl")) { "All matches as JSON lines" }
                     a href=(export("csv")) { "All matches as CSV" }
+                }
+            }
+        }
+    }
+}
+
+fn decoders(visit: &Visit) -> Markup {
+    html! {
+        details.menu {
+            summary.button { "Decode" }
+            div.decoders {
+                @for (name, label) in [("keys", "Keys as"), ("values", "Values as")] {
+                    @let chosen = Encoding::from_name(visit.parameter(name));
+                    label {
+                        (label)
+                        select name=(name) {
+                            option value="" { "schema, or text" }
+                            @for encoding in Encoding::ALL {
+                                option value=(encoding.name()) selected[chosen == Some(encoding)] {
+                                    (encoding.name())
+                                }
+                            }
+                        }
+                    }
                 }
             }
         }
@@ -146,7 +172,8 @@ async fn results(visit: &Visit, topic: &TopicRow) -> Outcome<Markup> {
         while let Some(event) = search.next().await? {
             match event {
                 SearchEvent::Hit(hit) => {
-                    rows.0 += &records::row(decoder.as_ref(), topic.name(), &hit, &[]).await.0;
+                    rows.0 +=
+                        &records::row(visit, decoder.as_ref(), topic.name(), &hit, &[]).await.0;
                 }
                 SearchEvent::Warning(text) => warnings.0 += &ui::note(Tone::Warning, &text).0,
                 SearchEvent::Progress(_) => {}
