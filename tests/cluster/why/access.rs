@@ -13,6 +13,7 @@ use ottla_common::kafka_client::{
 use ottla_diagnostics::report::HistoryQuery;
 use ottla_diagnostics::wire;
 use ottla_operations::configs;
+use ottla_operations::registry::{RegistryClient, Schema};
 use ottla_operations::topic_clients::topic_clients;
 use ottla_operations::why::{CONSOLE_CLIENT_ID, Cause, Subject, Verdict, explain};
 use ottla_protocol::messages::init_producer_id::InitProducerIdRequest;
@@ -144,5 +145,19 @@ async fn refusals_are_named_to_those_who_may_see_them() {
 
     let unasked = rig.admin.describe_cluster(false).await.unwrap();
     assert!(wire::report(&unasked).is_none());
+    rig.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_denial_of_the_schema_registry_is_named() {
+    let properties = [&SECURE[..], &[("schema.registry.listen", "127.0.0.1:0")]].concat();
+    let rig = Rig::start_with(1, 1, &properties, login("alice", "alice")).await;
+    let bob = connect(&rig.brokers, login("bob", "bob")).await;
+    let registry = RegistryClient::discover(&bob).await.unwrap().unwrap();
+    let schema = Schema { text: "\"int\"".to_owned(), ..Schema::default() };
+    let refusal = registry.register("orders-value", &schema, false).await.unwrap_err();
+    assert!(refusal.is_denied(), "{refusal}");
+    let words = "on subject orders-value of the schema registry";
+    rig.named(client("bob"), Cause::Refused, words).await;
     rig.stop().await;
 }

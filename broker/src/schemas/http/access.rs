@@ -12,6 +12,8 @@ use ottla_common::http::HttpRequest;
 use ottla_common::principal::Principal;
 use ottla_common::protected_mode::REGISTRY;
 use ottla_common::topic_name::is_valid_name;
+use ottla_diagnostics::incidents::Incident;
+use ottla_diagnostics::report::{ClientName, IncidentKind};
 use ottla_metadata::image::MetadataImage;
 use ottla_registry::api::{Allowance, Call, Caller, Decision, Right};
 use serde_json::{Value, json};
@@ -100,6 +102,17 @@ impl Authorized {
         std::cmp::max_by_key(decide(Access { name, ..asked.access() }), own, weight)
     }
 
+    /// For `ottla why`. A request has no client ID, so the principal and the host name the client.
+    fn note_denial(&self, asked: &Asked) {
+        let host = self.request.peer.ip().to_canonical().to_string();
+        let client = ClientName { id: String::new(), principal: self.principal.to_string(), host };
+        let incident = Incident::new(IncidentKind::Denied, &client, asked.operation.name());
+        self.parts.metrics.history.note(match asked.resource_type {
+            ResourceType::Topic => Incident { topic: Some(&asked.name), ..incident },
+            _ => Incident { message: "the cluster, for the schema registry", ..incident },
+        });
+    }
+
     fn record(&self, kind: AuditKind, asked: &Asked, details: &dyn Fn() -> Value) {
         let Some(log) = &self.parts.audit else { return };
         log.record(kind, || AuditEvent {
@@ -125,7 +138,10 @@ impl Caller for Authorized {
         authorizer.log(REQUEST_NAME, self.requester(), asked.access(), verdict);
         let kind = if verdict.is_allowed() { AuditKind::Access } else { AuditKind::Denial };
         self.record(kind, &asked, &|| json!({"rule": verdict.to_string()}));
-        self.parts.metrics.authorization_denials.add(u64::from(!verdict.is_allowed()));
+        if !verdict.is_allowed() {
+            self.parts.metrics.authorization_denials.add(1);
+            self.note_denial(&asked);
+        }
         verdict.is_allowed()
     }
 

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use ottla_common::acl::SUBJECT_PREFIX;
 use ottla_diagnostics::limits::HISTORY_MS;
 use ottla_diagnostics::report::{FlowReport, IncidentKind, IncidentReport};
 use ottla_protocol::ErrorCode;
@@ -119,7 +120,10 @@ fn refusal(incident: &IncidentReport) -> String {
     let IncidentReport { what, message, topic, group, .. } = incident;
     let client = capital(&words::client(&incident.client));
     let resource = match (topic, group) {
-        (Some(topic), _) => format!("topic {topic}"),
+        (Some(topic), _) => match topic.strip_prefix(SUBJECT_PREFIX) {
+            Some(subject) => format!("subject {subject} of the schema registry"),
+            None => format!("topic {topic}"),
+        },
         (_, Some(group)) => format!("group {group}"),
         _ => message.clone(),
     };
