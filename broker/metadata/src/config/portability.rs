@@ -1,8 +1,24 @@
-//! Which dynamic configs can be carried over from Kafka, and back. `ottla adopt` asks this.
+//! Which dynamic configs can be carried over from Kafka or Redpanda, and back. `ottla adopt` and
+//! mirrors ask this.
 
 use ottla_common::cluster_tree::ConfigKind;
 
 use super::keys::{self, Effect, Origin};
+
+/// Prefixes of Redpanda's topic configs that only say where and how it stores records.
+const REDPANDAS_STORAGE: [&str; 8] = [
+    "flush.bytes",
+    "initial.retention.local.",
+    "redpanda.cloud_topic.",
+    "redpanda.leaders.",
+    "redpanda.remote.",
+    "redpanda.storage.",
+    "retention.local.",
+    "write.caching",
+];
+
+/// 292 years: clients can still add it to a timestamp.
+const NEVER_MS: &str = "9223372036854";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TopicConfigFit {
@@ -38,4 +54,31 @@ pub fn is_unknown_to_kafka(kind: ConfigKind, name: &str) -> bool {
         _ => None,
     };
     key.is_some_and(|key| matches!(key.origin, Origin::Ottla | Origin::OttlaOptional))
+}
+
+/// The value that a topic config of a mirror's source has in Kafka's terms; `None` if it means
+/// nothing for a copy. Redpanda writes "never" as -1 where Kafka has no such value.
+pub fn in_kafkas_terms<'a>(name: &str, text: &'a str) -> Option<&'a str> {
+    match (name, text) {
+        ("delete.retention.ms" | "segment.ms", "-1") => Some(NEVER_MS),
+        _ if REDPANDAS_STORAGE.iter().any(|prefix| name.starts_with(prefix)) => None,
+        _ => Some(text),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn redpandas_configs_fit_unless_a_copy_would_behave_differently() {
+        let fit = |name, text| in_kafkas_terms(name, text).map(|it| topic_config_fit(name, it));
+        for name in ["delete.retention.ms", "segment.ms", "retention.ms"] {
+            assert_eq!(fit(name, "-1"), Some(TopicConfigFit::Fits), "{name}");
+        }
+        assert_eq!(in_kafkas_terms("retention.ms", "-1"), Some("-1"));
+        assert_eq!(fit("redpanda.remote.write", "true"), None);
+        let validation = fit("redpanda.value.schema.id.validation", "true");
+        assert_eq!(validation, Some(TopicConfigFit::Unknown));
+    }
 }
