@@ -235,7 +235,9 @@ pub const APIS: &[Api] = &[
     api(ApiKey::DescribeTopicPartitions, 0..=0, |c, b| {
         plain(c, b, describe_topic_partitions::handle)
     }),
-    api(ApiKey::ShareGroupHeartbeat, 1..=1, |c, b| staged(c, b, share_group_heartbeat::handle)),
+    api(ApiKey::ShareGroupHeartbeat, 1..=1, |c, b| {
+        staged_later(c, b, share_group_heartbeat::handle)
+    }),
     api(ApiKey::ShareGroupDescribe, 1..=1, |c, b| staged(c, b, share_group_describe::handle)),
     api(ApiKey::ShareFetch, 1..=2, |c, b| staged(c, b, share_fetch::handle)),
     api(ApiKey::ShareAcknowledge, 1..=2, |c, b| staged(c, b, share_acknowledge::handle)),

@@ -5,7 +5,7 @@
 //! `ottla-groups`. A module uses only modules below it; `tests/tidy.rs` knows the order. From the
 //! bottom up: `error`, `history`, `metrics`, `network` (bytes and frames only), `security`,
 //! `peers`, `quotas`, `replication`, `sampling`, `internal_topics`, `controller`, `groups`; side
-//! by side `transactions`, `share`, `schemas` and `mirror`; `telemetry`, `handlers`, `monitoring`;
+//! by side `transactions`, `share` and `schemas`; `mirror`, `telemetry`, `handlers`, `monitoring`;
 //! then `broker`, which starts all parts, and `serve`, the server's command line.
 
 pub mod broker;

@@ -9,11 +9,14 @@
 //! | pass writes on to the source | each partition's leader | [`forwarding`] |
 //! | copy offsets of groups | each group's coordinator | [`following`] |
 //! | copy topics, configs, ACLs and quotas | the controller | [`following`] |
+//! | compare all of these with the source | where each is copied | [`control`] |
 //! | serve operators: links, promotion, failover, status | any broker | [`control`] |
 //!
 //! Followers replicate a copy like any partition; `replication::partition::mirroring` has what
-//! differs. [`rules`] are the pure decisions, which the simulator shares. [`source`] connects to
-//! the other cluster, and [`tree`] writes to the coordinators. Without links, nothing here runs.
+//! differs. [`rules`] are the pure decisions about records, which the simulator shares.
+//! [`ownership`] decides what still follows the source, and [`owned`] stores that. [`source`]
+//! connects to the other cluster, and [`tree`] writes to the coordinators. Without links, nothing
+//! here runs.
 
 mod control;
 mod copying;
@@ -22,6 +25,8 @@ mod following;
 pub(crate) mod forwarding;
 mod group_rounds;
 mod link;
+mod owned;
+mod ownership;
 mod progress;
 pub mod rules;
 mod source;
@@ -91,7 +96,7 @@ impl Mirrors {
             links.entry(Arc::clone(name)).or_insert_with(|| {
                 let link = Arc::new(Link::new(name, &self.local, &self.background));
                 link.spawn(copying::run(Arc::clone(&link)));
-                link.spawn(copying::watch_ends(Arc::clone(&link)));
+                link.spawn(copying::bounds::watch(Arc::clone(&link)));
                 link.spawn(following::offsets::run(Arc::clone(&link)));
                 link.spawn(following::run(Arc::clone(&link)));
                 link.spawn(Arc::clone(self).take_over_abandoned(Arc::clone(&link)));
@@ -132,10 +137,10 @@ impl Mirrors {
         join_all(asked).await.into_iter().flatten().collect()
     }
 
-    /// Decides whether a member may join a group; see [`following::offsets::admits`].
+    /// Decides whether a member may join a group; see [`following::admission::admits`].
     pub(crate) async fn admit_member(self: &Arc<Self>, group: &str) -> Result<(), ErrorCode> {
         for link in self.links() {
-            if !following::offsets::admits(&link, group).await {
+            if !following::admission::admits(&link, group).await {
                 return Err(ErrorCode::CoordinatorLoadInProgress);
             }
         }

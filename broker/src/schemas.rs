@@ -287,6 +287,16 @@ impl Schemas {
     /// Makes sure that the topic exists, and that it is ours to write.
     async fn prepare(&self, view: &View) -> Result<Origin, Setback> {
         let store = |error| Setback::Passing(store_error(&self.topic, &error));
+        let mirror = self.image.load().mirrors.topic(&self.topic).cloned();
+        if let Some(mirror) = mirror.filter(|mirror| mirror.state.is_copying()) {
+            let (topic, link) = (&self.topic, &mirror.link);
+            let text = format!(
+                "This registry only reads, since mirror '{link}' copies the topic {topic}. \
+                 Register the schema at the source, or stop the registry there and run \
+                 \"ottla mirror promote {link} {topic}\"."
+            );
+            return Err(Setback::Final(ApiError::new(42205, text)));
+        }
         let is_ours = view.registry.is_sealed() == Some(true);
         if !is_ours {
             other_writers::check(self, view.registry.is_sealed().is_none()).await?;

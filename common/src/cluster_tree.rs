@@ -36,6 +36,7 @@
 //! | `/trashed_topics/<topic id>` | [`TrashedTopic`] |
 //! | `/mirrors/<link>` | [`MirrorLink`] |
 //! | `/mirrors/<link>/copied` | [`CopiedAccess`] |
+//! | `/mirrors/<link>/owned` | [`OwnedTopics`] |
 //! | `/latest_producer_id_block` | [`ProducerIdBlock`] |
 //! | `/features` | [`FinalizedFeatures`] |
 //!
@@ -68,7 +69,7 @@ pub use brokers::{BrokerDirectories, BrokerRegistration, Endpoint, SupportedFeat
 pub use configs::{ConfigKind, ConfigOverrides};
 pub use disks::{DiskCondition, DiskReport, TroubledDisk};
 pub use logs::{AwaitedLog, LogHistory, LogPosition, LogReport, ReportedLog};
-pub use mirrors::{CopiedAccess, MirrorLink, MirroredTopic, ProducerIdRange};
+pub use mirrors::{CopiedAccess, MirrorLink, MirroredTopic, OwnedTopics, ProducerIdRange};
 pub use quotas::QuotaEntity;
 pub use secret::InterBrokerSecret;
 pub use tokens::DelegationToken;

@@ -1,9 +1,11 @@
 //! Mirroring of another cluster, as clients and brokers both see it: the settings of a link, the
-//! states of a mirrored topic, the admin [`requests`] and the [`status`] that they return.
+//! states of a mirrored topic, the admin [`requests`], and the [`status`] that they return with its
+//! [`comparison`] of both clusters.
 //!
 //! A *link* names a source cluster and what to copy from it. The brokers' side is in
 //! `broker/src/mirror/`, and the znodes are in `cluster_tree`.
 
+pub mod comparison;
 pub mod requests;
 pub mod status;
 
@@ -11,6 +13,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+
+/// Whether the source's brokers write a topic for themselves, although they do not flag it as
+/// internal. A mirror does not begin to copy it.
+pub fn is_brokers_own(topic: &str) -> bool {
+    // Where the segments of Kafka's tiered storage are.
+    topic == "__remote_log_metadata"
+}
 
 /// What an operator chooses for a link.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,7 +34,7 @@ pub struct LinkSettings {
     pub copies_quotas: bool,
     /// Whether writes to a mirrored topic are passed on to the source. If not, they are refused.
     pub forwards: bool,
-    /// A standby keeps records that the source deletes, under its own retention configs.
+    /// A standby keeps the records and the offsets of groups that the source deletes.
     pub is_standby: bool,
     /// Bytes per second for the whole link.
     pub throttle: Option<u64>,
@@ -145,7 +154,7 @@ pub enum StopReason {
     Gap { source_start_offset: i64 },
     /// The source has another topic of this name.
     Recreated,
-    /// A compacted topic was not copied for longer than `delete.retention.ms`.
+    /// The copy of a compacted topic was behind for longer than `delete.retention.ms`.
     Outdated,
     /// The source has sent a batch that cannot be stored.
     InvalidBatch { offset: i64 },
@@ -165,7 +174,7 @@ impl fmt::Display for StopReason {
             ),
             Self::Recreated => f.write_str("the source's topic was deleted and created again"),
             Self::Outdated => f.write_str(
-                "nothing was copied for longer than delete.retention.ms, so the source may have \
+                "the copy was behind for longer than delete.retention.ms, so the source may have \
                  removed tombstones and transaction markers that the copy needs",
             ),
             Self::InvalidBatch { offset } => {

@@ -76,6 +76,7 @@ const OPERATIONS: Order = &[
     ("topic_clients", &["history"]),
     ("search", &["registry"]),
     ("record_text", &["registry"]),
+    ("sql", &["record_text", "search"]),
     ("reassignment", &["topics"]),
     ("drain", &["configs", "reassignment"]),
     ("balance", &["drain"]),

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use ottla_common::types::TopicId;
 use ottla_metadata::image::MetadataImage;
+use ottla_protocol::additions::COPIED_TAG;
 use ottla_protocol::messages::records::offset_commit::{OffsetCommitKey, OffsetCommitValue};
 
 use ottla_machine::{LogPosition, Producer};
@@ -26,12 +27,16 @@ pub struct CommittedOffset {
     pub expires_at_ms: Option<i64>,
     /// Zero if it is unknown.
     pub topic_id: TopicId,
+    /// Whether a mirror has copied it. `None` if its topic was no mirror at the commit, or if its
+    /// record cannot tell.
+    pub is_copied: Option<bool>,
     /// The offset of its record in `__consumer_offsets`. Decides which of two commits is later.
     record_offset: i64,
 }
 
 impl CommittedOffset {
     fn new(value: &OffsetCommitValue, record_offset: i64) -> Self {
+        let mark = value.unknown_tagged_fields.iter().find(|field| field.tag == COPIED_TAG);
         Self {
             offset: value.offset,
             leader_epoch: value.leader_epoch,
@@ -39,6 +44,7 @@ impl CommittedOffset {
             committed_at_ms: value.commit_timestamp,
             expires_at_ms: Some(value.expire_timestamp).filter(|at_ms| *at_ms != -1),
             topic_id: value.topic_id,
+            is_copied: mark.map(|mark| mark.data.first() == Some(&1)),
             record_offset,
         }
     }
@@ -227,6 +233,8 @@ fn remove<V>(groups: &mut ByGroup<V>, at: GroupPartition<'_>) -> Option<V> {
 
 #[cfg(test)]
 mod tests {
+    use ottla_protocol::wire::UnknownTaggedField;
+
     use super::*;
 
     fn position(offset: i64, producer: Option<i64>) -> LogPosition {
@@ -244,6 +252,18 @@ mod tests {
 
     fn offset(offsets: &GroupOffsets, partition: i32) -> Option<i64> {
         offsets.get("g", "t", partition).map(|offset| offset.offset)
+    }
+
+    #[test]
+    fn the_stored_mark_of_a_mirror_is_read() {
+        let is_copied = |data: Option<&'static [u8]>| {
+            let mark = data.map(|data| UnknownTaggedField { tag: COPIED_TAG, data: data.into() });
+            let value =
+                OffsetCommitValue { unknown_tagged_fields: Vec::from_iter(mark), ..value(5) };
+            CommittedOffset::new(&value, 0).is_copied
+        };
+        assert_eq!(is_copied(Some(&[1])), Some(true));
+        assert_eq!((is_copied(Some(&[0])), is_copied(None)), (Some(false), None));
     }
 
     #[test]

@@ -47,6 +47,7 @@ use super::settings::GroupSettings;
 use crate::membership::timers::MemberTimer;
 use ottla_machine::{LogPosition, Producer, Record, StateMachine, Ticket, TopicChanges, Turn};
 
+pub use super::offsets::CommittedOffset as StoredOffset;
 pub use group::Group;
 pub use offset_requests::{Commit, OffsetToCommit};
 pub use reads::{DescribedGroup, DescribedMember, FetchedOffset, ListedGroup};

@@ -132,6 +132,7 @@ pub(crate) async fn build(
         replicas: replicas.clone(),
         admin: admin.clone(),
         groups: groups.clone(),
+        share_state: share.state.clone(),
         has_authorizer: config.authorization.is_enabled,
     };
     let mirrors = Mirrors::start(local, peers.for_purpose(Purpose::Mirrors), background);

@@ -5,6 +5,7 @@
 //!   receive their partitions.
 //! - A partition is assigned once it has state. That is created after the response, so a new group
 //!   gets its partitions with a later heartbeat.
+//! - A mirrored group that has members at the source gets COORDINATOR_LOAD_IN_PROGRESS.
 //!
 //! Missing: nothing.
 
@@ -15,16 +16,26 @@ use ottla_protocol::messages::share_group_heartbeat::{
     ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
 };
 
+use super::Served;
 use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
-use super::shared::groups::reply_when;
+use super::shared::groups::{reply_when, when_admitted};
 use crate::network::{Close, Reply};
 
-pub(crate) fn handle(
+pub(crate) fn handle(context: Context, request: ShareGroupHeartbeatRequest) -> Served {
+    if request.member_epoch != 0 {
+        return Served::Now(heartbeat(context, request, Ok(())));
+    }
+    let group_id = request.group_id.clone();
+    when_admitted(context, group_id, move |context, admitted| heartbeat(context, request, admitted))
+}
+
+fn heartbeat(
     context: Context,
     request: ShareGroupHeartbeatRequest,
+    admitted: Result<(), ErrorCode>,
 ) -> Result<Reply, Close> {
-    if let Err(error) = admit(&context, &request) {
+    if let Err(error) = admit(&context, &request).and(admitted.map_err(GroupError::from)) {
         return context.reply(refusal(error));
     }
     let (group_id, client) = (request.group_id.clone(), context.group_client());

@@ -2,8 +2,10 @@
 //! asks its [`peers`] about the partitions and groups that they lead.
 //!
 //! [`links`] are created and changed; a [`promotion`] drains topics, and [`opening`] seals and
-//! opens them, with or without one; [`status`] merges the brokers' [`reports`].
+//! opens them, with or without one; [`status`] merges the brokers' [`reports`], each with its
+//! part of the [`comparison`].
 
+mod comparison;
 mod links;
 mod opening;
 pub(super) mod peers;
@@ -33,7 +35,10 @@ impl Mirrors {
             ..MirrorReply::default()
         };
         match request {
-            MirrorRequest::Describe { name, partitions } => self.describe(name, partitions).await,
+            MirrorRequest::Describe { name, partitions } => {
+                self.describe(name, partitions, false).await
+            }
+            MirrorRequest::Check { name } => self.describe(Some(name), false, true).await,
             MirrorRequest::List => Ok(self.list()),
             MirrorRequest::Create { name, settings, reverse } => {
                 self.create(&name, settings, reverse).await.map(affected)
@@ -42,6 +47,9 @@ impl Mirrors {
             MirrorRequest::Pause { name } => self.set_paused(&name, true).await.map(done),
             MirrorRequest::Resume { name } => self.resume(&name).await.map(done),
             MirrorRequest::Delete { name } => self.delete(&name).await.map(done),
+            MirrorRequest::AwaitReady { name, topics, limits } => {
+                self.ready_promotion(&name, &topics, limits).await.map(drop).map(done)
+            }
             MirrorRequest::Promote { name, topics, limits } => {
                 self.promote(&name, &topics, limits).await
             }

@@ -1,8 +1,10 @@
 //! Copies the records of the partitions that this broker leads. This task polls the source's
 //! leaders, hands the partitions to a [`fetcher`] for each of them, and makes the writes to the
-//! tree that copying needs: higher leader epochs, and the fetchers' [`findings`].
+//! tree that copying needs: higher leader epochs, and the fetchers' [`findings`]. [`bounds`]
+//! watches the partitions that are not fetched.
 
 mod batches;
+pub(super) mod bounds;
 mod fetcher;
 mod findings;
 
@@ -14,7 +16,8 @@ use std::time::Duration;
 use ottla_common::clock::{Clock, wall_time_ms};
 use ottla_common::cluster_tree::MirrorLink;
 use ottla_common::mirror::StopReason;
-use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_common::mirror::comparison::Aspect;
+use ottla_common::types::BrokerId;
 use ottla_metadata::image::MetadataImage;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -102,7 +105,7 @@ impl Planner {
         let source = match link.source() {
             Ok(source) => source,
             Err(problem) => {
-                link.report("source", [problem.to_string()]);
+                link.report("source", [Aspect::Link.pending(problem.to_string())]);
                 self.fetchers.clear();
                 (self.polled_at, self.is_poll_wanted) = (Some(Instant::now()), false);
                 return;
@@ -123,7 +126,10 @@ impl Planner {
             let asked: Vec<Arc<str>> = names.iter().cloned().collect();
             let polled = source.refresh(&asked).await;
             (self.polled, self.polled_at) = (names, Some(Instant::now()));
-            link.report("source", polled.err().map(|error| error.to_string()));
+            link.report(
+                "source",
+                polled.err().map(|error| Aspect::Link.pending(error.to_string())),
+            );
             findings::record(&link, self.assign(&source)).await;
         }
     }
@@ -237,29 +243,4 @@ fn share_of_throttle(image: &MetadataImage, name: &str, link: &MirrorLink) -> u6
         copied.filter_map(|(name, _)| image.topic(name)).flat_map(|topic| &topic.partitions);
     let leaders: BTreeSet<_> = partitions.filter_map(|partition| partition.leader).collect();
     (rate / leaders.len().max(1) as u64).max(1)
-}
-
-/// Reads the source's ends of the partitions that are not being fetched, for their lag. In an open
-/// topic that shows the writes of a producer that was forgotten at the source.
-pub(super) async fn watch_ends(link: Arc<Link>) {
-    loop {
-        sleep(POLL_INTERVAL).await;
-        let Ok(source) = link.source() else { continue };
-        let mut idle = link.local.led(&link.local.image.load(), &link.name);
-        idle.retain(|Led { partition, mirror, .. }| {
-            let topic = source.topic(&partition.topic_partition().topic);
-            let seen = link.progress(partition).source();
-            topic.is_some_and(|topic| !topic.replaces(mirror.source_topic_id))
-                && seen.is_none_or(|seen| seen.seen_at.elapsed() >= POLL_INTERVAL * 3 / 4)
-        });
-        let names: Vec<TopicPartition> =
-            idle.iter().map(|led| led.partition.topic_partition().clone()).collect();
-        let ends = source.ends(&names).await;
-        for Led { partition, .. } in idle {
-            if let Some(end) = ends.get(partition.topic_partition()) {
-                link.progress(&partition).saw(None, *end);
-                partition.note_source_end(*end);
-            }
-        }
-    }
 }

@@ -38,6 +38,8 @@ pub(super) enum OffsetsError {
     NoBrokers,
     #[error("broker {0} of the source does not answer")]
     TimedOut(BrokerId),
+    #[error("the source does not confirm in time which offsets it has deleted")]
+    Unconfirmed,
     #[error("the source has created topic {0} again")]
     TopicRecreated(Arc<str>),
     #[error("storing those of group {group:?} fails with {code}")]

@@ -4,9 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ottla_client::admin::CommittedOffset;
+use ottla_common::mirror::comparison::Mismatch;
 use ottla_common::mirror::status::MirroredGroup;
 use ottla_common::types::TopicPartition;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -21,19 +22,31 @@ pub(super) struct Round {
     pub shards: Vec<i32>,
     pub failure: Option<OffsetsError>,
     pub groups: Arc<BTreeMap<String, Arc<Followed>>>,
-    /// The source's share groups that this cluster lacks. Their progress is not copied.
-    pub share_groups: BTreeSet<String>,
 }
 
+#[derive(Default)]
 pub(super) struct Followed {
     pub status: MirroredGroup,
-    /// The source's offsets, in topics of the link, that have been dealt with.
-    pub offsets: BTreeMap<TopicPartition, CommittedOffset>,
+    /// The link's topics in which the group has offsets at the source.
+    pub topics: BTreeSet<Arc<str>>,
+    /// Whether it has members at the source, and shows no offset there. It may read any topic.
+    pub may_read_any: bool,
+    /// The source's offsets that have been dealt with.
+    pub offsets: BTreeMap<TopicPartition, i64>,
+    /// The first that was found.
+    pub mismatch: Option<Mismatch>,
+}
+
+impl Followed {
+    pub(super) fn uses_link(&self) -> bool {
+        self.may_read_any || !self.topics.is_empty()
+    }
 }
 
 impl Round {
     pub(super) fn groups(&self) -> Vec<MirroredGroup> {
-        self.groups.values().map(|group| group.status.clone()).collect()
+        let groups = self.groups.values().filter(|group| group.uses_link());
+        groups.map(|group| group.status.clone()).collect()
     }
 }
 
@@ -41,6 +54,23 @@ impl Round {
 pub(super) struct GroupRounds {
     pub wanted: Notify,
     pub last: watch::Sender<Round>,
+    /// The group of each first member that waits for a round. They get one during a pause too.
+    joining: Mutex<Vec<String>>,
+}
+
+/// Keeps a group among those that are joining.
+pub(super) struct Joining<'a> {
+    rounds: &'a GroupRounds,
+    group: &'a str,
+}
+
+impl Drop for Joining<'_> {
+    fn drop(&mut self) {
+        let mut joining = self.rounds.joining.lock();
+        if let Some(at) = joining.iter().position(|group| group == self.group) {
+            joining.swap_remove(at);
+        }
+    }
 }
 
 impl GroupRounds {
@@ -55,5 +85,14 @@ impl GroupRounds {
         // The sender lives as long as `self`.
         let _ = rounds.wait_for(|round| round.started_at >= asked_at).await;
         self.last()
+    }
+
+    pub(super) fn join<'a>(&'a self, group: &'a str) -> Joining<'a> {
+        self.joining.lock().push(group.to_owned());
+        Joining { rounds: self, group }
+    }
+
+    pub(super) fn joining(&self) -> BTreeSet<String> {
+        self.joining.lock().iter().cloned().collect()
     }
 }

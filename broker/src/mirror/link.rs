@@ -1,12 +1,14 @@
 //! What the tasks of one link share on this broker. Its settings are in the image.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_common::acl::{AclBinding, AclFilter};
 use ottla_common::cluster_tree::{MirrorLink, MirroredTopic};
 use ottla_common::coordination::client::Client;
 use ottla_common::mirror::NameFilter;
+use ottla_common::mirror::comparison::Mismatch;
 use ottla_common::name_pattern;
 use ottla_common::shutdown::Shutdown;
 use ottla_common::tasks;
@@ -18,7 +20,7 @@ use ottla_metadata::limits::MIRROR_PROBLEMS_MAX;
 use ottla_metadata::watcher::ImageHandle;
 use parking_lot::Mutex;
 use regex::Regex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tracing::warn;
 
@@ -31,6 +33,7 @@ use crate::groups::Groups;
 use crate::metrics::Counter;
 use crate::replication::partition::Partition;
 use crate::replication::replica_manager::ReplicaManager;
+use crate::share::state_client::StateClient;
 
 /// How often a duty may write its problems to the log.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
@@ -44,6 +47,7 @@ pub(crate) struct LocalBroker {
     pub replicas: Arc<ReplicaManager>,
     pub admin: Arc<ClusterAdmin>,
     pub groups: Groups,
+    pub share_state: StateClient,
     pub has_authorizer: bool,
 }
 
@@ -57,6 +61,13 @@ pub(super) struct Led {
 impl LocalBroker {
     pub(super) fn is_controller(&self) -> bool {
         self.image.load().controller == Some(self.broker_id)
+    }
+
+    pub(super) fn acls(&self) -> BTreeSet<AclBinding> {
+        let (image, all) = (self.image.load(), AclFilter::default());
+        let acls = image.acls.matching(&all);
+        acls.map(|(pattern, entry)| AclBinding { pattern: pattern.clone(), entry: entry.clone() })
+            .collect()
     }
 
     /// The partitions of a link that this broker leads as `image` says, sorted by name.
@@ -109,8 +120,15 @@ type Selections = (Arc<MirrorLink>, [Arc<Selection>; 2]);
 
 #[derive(Default)]
 struct Duty {
-    problems: Vec<String>,
+    problems: Vec<Mismatch>,
     warned_at: Option<Instant>,
+}
+
+/// The controller's last attempt to compare topics, configs and rights.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Pass {
+    pub started_at: Option<Instant>,
+    pub is_complete: bool,
 }
 
 pub(super) struct Link {
@@ -120,6 +138,9 @@ pub(super) struct Link {
     /// Asks for the source's metadata before the next poll is due.
     pub leaders_changed: Notify,
     pub groups: GroupRounds,
+    pub pass: watch::Sender<Pass>,
+    /// Asks for a pass before the next is due.
+    pub pass_wanted: Notify,
     pub copied_bytes: Counter,
     pub copied_records: Counter,
     pub forwarded_records: Counter,
@@ -140,6 +161,8 @@ impl Link {
             started_at: Instant::now(),
             leaders_changed: Notify::new(),
             groups: GroupRounds::default(),
+            pass: watch::Sender::default(),
+            pass_wanted: Notify::new(),
             copied_bytes: Counter::default(),
             copied_records: Counter::default(),
             forwarded_records: Counter::default(),
@@ -219,10 +242,8 @@ impl Link {
     }
 
     /// Replaces what a duty has reported before.
-    pub(super) fn report(&self, duty: &str, problems: impl IntoIterator<Item = String>) {
-        let problems = problems.into_iter().take(MIRROR_PROBLEMS_MAX);
-        // They quote names and messages of the source, and end up on an operator's terminal.
-        let problems: Vec<String> = problems.map(|text| printable(&text).into_owned()).collect();
+    pub(super) fn report(&self, duty: &str, problems: impl IntoIterator<Item = Mismatch>) {
+        let problems = bounded(problems.into_iter().collect());
         let mut duties = self.duties.lock();
         if problems.is_empty() && !duties.contains_key(duty) {
             return;
@@ -232,12 +253,45 @@ impl Link {
             && known.warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL)
         {
             known.warned_at = Some(Instant::now());
-            warn!(mirror = %self.name, "{new}");
+            warn!(mirror = %self.name, "{}", new.reason);
         }
         known.problems = problems;
     }
 
-    pub(super) fn problems(&self) -> Vec<String> {
+    pub(super) fn problems(&self) -> Vec<Mismatch> {
         self.duties.lock().values().flat_map(|duty| duty.problems.clone()).collect()
+    }
+}
+
+/// Keeps the first few, the lasting ones before others. The rest are counted, so that no verdict is
+/// lost with them.
+pub(super) fn bounded(mut all: Vec<Mismatch>) -> Vec<Mismatch> {
+    all.sort_by_key(|mismatch| mismatch.is_passing);
+    let mut counts: BTreeMap<Mismatch, usize> = BTreeMap::new();
+    for more in all.split_off(all.len().min(MIRROR_PROBLEMS_MAX)) {
+        *counts.entry(Mismatch { name: None, reason: String::new(), ..more }).or_default() += 1;
+    }
+    // They quote names and messages of the source, and end up on an operator's terminal.
+    all.iter_mut().for_each(|it| it.reason = printable(&it.reason).into_owned());
+    all.extend(counts.into_iter().map(|(kind, count)| {
+        let reason =
+            format!("{} are {} in {count} more cases", kind.aspect.word(), kind.verdict.word());
+        Mismatch { reason, ..kind }
+    }));
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_common::mirror::comparison::{Aspect, MirrorVerdict};
+
+    use super::*;
+
+    #[test]
+    fn a_verdict_is_kept_although_its_mismatch_is_left_out() {
+        let mut all = vec![Aspect::Groups.unknown("refused").of("g"); MIRROR_PROBLEMS_MAX];
+        all.push(Aspect::Acls.different("missing"));
+        let last = bounded(all).pop().unwrap();
+        assert_eq!((last.aspect, last.verdict), (Aspect::Acls, MirrorVerdict::Different));
     }
 }

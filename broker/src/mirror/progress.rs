@@ -31,6 +31,16 @@ pub(super) struct SourceOffsets {
     pub seen_at: Instant,
 }
 
+/// Up to where the source's records have expired, and so may be gone here first.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Expiry {
+    pub before: i64,
+    /// The copy's start and `retention.ms` when that was found out.
+    pub start: i64,
+    pub retention_ms: i64,
+    pub seen_at: Instant,
+}
+
 #[derive(Default)]
 pub(super) struct Progress(Mutex<Seen>);
 
@@ -51,6 +61,13 @@ struct Seen {
     source: Option<SourceOffsets>,
     /// The source's end when this leader first looked. Later batches are news.
     first_end: Option<i64>,
+    expiry: Option<Expiry>,
+    /// The copy has all that the source had at this wall time.
+    covered_at_ms: Option<i64>,
+    /// The source's end at a later time, while the copy has not reached it.
+    goal: Option<(i64, i64)>,
+    /// Whether the source has ever continued the log, as far as this leader knows.
+    has_followed: bool,
     totals: Totals,
     /// The totals at the start of the last window, and of the current one.
     windows: Option<[(Instant, Totals); 2]>,
@@ -77,10 +94,56 @@ impl Progress {
     pub(super) fn confirm(&self, leader_epoch: i32, now: Instant) {
         let seen = &mut *self.0.lock();
         (seen.agreed_in, seen.stalled_since) = (Some(leader_epoch), Since(now));
+        seen.has_followed = true;
         if let Some(source) = &mut seen.source {
             source.seen_at = now;
             seen.roll(now);
         }
+    }
+
+    pub(super) fn has_followed(&self) -> bool {
+        self.0.lock().has_followed
+    }
+
+    /// The log ends at `offset` now.
+    pub(super) fn reached(&self, offset: i64, now_ms: i64) {
+        let seen = &mut *self.0.lock();
+        if let Some((_, at_ms)) = seen.goal.take_if(|(end, _)| *end <= offset) {
+            seen.covered_at_ms = Some(at_ms);
+        }
+        match seen.source.map(|source| source.end) {
+            Some(end) if end > offset => seen.goal = seen.goal.or(Some((end, now_ms))),
+            _ => seen.covered_at_ms = Some(now_ms),
+        }
+    }
+
+    /// The log is empty, so nothing that the source has removed so far can be missed.
+    pub(super) fn start_over(&self, now_ms: i64) {
+        let seen = &mut *self.0.lock();
+        (seen.covered_at_ms, seen.goal) = (Some(now_ms), None);
+    }
+
+    /// The time of the source up to which the copy is complete. A new leader has to `estimate` it.
+    pub(super) fn covered_at_ms(&self, estimate: impl FnOnce() -> i64) -> i64 {
+        let known = self.0.lock().covered_at_ms;
+        let at_ms = known.unwrap_or_else(estimate);
+        *self.0.lock().covered_at_ms.get_or_insert(at_ms)
+    }
+
+    pub(super) fn expiry(&self) -> Option<Expiry> {
+        self.0.lock().expiry
+    }
+
+    pub(super) fn note_expiry(&self, expiry: Expiry) {
+        self.0.lock().expiry = Some(expiry);
+    }
+
+    /// The offsets before the copy's `start` that the source has, and has to keep.
+    pub(super) fn deleted_offsets(&self, start: i64) -> u64 {
+        let seen = self.0.lock();
+        let Some(SourceOffsets { start: Some(first), end, .. }) = seen.source else { return 0 };
+        let first = first.max(seen.expiry.map_or(0, |expiry| expiry.before));
+        u64::try_from(start.min(end).saturating_sub(first)).unwrap_or(0)
     }
 
     /// For how long the source's end has not been seen.
@@ -219,6 +282,21 @@ mod tests {
         assert_eq!((progress.silence(), progress.stall(true)), (Duration::ZERO, minute));
         progress.confirm(0, Instant::now());
         assert_eq!(progress.stall(true), Duration::ZERO);
+    }
+
+    #[test]
+    fn a_copy_covers_the_time_at_which_the_source_ended_where_it_does() {
+        let progress = Progress::default();
+        progress.start_over(100);
+        progress.saw(Some(0), 50);
+        progress.reached(10, 200);
+        progress.saw(Some(0), 90);
+        progress.reached(49, 300);
+        assert_eq!(progress.covered_at_ms(|| 0), 100);
+        progress.reached(50, 400);
+        assert_eq!(progress.covered_at_ms(|| 0), 200);
+        progress.reached(90, 500);
+        assert_eq!(progress.covered_at_ms(|| 0), 500);
     }
 
     #[test]

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use ottla_client::admin::Admin;
 use ottla_client::cluster::{Cluster, ClusterOptions, Isolation, LATEST_TIMESTAMP, TopicMetadata};
 use ottla_common::kafka_client::ClientOptions;
+use ottla_common::mirror::requests::{MirrorReply, MirrorRequest};
 use ottla_common::types::{TopicPartition, is_internal_name};
 use tokio::time::Instant;
 
@@ -74,13 +75,29 @@ impl Source {
 
     /// The high watermarks of partitions, by the known leaders. Omits those that do not answer.
     pub(super) async fn ends(&self, names: &[TopicPartition]) -> BTreeMap<TopicPartition, i64> {
+        let wanted: Vec<_> = names.iter().map(|name| (name.clone(), LATEST_TIMESTAMP)).collect();
+        let found = self.offsets_at(&wanted).await;
+        found.into_iter().filter_map(|(name, end)| Some((name, end?))).collect()
+    }
+
+    /// The first offsets with these timestamps or later ones, likewise.
+    pub(super) async fn offsets_at(
+        &self,
+        wanted: &[(TopicPartition, i64)],
+    ) -> BTreeMap<TopicPartition, Option<i64>> {
         // The client would refresh its metadata once for each partition without a leader.
-        let led = names.iter().filter(|name| {
+        let led = wanted.iter().filter(|(name, _)| {
             self.topic(&name.topic).is_some_and(|topic| topic.leader(name.partition).is_ok())
         });
-        let wanted: Vec<_> = led.map(|name| (name.clone(), LATEST_TIMESTAMP)).collect();
+        let wanted: Vec<_> = led.cloned().collect();
         let answers = self.cluster.list_offsets(&wanted, Isolation::ReadUncommitted).await;
-        answers.into_iter().filter_map(|(name, end)| Some((name, end.ok()?.offset?))).collect()
+        answers.into_iter().filter_map(|(name, found)| Some((name, found.ok()?.offset))).collect()
+    }
+
+    /// The source's own links. Only an Ottla answers, and only if the login may describe it.
+    pub(super) async fn mirrors(&self) -> Option<MirrorReply> {
+        let response = self.admin.cluster().send_to_any(&MirrorRequest::List.wrap()).await;
+        MirrorReply::of(&response.ok()?)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use ottla_common::mirror::comparison::{Aspect, MirrorVerdict};
 use ottla_metadata::limits::METRICS_NAMES_MAX;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
@@ -33,6 +34,11 @@ const COUNTERS: [(&str, &str, Counter); 3] = [
     ("forwarded_records", "Records passed on to the source", |link| link.forwarded_records),
 ];
 
+const VERDICTS: [(&str, &str, MirrorVerdict); 2] = [
+    ("different", "1 if this broker finds a difference to the source", MirrorVerdict::Different),
+    ("unknown", "1 if this broker cannot compare something", MirrorVerdict::Unknown),
+];
+
 impl Collector for MirrorFigures {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         if self.0.is_empty() {
@@ -52,11 +58,23 @@ impl Collector for MirrorFigures {
                 series.encode_counter::<NoLabelSet, _, u64>(&figure(link), None)?;
             }
         }
+        for (name, help, verdict) in VERDICTS {
+            let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+            for link in &self.0 {
+                for aspect in Aspect::CARRIED.into_iter().chain([Aspect::Link]) {
+                    let mut all = link.mismatches.iter().flatten();
+                    let is_found = all.any(|it| it.aspect == aspect && it.verdict == verdict);
+                    let labels = [("link", link.name.as_str()), ("aspect", aspect.word())];
+                    family.encode_family(&labels)?.encode_gauge(&i64::from(is_found))?;
+                }
+            }
+        }
         let help = "Offsets that the source has and this cluster lacks";
         let mut family = encoder.encode_descriptor("lag_records", help, None, MetricType::Gauge)?;
         let topics = self.0.iter().flat_map(|link| link.topics.iter().map(move |it| (link, it)));
         for (link, (topic, report)) in topics.take(METRICS_NAMES_MAX) {
-            let lag: u64 = report.partitions.iter().filter_map(|it| it.status.lag()).sum();
+            let known = report.partitions.iter().filter_map(|it| it.status.lag());
+            let Some(lag) = known.reduce(u64::saturating_add) else { continue };
             let labels = [("link", link.name.as_str()), ("topic", topic.as_str())];
             family.encode_family(&labels)?.encode_gauge(&(lag as f64))?;
         }

@@ -1,7 +1,9 @@
-//! What the status of a mirror means: how far it is, what to do next, and whether its copy equals
-//! the source ([`verify`]). The command line, the console and `why` share it.
+//! What the status of a mirror means: how far it is, whether it is safe to move, what to do next,
+//! and whether each record equals the source's ([`verify`]). The command line, the console and
+//! `why` share it.
 
 mod advice;
+mod comparison;
 mod progress;
 pub mod verify;
 
@@ -11,9 +13,8 @@ use ottla_common::kafka_client::ClientError;
 use ottla_common::mirror::status::{LinkStatus, MirrorTopicStatus};
 use ottla_protocol::error_code::ErrorCode;
 
-pub use advice::{
-    NextStep, next_step, problem_sentences, problems_of, stop_sentences, topic_sentence,
-};
+pub use advice::{NextStep, next_step, problems_of, stop_sentences, topic_sentence};
+pub use comparison::LinkComparison;
 pub use progress::{Phase, Progress};
 
 use super::history::within;

@@ -49,6 +49,10 @@ pub const TOPIC_ID_TAG: u32 = 10_000;
 /// In a late marker: the leader epoch before which its transaction began.
 pub const LATE_TAG: u32 = 10_001;
 
+// The records of `__consumer_offsets`.
+/// In an offset of a mirrored topic, one byte: 1 if the mirror has copied it, 0 if not.
+pub const COPIED_TAG: u32 = 10_202;
+
 // The records of `__transaction_state`.
 /// The producer's previous epoch.
 pub const LAST_EPOCH_TAG: u32 = 10_004;

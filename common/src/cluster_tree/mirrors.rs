@@ -1,5 +1,5 @@
-//! The znodes of mirroring: links, what they have copied, the state of each mirrored topic, and
-//! the cluster's range of producer IDs.
+//! The znodes of mirroring: links, what they have copied and handed over, the state of each
+//! mirrored topic, and the cluster's range of producer IDs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -80,6 +80,27 @@ impl CopiedAccess {
     codec!(encode_versioned, decode_versioned);
 }
 
+/// The topics that have passed from a link's source to this cluster, with their IDs at the source.
+/// An entry outlives its topic, so that the link does not copy it again.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OwnedTopics {
+    pub topics: BTreeMap<String, TopicId>,
+}
+
+impl OwnedTopics {
+    pub fn path(link: &str) -> String {
+        format!("{}/owned", MirrorLink::path(link))
+    }
+
+    pub fn encode(&self) -> Vec<u8> {
+        encode_versioned(self)
+    }
+
+    pub fn decode(data: &[u8]) -> Result<Self, InvalidValue> {
+        decode_versioned(data)
+    }
+}
+
 /// Makes a topic a mirror. The node is created and deleted with its topic. A change that begins or
 /// ends copying raises the leader epochs of all partitions in the same transaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -94,6 +115,15 @@ pub struct MirroredTopic {
     /// off now and then while copying works.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outdated_at_ms: Option<i64>,
+    /// When an operator let the topic continue although it was outdated.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub risked_at_ms: Option<i64>,
+    /// The leader epoch in which a reversal has made a topic of this cluster a mirror.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reversed_in: Option<i32>,
+    /// The keys of the configs that were set in this cluster. They do not follow the source.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub own_configs: BTreeSet<String>,
     /// While draining or sealed: when the controller takes over from the broker that began it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline_ms: Option<i64>,
@@ -106,6 +136,9 @@ pub struct MirroredTopic {
     /// Once open: the offset at which copying has ended, by partition number.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub end_offsets: Vec<i64>,
+    /// Once open: whether the source has become a mirror of this topic. Its later records are ours.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_copied_back: bool,
     /// Why all partitions have stopped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stop: Option<StopReason>,

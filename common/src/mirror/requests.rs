@@ -2,8 +2,8 @@
 //! in the request and a [`MirrorReply`] in the response, as JSON. A refusal is the response's
 //! error. Kafka, and brokers that know no mirrors, do nothing and answer without the field.
 //!
-//! Any broker serves every request. `Describe` and `List` need Describe on the cluster, all
-//! others Alter.
+//! Any broker serves every request. `Describe`, `Check` and `List` need Describe on the cluster,
+//! all others Alter.
 
 use ottla_protocol::additions::{MIRROR_TAG, data_of, json_field, json_of};
 use ottla_protocol::messages::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
@@ -15,6 +15,9 @@ use super::{LinkSettings, NameFilter, SourceProperties};
 /// Enough for a chain of certificates, or for 3,000 topics with the longest names.
 const REQUEST_SIZE_MAX: usize = 768 << 10;
 
+/// How a broker refuses a request of a later version.
+pub const UNKNOWN_REQUEST: &str = "This broker does not know the request.";
+
 /// An empty list of `topics` means all topics of the link.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -23,6 +26,11 @@ pub enum MirrorRequest {
     Describe {
         name: Option<String>,
         partitions: bool,
+    },
+    /// The status of a link without its partitions, after the brokers have looked at the source
+    /// once more.
+    Check {
+        name: String,
     },
     /// The links and their topics without offsets or rates, from the broker's own metadata.
     List,
@@ -49,6 +57,13 @@ pub enum MirrorRequest {
     /// Removes a link whose topics are all promoted, failed over or deleted.
     Delete {
         name: String,
+    },
+    /// Waits as `Promote` does, and changes nothing. A broker finishes a request whose client has
+    /// left, so a client that can be interrupted waits with this one.
+    AwaitReady {
+        name: String,
+        topics: Vec<String>,
+        limits: PromoteLimits,
     },
     /// Drains the topics and opens them for writes, all or none.
     Promote {
@@ -127,7 +142,7 @@ impl Default for PromoteLimits {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MirrorReply {
-    /// For `Describe` and `List`.
+    /// For `Describe`, `Check` and `List`.
     pub links: Vec<LinkStatus>,
     /// With `links`: the first producer ID of this cluster's range, if it has one.
     pub producer_id_range: Option<i64>,
@@ -149,7 +164,7 @@ impl MirrorRequest {
     pub fn of(request: &DescribeClusterRequest) -> Option<Result<Self, &'static str>> {
         let json = data_of(&request.unknown_tagged_fields, MIRROR_TAG)?;
         Some(match json.len() <= REQUEST_SIZE_MAX {
-            true => serde_json::from_slice(json).or(Err("This broker does not know the request.")),
+            true => serde_json::from_slice(json).or(Err(UNKNOWN_REQUEST)),
             false => Err("The request is larger than 768 KiB."),
         })
     }

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::comparison::Mismatch;
 use super::{CutRecords, LinkSettings, MirrorState, StopReason};
 use crate::types::{BrokerId, TopicId};
 
@@ -23,6 +24,9 @@ pub struct LinkStatus {
     pub topics: Vec<MirrorTopicStatus>,
     /// What does not work at the moment, in sentences.
     pub problems: Vec<String>,
+    /// All that is not known to be equal, with the problems. `None` in the answer to `List`, and
+    /// from a broker of a version that does not compare.
+    pub mismatches: Option<Vec<Mismatch>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,11 +47,15 @@ pub struct MirrorTopicStatus {
     pub state: MirrorState,
     /// The first leader epoch in which this cluster has written the topic itself.
     pub own_epoch: Option<i32>,
+    /// Whether the topic is open, and the source is in turn a mirror of it.
+    pub is_copied_back: bool,
     pub partition_count: usize,
     /// Partitions without a report from a leader, or whose end at the source is not known.
     pub unknown_partitions: usize,
     /// The sum of [`MirrorPartitionStatus::lag`].
     pub lag: u64,
+    /// The sum of [`MirrorPartitionStatus::deleted_offsets`].
+    pub deleted_offsets: u64,
     /// The offsets between the start and the end of the source's partitions, for a progress bar.
     pub source_records: u64,
     /// Copied per second, over the last few seconds.
@@ -82,6 +90,8 @@ pub struct MirrorPartitionStatus {
     pub source_end_offset: Option<i64>,
     /// The age of `source_end_offset`.
     pub source_age_ms: Option<u64>,
+    /// The offsets before the copy's start that the source has, unless they have expired there.
+    pub deleted_offsets: u64,
     /// The last cut that a reversal or a request to copy again has made.
     pub cut: Option<CutRecords>,
 }

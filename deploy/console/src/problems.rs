@@ -3,8 +3,9 @@
 //! A snapshot gives suspects. Some are problems for certain, such as a broker that is down. For the
 //! others `why` decides, and for all it names the cause.
 
+use ottla_common::mirror::comparison::MirrorVerdict;
 use ottla_common::mirror::status::LinkStatus;
-use ottla_operations::mirror::{Phase, Progress};
+use ottla_operations::mirror::{LinkComparison, Phase, Progress};
 use ottla_operations::why::{Answer, Subject, Verdict};
 
 use crate::snapshot::{GroupRow, Snapshot, TopicRow};
@@ -91,9 +92,13 @@ fn of_partitions(snapshot: &Snapshot, is_outage: bool) -> Vec<Problem> {
 }
 
 fn of_mirror(link: &LinkStatus) -> Option<Problem> {
+    let mismatches = LinkComparison::of(link).mismatches;
+    let differs =
+        mismatches.iter().any(|it| !it.is_passing && it.verdict == MirrorVerdict::Different);
     let (title, state) = match Progress::of_link(link).phase {
         Phase::Stopped => ("Mirror stopped", "has stopped copying partitions"),
         Phase::Unreachable => ("Mirror cut off", "gets no answer from its source"),
+        _ if differs => ("Mirror differs", "does not equal its source"),
         _ => return None,
     };
     Some(certain(Subject::Cluster, false, title, format!("Mirror {} {state}.", link.name)))

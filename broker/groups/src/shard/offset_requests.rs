@@ -3,12 +3,15 @@
 //! Handlers call these methods of the shard, the state of one partition of `__consumer_offsets`.
 //! They add records to the turn (the current call); offsets change when those are replayed.
 
+use bytes::Bytes;
 use ottla_common::types::TopicId;
 use ottla_metadata::features::GROUP_VERSION;
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::limits::GROUPS_PER_SHARD_MAX;
+use ottla_protocol::additions::COPIED_TAG;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::records::offset_commit::{OffsetCommitKey, OffsetCommitValue};
+use ottla_protocol::wire::UnknownTaggedField;
 
 use super::decisions::{carry_out, write};
 use super::{Group, GroupShard, GroupTurn};
@@ -94,7 +97,21 @@ impl GroupShard {
         {
             carry_out(commit.group_id, group.extend_session(commit.member_id, &context), turn);
         }
-        Ok(self.write_offsets(commit, checked.as_deref(), turn))
+        Ok(self.write_offsets(commit, checked.as_deref(), false, turn))
+    }
+
+    /// Commits offsets that a mirror has read at its source, and marks them as copied.
+    ///
+    /// # Errors
+    /// As for [`Self::commit`].
+    pub fn commit_copies(
+        &mut self,
+        commit: &Commit<'_>,
+        turn: &mut GroupTurn,
+    ) -> Result<Vec<ErrorCode>, ErrorCode> {
+        let image = turn.image().clone();
+        let checked = self.check_commit(commit, CommitKind::OffsetCommit, &image)?;
+        Ok(self.write_offsets(commit, checked.as_deref(), true, turn))
     }
 
     /// Commits offsets as part of the producer's open transaction: they take effect when that is
@@ -112,7 +129,7 @@ impl GroupShard {
         let image = turn.image().clone();
         let checked = self.check_commit(commit, CommitKind::TxnOffsetCommit, &image)?;
         turn.in_transaction(producer);
-        Ok(self.write_offsets(commit, checked.as_deref(), turn))
+        Ok(self.write_offsets(commit, checked.as_deref(), false, turn))
     }
 
     /// Writes the offsets that passed the checks. Returns a result for each.
@@ -120,6 +137,7 @@ impl GroupShard {
         &self,
         commit: &Commit<'_>,
         checked: Option<&[Result<(), ErrorCode>]>,
+        are_copies: bool,
         turn: &mut GroupTurn,
     ) -> Vec<ErrorCode> {
         let now_ms = turn.now().wall_time_ms;
@@ -139,6 +157,11 @@ impl GroupShard {
                 return ErrorCode::OffsetMetadataTooLarge;
             }
             let key = offset_key(commit.group_id, offset.topic, offset.partition);
+            // Versions without tagged fields leave it out.
+            let mark = turn.image().mirrors.topic(offset.topic).map(|_| UnknownTaggedField {
+                tag: COPIED_TAG,
+                data: Bytes::from_static(if are_copies { &[1] } else { &[0] }),
+            });
             let value = OffsetCommitValue {
                 offset: offset.offset,
                 leader_epoch: offset.leader_epoch,
@@ -146,7 +169,7 @@ impl GroupShard {
                 commit_timestamp: now_ms,
                 expire_timestamp,
                 topic_id: if has_topic_ids { offset.topic_id } else { TopicId::ZERO },
-                ..OffsetCommitValue::default()
+                unknown_tagged_fields: Vec::from_iter(mark),
             };
             write(&GroupRecord::Offset(key, Some(value)), turn);
             ErrorCode::None

@@ -2,11 +2,12 @@
 //!
 //! Changes need Alter on the cluster: a link creates topics and ACLs, so it can grant any right.
 //! The status needs Describe on the cluster, and omits topics and groups that the client may not
-//! describe.
+//! describe. Of those, it shows only that they differ.
 
 use std::sync::Arc;
 
 use ottla_common::mirror::requests::{MirrorReply, MirrorRequest};
+use ottla_common::mirror::status::LinkStatus;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
 use serde_json::json;
@@ -36,7 +37,10 @@ async fn serve(
     request: Result<MirrorRequest, &'static str>,
 ) -> Result<MirrorReply, AdminError> {
     let request = request.map_err(|text| AdminError::new(ErrorCode::InvalidRequest, text))?;
-    let is_read = matches!(request, MirrorRequest::Describe { .. } | MirrorRequest::List);
+    let is_read = matches!(
+        request,
+        MirrorRequest::Describe { .. } | MirrorRequest::Check { .. } | MirrorRequest::List
+    );
     let operation = if is_read { Operation::Describe } else { Operation::Alter };
     if !context.is_authorized(operation, Resource::Cluster) {
         let (code, message) = Resource::Cluster.denial();
@@ -44,12 +48,11 @@ async fn serve(
     }
     if is_read {
         let mut reply = context.parts.mirrors.serve(request).await?;
-        let sees = |resource: Resource<'_>| context.is_authorized_unaudited(operation, resource);
-        for link in &mut reply.links {
-            link.topics.retain(|topic| sees(Resource::Topic(&topic.name)));
-            link.groups.retain(|group| sees(Resource::Group(&group.name)));
-        }
+        reply.links.iter_mut().for_each(|link| hide_forbidden(context, link));
         return Ok(reply);
+    }
+    if matches!(request, MirrorRequest::AwaitReady { .. }) {
+        return context.parts.mirrors.serve(request).await;
     }
     // A task of its own, so that a change is finished and audited although its client has left.
     let context = context.clone();
@@ -67,6 +70,23 @@ async fn serve(
         let text = "The broker is stopping. Check the mirror's status, and try again.";
         Err(AdminError::new(ErrorCode::RequestTimedOut, text))
     })
+}
+
+fn hide_forbidden(context: &Context, link: &mut LinkStatus) {
+    let sees =
+        |resource: Resource<'_>| context.is_authorized_unaudited(Operation::Describe, resource);
+    link.topics.retain(|topic| sees(Resource::Topic(&topic.name)));
+    link.groups.retain(|group| sees(Resource::Group(&group.name)));
+    for mismatch in link.mismatches.iter_mut().flatten() {
+        let kind = match (mismatch.topic(), &mismatch.name) {
+            (Some(topic), _) if !sees(Resource::Topic(topic)) => "topic",
+            (None, Some(group)) if !sees(Resource::Group(group)) => "group",
+            _ => continue,
+        };
+        link.problems.retain(|problem| *problem != mismatch.reason);
+        mismatch.name = None;
+        mismatch.reason = format!("this concerns a {kind} that you may not describe");
+    }
 }
 
 fn redacted(mut request: MirrorRequest) -> MirrorRequest {

@@ -151,7 +151,8 @@ async fn change(
     }
     let changed = match resource(context, resource_type, name)? {
         ConfigResource::Topic(topic) => match admin.has_topic(topic).await {
-            Ok(true) => admin.alter_topic_config(topic, &change, validate_only).await,
+            Ok(true) if validate_only => admin.alter_topic_config(topic, &change, true).await,
+            Ok(true) => context.parts.mirrors.configure_topic(topic, &change).await,
             Ok(false) => {
                 let text = format!("The topic '{topic}' does not exist.");
                 return Err((ErrorCode::UnknownTopicOrPartition, text));

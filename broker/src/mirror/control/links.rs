@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use ottla_common::clock::wall_time_ms;
-use ottla_common::cluster_tree::{MirrorLink, MirroredTopic, ProducerIdRange};
+use ottla_common::cluster_tree::{CopiedAccess, MirrorLink, MirroredTopic, ProducerIdRange};
 use ottla_common::coordination::protocol::Op;
-use ottla_common::mirror::requests::{LinkChange, MirrorReply, MirrorRequest};
+use ottla_common::mirror::requests::{LinkChange, MirrorReply};
 use ottla_common::mirror::{LinkSettings, MirrorState, StopReason};
 use ottla_common::tasks;
 use ottla_metadata::limits::MIRROR_LINKS_MAX;
@@ -17,6 +17,7 @@ use super::{check_brokers, invalid, link_in, no_link, not_now, select, timed_out
 use crate::controller::admin::{AdminError, create_node};
 use crate::mirror::Mirrors;
 use crate::mirror::link::Selection;
+use crate::mirror::ownership::{SourceIds, acls};
 use crate::mirror::source::{Source, login};
 use crate::mirror::tree::TopicEdit;
 
@@ -92,9 +93,7 @@ impl Mirrors {
         if self.local.image.load().cluster_id.as_deref() == Some(&source_cluster_id) {
             return Err(invalid("The source is this cluster itself. Name a broker of the other."));
         }
-        // Only an Ottla cluster answers, and only if the login may describe it.
-        let theirs = source.admin.cluster().send_to_any(&MirrorRequest::List.wrap()).await.ok();
-        let theirs = theirs.as_ref().and_then(MirrorReply::of);
+        let theirs = source.mirrors().await;
         let returning = if reverse {
             self.returning_topics(&source, &settings, theirs.as_ref()).await?
         } else {
@@ -102,23 +101,37 @@ impl Mirrors {
         };
         let their_range = theirs.and_then(|reply| reply.producer_id_range);
         let link = MirrorLink { settings, source_cluster_id, is_paused: false };
-        self.store(name, &link, their_range).await?;
+        self.store(name, &link, their_range, &self.returned_access(&returning)).await?;
         info!(mirror = name, reverse, "created a mirror");
         let since_ms = wall_time_ms();
         let edit = |edit: &mut TopicEdit<'_>| {
             if edit.mirror.as_ref().is_none_or(|mirror| mirror.state.is_open()) {
+                let reversed_in = Some(edit.raise_all(|epoch| epoch.saturating_add(1)));
                 edit.mirror = Some(MirroredTopic {
                     link: name.to_owned(),
                     source_topic_id: edit.topic.id,
                     since_ms,
+                    reversed_in,
                     may_cut: (0_i32..).take(edit.topic.partitions.len()).collect(),
                     ..MirroredTopic::default()
                 });
-                edit.raise_all(|epoch| epoch.saturating_add(1));
             }
         };
         self.local.edit_topics(&returning, &edit).await?;
         Ok(returning)
+    }
+
+    /// The ACLs that pass to the source with these topics.
+    fn returned_access(&self, returning: &[Arc<str>]) -> CopiedAccess {
+        let (image, mut handed, mut staying) =
+            (self.local.image.load(), SourceIds::new(), SourceIds::new());
+        for topic in image.topics.values().filter(|topic| !topic.is_internal()) {
+            let is_returning = returning.binary_search(&topic.name).is_ok();
+            let side = if is_returning { &mut handed } else { &mut staying };
+            side.insert(topic.name.to_string(), topic.id);
+        }
+        let acls = acls::returned(&self.local.acls(), &handed, &staying);
+        CopiedAccess { acls, ..CopiedAccess::default() }
     }
 
     fn check_room(&self, name: &str) -> Result<(), AdminError> {
@@ -139,10 +152,14 @@ impl Mirrors {
         name: &str,
         link: &MirrorLink,
         taken: Option<i64>,
+        copied: &CopiedAccess,
     ) -> Result<(), AdminError> {
         for _ in 0..ATTEMPTS_MAX {
             self.check_room(name)?;
             let mut ops = vec![create_node(MirrorLink::path(name), link.encode())];
+            if !copied.acls.is_empty() {
+                ops.push(create_node(CopiedAccess::path(name), copied.encode()));
+            }
             let image = self.local.image.load();
             match image.mirrors.producer_id_range {
                 Some(own) if Some(own.first) == taken => {
@@ -167,7 +184,7 @@ impl Mirrors {
         Err(busy())
     }
 
-    /// The topics that the source has taken over from this cluster.
+    /// The topics that the source has taken over from this cluster, sorted by name.
     async fn returning_topics(
         &self,
         source: &Source,
@@ -205,7 +222,7 @@ impl Mirrors {
             if is_ahead || here.partitions.len() > there.partitions.len() {
                 return Err(not_now(format!(
                     "Topic {name} has later leader epochs or more partitions here than in the \
-                     other cluster. Exclude it, or delete it here to have it copied again."
+                     other cluster, so it may have records that only this one has. Exclude it."
                 )));
             }
             names.push(name);
@@ -267,7 +284,10 @@ impl Mirrors {
             mirror.stopped.clear();
             match mirror.stop {
                 Some(StopReason::Outdated) if was_paused => {}
-                Some(StopReason::Outdated) => (mirror.stop, mirror.outdated_at_ms) = (None, None),
+                Some(StopReason::Outdated) => {
+                    (mirror.stop, mirror.outdated_at_ms) = (None, None);
+                    mirror.risked_at_ms = Some(wall_time_ms());
+                }
                 _ => mirror.stop = None,
             }
         };
@@ -282,8 +302,8 @@ impl Mirrors {
             match select(&image, name, &[], |mirror| !mirror.state.is_open())?.first() {
                 None => select(&image, name, &[], |_| true),
                 Some(topic) => Err(not_now(format!(
-                    "Mirror {name:?} still has read-only topics, such as {topic}. Promote them or \
-                     fail over to keep them, or pause the mirror and delete them."
+                    "Mirror {name:?} still has read-only topics, such as {topic}. Promote them, or \
+                     fail over if the source is lost. Both keep their records."
                 ))),
             }
         };

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use ottla_common::clock::wall_time_ms;
 use ottla_common::mirror::MirrorState;
+use ottla_common::mirror::comparison::Aspect;
 use ottla_common::mirror::requests::MirrorReply;
 use ottla_common::mirror::status::{AbortedTransaction, ClampedOffset, OpenedTopic};
 use ottla_common::types::TopicPartition;
@@ -22,7 +23,7 @@ use super::reports::{SealedPartition, Transactor, partition_status};
 use super::{no_link, select, timed_out};
 use crate::controller::admin::AdminError;
 use crate::mirror::error::NotReady;
-use crate::mirror::following::offsets::CopyEnds;
+use crate::mirror::following::clamping::CopyEnds;
 use crate::mirror::link::{Led, Link};
 use crate::mirror::tree::TopicEdit;
 use crate::mirror::{Mirrors, rules};
@@ -86,6 +87,10 @@ impl Mirrors {
         link: &str,
         names: &[Arc<str>],
     ) -> Result<Vec<OpenedTopic>, AdminError> {
+        if self.local.image.load().mirrors.link(link).is_some() {
+            // A failure must not keep topics closed. The controller repeats and reports it.
+            let _ = self.local.store_owners(link).await;
+        }
         let deadline = Instant::now() + OPEN_TIMEOUT;
         let (mut sealed, mut clamped) = (Sealed::new(), Vec::new());
         loop {
@@ -229,7 +234,7 @@ impl Mirrors {
                     Some(_) => self.roll_back(&link.name, &names, draining).await,
                     None => self.open(&link.name, &names).await.map(drop),
                 };
-                problems.extend(result.err().map(|error| error.message));
+                problems.extend(result.err().map(|error| Aspect::Topics.pending(error.message)));
             }
             link.report("opening", problems);
         }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use ottla_common::mirror::comparison::Aspect;
 use ottla_common::mirror::status::ClampedOffset;
 use ottla_common::types::{BrokerId, TopicId, Zxid};
 use ottla_protocol::additions::{MIRROR_PEER_TAG, json_field, json_of};
@@ -13,13 +14,17 @@ use ottla_protocol::messages::describe_cluster::{DescribeClusterRequest, Describ
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
+use super::comparison;
 use super::reports::{LinkReport, SealedPartition};
 use crate::mirror::Mirrors;
-use crate::mirror::following::offsets::{self, CopyEnds};
+use crate::mirror::following::clamping::{self, CopyEnds};
 
 /// How long a broker works on a request, and how long the sender waits for it.
 const SERVE_TIMEOUT: Duration = Duration::from_secs(8);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a report waits for another look at the source.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// How often a broker looks whether its forwarded writes are answered.
 const DRAIN_POLL: Duration = Duration::from_millis(2);
@@ -36,6 +41,9 @@ pub(crate) struct PeerRequest {
 pub(super) enum Ask {
     Report {
         link: Option<String>,
+        /// Whether to look at the link's source first.
+        #[serde(default)]
+        is_fresh: bool,
     },
     /// Answered when no write to these topics is on its way to the source.
     Drain {
@@ -128,7 +136,19 @@ impl Mirrors {
     async fn carry_out(self: &Arc<Self>, ask: Ask) -> Result<PeerReply, String> {
         let mut reply = PeerReply::default();
         match ask {
-            Ask::Report { link } => reply.links = self.reports(link.as_deref()),
+            Ask::Report { link: name, is_fresh } => {
+                let mut is_late = false;
+                if let Some(link) =
+                    name.as_deref().filter(|_| is_fresh).and_then(|it| self.link(it))
+                {
+                    is_late = timeout(REFRESH_TIMEOUT, comparison::refresh(&link)).await.is_err();
+                }
+                reply.links = self.reports(name.as_deref());
+                for report in reply.links.iter_mut().filter(|_| is_late) {
+                    let late = Aspect::Link.pending("the source has not answered in time");
+                    report.mismatches.get_or_insert_default().push(late);
+                }
+            }
             Ask::Drain { topics } => {
                 while self.permits.any_for(&topics) {
                     sleep(DRAIN_POLL).await;
@@ -143,7 +163,7 @@ impl Mirrors {
             Ask::Clamp { ends } => {
                 let shards = self.local.groups.partitions();
                 let clamping: Vec<_> =
-                    shards.iter().map(|it| offsets::clamp(&self.local, *it, &ends)).collect();
+                    shards.iter().map(|it| clamping::to_ends(&self.local, *it, &ends)).collect();
                 for (clamped, shard) in join_all(clamping).await.into_iter().zip(shards) {
                     if let Ok(clamped) = clamped {
                         reply.clamped.extend(clamped);

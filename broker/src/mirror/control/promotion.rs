@@ -1,7 +1,7 @@
 //! Promotes topics: opens them for writes with everything that the source has.
 //!
 //! 1. Wait, while writes are still forwarded, until the copy is close behind and no producer writes
-//!    to the source directly.
+//!    to the source directly. Then copy configs and rights for the last time.
 //! 2. Mark the topics as draining. Brokers hold new writes, and confirm that the source has
 //!    answered those that they had forwarded.
 //! 3. Wait until all that the source has is committed here, copy the groups' offsets, and see that
@@ -38,7 +38,7 @@ const DRAIN_POLL: Duration = Duration::from_millis(10);
 
 type SourceEnds = BTreeMap<TopicPartition, i64>;
 
-struct Promotion<'a> {
+pub(super) struct Promotion<'a> {
     mirrors: &'a Arc<Mirrors>,
     link: Arc<Link>,
     topics: Vec<Arc<str>>,
@@ -65,21 +65,11 @@ impl Mirrors {
         limits: PromoteLimits,
     ) -> Result<MirrorReply, AdminError> {
         let image = self.local.image.load();
-        let value = link_in(&image, name)?;
+        link_in(&image, name)?;
         let unopened = select(&image, name, topics, |mirror| !mirror.state.is_open())?;
-        let topics = select(&image, name, topics, |mirror| mirror.state.is_copying())?;
         let mut held_at = None;
-        if !topics.is_empty() {
-            check_brokers(&image)?;
-            if value.is_paused {
-                return Err(not_now(format!(
-                    "Mirror {name:?} is paused. Resume it, or fail over to open its topics as \
-                     they are."
-                )));
-            }
-            let link = self.link(name).ok_or_else(|| no_link(name))?;
-            let promotion = Promotion { mirrors: self, link, topics, limits };
-            promotion.catch_up().await?;
+        if let Some(promotion) = self.ready_promotion(name, topics, limits).await? {
+            self.ask_all(Ask::Report { link: Some(name.to_owned()), is_fresh: true }).await;
             held_at = Some(Instant::now());
             promotion.drain_and_seal().await?;
         }
@@ -88,6 +78,29 @@ impl Mirrors {
             held_at.map_or(0, |at| u64::try_from(at.elapsed().as_millis()).unwrap_or(0));
         info!(mirror = name, topics = opened.len(), paused_ms, "promoted mirrored topics");
         Ok(MirrorReply { opened, paused_ms, ..MirrorReply::default() })
+    }
+
+    /// The wait of step 1, which changes nothing. `None` if no topic is being copied.
+    pub(super) async fn ready_promotion(
+        self: &Arc<Self>,
+        name: &str,
+        topics: &[String],
+        limits: PromoteLimits,
+    ) -> Result<Option<Promotion<'_>>, AdminError> {
+        let image = self.local.image.load();
+        let value = link_in(&image, name)?;
+        let topics = select(&image, name, topics, |mirror| mirror.state.is_copying())?;
+        if topics.is_empty() {
+            return Ok(None);
+        }
+        check_brokers(&image)?;
+        if value.is_paused {
+            return Err(not_now(format!("Mirror {name:?} is paused. Resume it first.")));
+        }
+        let link = self.link(name).ok_or_else(|| no_link(name))?;
+        let promotion = Promotion { mirrors: self, link, topics, limits };
+        promotion.catch_up().await?;
+        Ok(Some(promotion))
     }
 
     /// Lets the topics that the promotion with this deadline drains be forwarded again.
@@ -133,8 +146,8 @@ impl Promotion<'_> {
             };
             if let Some(reason) = mirror.stop.or(mirror.stopped.values().next().copied()) {
                 return Err(not_now(format!(
-                    "Copying of topic {name} has stopped: {reason}. Copy it again, or fail over \
-                     to open it as it is."
+                    "Copying of topic {name} has stopped: {reason}. The mirror's status says what \
+                     you can do."
                 )));
             }
         }
@@ -279,8 +292,8 @@ impl Promotion<'_> {
     }
 
     async fn survey(&self) -> Survey {
-        let replies =
-            self.mirrors.ask_all(Ask::Report { link: Some(self.link.name.to_string()) }).await;
+        let link = Some(self.link.name.to_string());
+        let replies = self.mirrors.ask_all(Ask::Report { link, is_fresh: false }).await;
         let reports = replies.into_values().flatten().flat_map(|reply| reply.links);
         let (mut survey, image) = (Survey::default(), self.link.local.image.load());
         for (topic, report) in reports.flat_map(|report| report.topics) {

@@ -4,10 +4,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ottla_common::mirror::comparison::Mismatch;
 use ottla_common::mirror::status::{DirectProducer, MirrorPartitionStatus, MirroredGroup};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use super::comparison;
 use crate::mirror::Mirrors;
 use crate::mirror::link::{Led, Link, LocalBroker};
 use crate::mirror::progress::Progress;
@@ -27,6 +29,12 @@ pub(crate) struct LinkReport {
     pub topics: BTreeMap<String, TopicReport>,
     pub groups: Vec<MirroredGroup>,
     pub problems: Vec<String>,
+    /// With the problems. `None` from a broker of a version that does not compare.
+    pub mismatches: Option<Vec<Mismatch>>,
+    /// Whether it compares topics, configs and rights.
+    pub is_controller: bool,
+    /// The partitions of `__consumer_offsets` whose groups it compares.
+    pub shards: Vec<i32>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -47,6 +55,10 @@ pub(crate) struct PartitionReport {
     pub has_open_transaction: bool,
     /// Whether the source is known to continue the log.
     pub agrees: bool,
+    /// False if the source has no partition that this one has to equal.
+    pub is_compared: bool,
+    /// Whether the source has yet to say if the deleted offsets have expired.
+    pub may_have_expired: bool,
 }
 
 /// A leader's answer when a topic is sealed.
@@ -98,7 +110,7 @@ impl Mirrors {
 
 fn report(link: &Link) -> LinkReport {
     let (image, round) = (link.local.image.load(), link.groups.last());
-    let source = link.source().ok();
+    let (source, mut problems) = (link.source().ok(), link.problems());
     let answered_at =
         source.as_ref().map(|source| source.cluster.refreshed_at().unwrap_or(source.made_at));
     let mut report = LinkReport {
@@ -111,7 +123,9 @@ fn report(link: &Link) -> LinkReport {
         copied_records: link.copied_records.get(),
         forwarded_records: link.forwarded_records.get(),
         groups: round.groups(),
-        problems: link.problems(),
+        problems: problems.iter().map(|problem| problem.reason.clone()).collect(),
+        is_controller: link.local.is_controller(),
+        shards: round.shards.clone(),
         ..LinkReport::default()
     };
     for led in link.local.led(&image, &link.name) {
@@ -119,10 +133,10 @@ fn report(link: &Link) -> LinkReport {
         report.stopped_partitions += usize::from(led.mirror.stop_of(name.partition).is_some());
         // Any broker answers for the metadata. A lag of 0 means nothing while a leader is silent.
         let at_source = source.as_ref().and_then(|source| source.topic(&name.topic));
-        if led.mirror.state.is_copying()
-            && led.mirror.stop_of(name.partition).is_none()
-            && at_source.is_some_and(|topic| !topic.replaces(led.mirror.source_topic_id))
-        {
+        let at_source = at_source.filter(|topic| !topic.replaces(led.mirror.source_topic_id));
+        let is_fetched =
+            led.mirror.state.is_copying() && led.mirror.stop_of(name.partition).is_none();
+        if is_fetched && at_source.is_some() {
             let silence_ms = u64::try_from(progress.silence().as_millis()).unwrap_or(u64::MAX);
             report.source_silence_ms = report.source_silence_ms.max(silence_ms);
         }
@@ -135,9 +149,16 @@ fn report(link: &Link) -> LinkReport {
             has_open_transaction: led.partition.last_stable_offset() < status.end_offset,
             log_end_offset: led.partition.log_end_offset(),
             agrees: progress.agrees(led.leader_epoch),
+            is_compared: is_fetched
+                || !led.mirror.is_copied_back
+                    && at_source.is_some_and(|topic| topic.partition(name.partition).is_ok()),
+            may_have_expired: status.deleted_offsets > 0
+                && progress.expiry().is_none_or(|expiry| expiry.start != status.start_offset),
             status,
         });
     }
+    problems.extend(comparison::mismatches(link, &image, &report));
+    report.mismatches = Some(problems);
     report
 }
 
@@ -146,14 +167,22 @@ pub(super) fn partition_status(
     led: &Led,
     progress: Option<&Progress>,
 ) -> MirrorPartitionStatus {
-    let (Led { partition, mirror, .. }, source) = (led, progress.and_then(Progress::source));
-    let number = partition.topic_partition().partition;
+    let Led { partition, mirror, .. } = led;
+    let source = progress.and_then(Progress::source).filter(|_| !mirror.is_copied_back);
+    let (number, start_offset) =
+        (partition.topic_partition().partition, partition.log_start_offset());
     let opened_at = usize::try_from(number).ok().and_then(|at| mirror.end_offsets.get(at).copied());
+    let copy = progress.filter(|_| !mirror.state.is_open());
     MirrorPartitionStatus {
         partition: number,
         leader: Some(local.broker_id),
-        start_offset: partition.log_start_offset(),
-        end_offset: opened_at.unwrap_or_else(|| partition.high_watermark()),
+        start_offset,
+        // Nothing was copied into a partition that was added to an open topic.
+        end_offset: match mirror.state.is_open() {
+            true => opened_at.unwrap_or(0),
+            false => partition.high_watermark(),
+        },
+        deleted_offsets: copy.map_or(0, |progress| progress.deleted_offsets(start_offset)),
         source_start_offset: source.and_then(|source| source.start),
         source_end_offset: source.map(|source| source.end),
         source_age_ms: source.map(|source| age_ms(source.seen_at)),

@@ -4,20 +4,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_common::cluster_tree::{MirrorLink, MirroredTopic};
+use ottla_common::mirror::comparison::{Aspect, Mismatch};
 use ottla_common::mirror::requests::MirrorReply;
 use ottla_common::mirror::status::{
     DirectProducer, LinkStatus, MirrorPartitionStatus, MirrorTopicStatus, StoppedPartition,
 };
 use ottla_metadata::image::{MetadataImage, TopicImage};
 
+use super::comparison::{self, SOURCE_AGE_MAX_MS};
 use super::peers::Ask;
 use super::reports::{LinkReport, TopicReport};
 use super::{check_brokers, link_in};
 use crate::controller::admin::AdminError;
 use crate::mirror::Mirrors;
-
-/// An older end of a source's partition says nothing about the lag now.
-const SOURCE_AGE_MAX_MS: u64 = 20_000;
+use crate::mirror::link::bounded;
 
 impl Mirrors {
     pub(super) fn list(&self) -> MirrorReply {
@@ -34,25 +34,70 @@ impl Mirrors {
         self: &Arc<Self>,
         name: Option<String>,
         with_partitions: bool,
+        is_fresh: bool,
     ) -> Result<MirrorReply, AdminError> {
         if let Some(name) = &name {
             link_in(&self.local.image.load(), name)?;
         }
-        let mut reply = self.list();
-        reply.links.retain(|link| name.as_ref().is_none_or(|name| *name == link.name));
-        if reply.links.is_empty() {
-            return Ok(reply);
+        if self.local.image.load().mirrors.links.is_empty() {
+            return Ok(self.list());
         }
-        let replies = self.ask_all(Ask::Report { link: name }).await;
+        let replies = self.ask_all(Ask::Report { link: name.clone(), is_fresh }).await;
+        let (mut reply, image) = (self.list(), self.local.image.load());
+        reply.links.retain(|link| name.as_ref().is_none_or(|name| *name == link.name));
         for link in &mut reply.links {
             let reports = replies.values().flatten().flat_map(|reply| &reply.links);
             let reports: Vec<&LinkReport> =
                 reports.filter(|report| report.name == link.name).collect();
-            merge(link, &reports, with_partitions);
-            let failures = replies.values().filter_map(|reply| reply.as_ref().err());
-            link.problems.extend(failures.map(|why| format!("no report from {why}")));
+            merge(link, &reports);
+            let mut all = self.left_out(link, &reports);
+            for why in replies.values().filter_map(|reply| reply.as_ref().err()) {
+                link.problems.push(format!("no report from {why}"));
+                all.push(Aspect::Link.pending(format!("no report from {why}")));
+            }
+            if let Some(value) = image.mirrors.link(&link.name) {
+                all.extend(comparison::stored(&image, &link.name, value));
+            }
+            all.extend(reports.iter().flat_map(|it| it.mismatches.iter().flatten().cloned()));
+            all.sort();
+            all.dedup();
+            link.mismatches = Some(all);
+            if !with_partitions {
+                link.topics.iter_mut().for_each(|topic| topic.partitions.clear());
+            }
         }
         Ok(reply)
+    }
+
+    /// What no broker has compared.
+    fn left_out(&self, link: &LinkStatus, reports: &[&LinkReport]) -> Vec<Mismatch> {
+        let mut all = Vec::new();
+        let older = reports.iter().filter(|report| report.mismatches.is_none());
+        if older.clone().next().is_some() {
+            let text = "a broker runs a version that does not compare the clusters";
+            all.push(Aspect::Link.unknown(text));
+            all.extend(
+                older.flat_map(|it| &it.problems).map(|it| Aspect::Link.unknown(it.as_str())),
+            );
+        } else {
+            if !reports.iter().any(|report| report.is_controller) {
+                all.push(Aspect::Link.pending("no controller compares topics, configs and rights"));
+            }
+            let count = self.local.groups.partition_count().unwrap_or(1);
+            let is_covered = |shard| reports.iter().any(|report| report.shards.contains(&shard));
+            let is_copying = reports.iter().any(|report| report.is_copying);
+            if is_copying && !link.settings.groups.include.is_empty() && !(0..count).all(is_covered)
+            {
+                all.push(Aspect::Groups.pending("some groups have no coordinator in this cluster"));
+            }
+        }
+        for MirrorTopicStatus { name, partitions, .. } in &link.topics {
+            if let Some(lost) = partitions.iter().find(|it| it.leader.is_none()) {
+                let text = format!("{name}-{} has no leader in this cluster", lost.partition);
+                all.push(Aspect::Records.pending(text).of(name));
+            }
+        }
+        bounded(all)
     }
 }
 
@@ -82,6 +127,7 @@ fn listed_topic(topic: &TopicImage, mirror: &MirroredTopic) -> MirrorTopicStatus
         id: topic.id,
         state: mirror.state,
         own_epoch: mirror.own_epoch,
+        is_copied_back: mirror.is_copied_back,
         partition_count: topic.partitions.len(),
         unknown_partitions: topic.partitions.len(),
         stopped: whole.into_iter().chain(single).collect(),
@@ -89,7 +135,7 @@ fn listed_topic(topic: &TopicImage, mirror: &MirroredTopic) -> MirrorTopicStatus
     }
 }
 
-fn merge(link: &mut LinkStatus, reports: &[&LinkReport], with_partitions: bool) {
+fn merge(link: &mut LinkStatus, reports: &[&LinkReport]) {
     for report in reports {
         link.source_silence_ms = link.source_silence_ms.max(report.source_silence_ms);
         link.offsets_age_ms = link.offsets_age_ms.max(report.offsets_age_ms);
@@ -104,9 +150,6 @@ fn merge(link: &mut LinkStatus, reports: &[&LinkReport], with_partitions: bool) 
         let parts: Vec<_> =
             reports.iter().filter_map(|report| report.topics.get(&topic.name)).collect();
         merge_topic(topic, &parts);
-        if !with_partitions {
-            topic.partitions.clear();
-        }
     }
 }
 
@@ -126,6 +169,7 @@ fn merge_topic(topic: &mut MirrorTopicStatus, reports: &[&TopicReport]) {
             let records = u64::try_from(end.saturating_sub(start)).unwrap_or(0);
             topic.source_records = topic.source_records.saturating_add(records);
         }
+        topic.deleted_offsets = topic.deleted_offsets.saturating_add(status.deleted_offsets);
         topic.partitions.push(status);
     }
     [topic.bytes_per_second, topic.records_per_second, topic.source_records_per_second] = [0, 1, 2]

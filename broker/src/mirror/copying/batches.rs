@@ -15,6 +15,17 @@ pub(super) struct NewBatches {
     pub later_epoch: Option<i32>,
 }
 
+impl NewBatches {
+    /// Whether the source has removed any of the records from `offset` up to the last of these.
+    pub(super) fn have_gaps(&self, mut offset: i64) -> bool {
+        self.headers.iter().any(|header| {
+            let follows =
+                header.base_offset <= std::mem::replace(&mut offset, header.next_offset());
+            !follows || header.records_count <= header.last_offset_delta
+        })
+    }
+}
+
 /// The whole batches after the log's `end` that a leader of this epoch may append.
 ///
 /// Message sets of formats 0 and 1 are converted. A batch without a leader epoch gets that of the
@@ -83,6 +94,9 @@ mod tests {
         let new = prepare(sent.into(), LogEnd { offset: 4, epoch: 1 }, 5).unwrap();
         assert_eq!(new.records, [batch(4, 1), batch(6, 2), batch(7, 2)].concat());
         assert_eq!((new.headers.len(), new.later_epoch), (3, Some(9)));
+        assert!(new.have_gaps(4));
+        let whole = prepare(batch(4, 1).into(), LogEnd { offset: 4, epoch: 1 }, 5).unwrap();
+        assert!(!whole.have_gaps(4) && whole.have_gaps(3));
     }
 
     #[test]

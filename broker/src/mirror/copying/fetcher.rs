@@ -17,6 +17,7 @@ use ottla_client::cluster::{
 };
 use ottla_client::consumer::{FetchPosition, FetchSession, LAST_VERSION_BY_NAME};
 use ottla_common::kafka_client::{ClientError, Connection};
+use ottla_common::mirror::comparison::Aspect;
 use ottla_common::tasks;
 use ottla_common::types::{BrokerId, TopicId, TopicPartition};
 use ottla_metadata::limits::MIRROR_FETCH_SIZE_MAX;
@@ -81,7 +82,7 @@ impl Fetcher {
             };
             let problem =
                 format!("cannot fetch from broker {} of the source: {error}", self.broker);
-            self.link.report(&self.duty, [problem]);
+            self.link.report(&self.duty, [Aspect::Records.pending(problem)]);
             self.link.leaders_changed.notify_one();
             // The broker may come back with a shorter log before the metadata shows a new epoch.
             copies.values_mut().for_each(PartitionCopy::invalidate_position);
@@ -227,7 +228,7 @@ impl Fetcher {
                         out_of_range.insert(name.clone(), copy.assigned.source_epoch);
                         return Ok(());
                     }
-                    let (bytes, records) = copy.append(data, own)?;
+                    let (bytes, records) = copy.append(data, own, &self.link.local)?;
                     self.link.copied_bytes.add(bytes);
                     self.link.copied_records.add(records);
                     self.throttle.count(bytes);

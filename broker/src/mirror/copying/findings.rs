@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ottla_common::mirror::comparison::Aspect;
 use ottla_common::mirror::{CutRecords, StopReason};
 use ottla_common::types::{TopicId, TopicPartition};
 use tracing::warn;
@@ -74,10 +75,8 @@ pub(super) async fn record(link: &Link, found: Vec<Found>) {
         }
     };
     let written = link.local.edit_topics(&names, &edit).await;
-    link.report(
-        "tree",
-        written.err().map(|error| format!("cannot update mirrored topics: {error}")),
-    );
+    let problem = written.err().map(|error| format!("cannot update mirrored topics: {error}"));
+    link.report("tree", problem.map(|text| Aspect::Records.pending(text)));
 }
 
 fn apply(edit: &mut TopicEdit<'_>, link: &str, found: &Found) {

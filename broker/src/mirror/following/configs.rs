@@ -1,20 +1,23 @@
-//! Copies the configs of topics. The two clusters' defaults differ, so a value that a topic has by
-//! default at the source becomes an override here, unless it is the default here too.
+//! Copies the configs of topics, and compares their effective values. The two clusters' defaults
+//! differ, so a value that a topic has by default at the source becomes an override here, unless it
+//! is the default here too.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_client::admin::{ConfigResource, ConfigSource};
 use ottla_common::cluster_tree::MirrorLink;
+use ottla_common::mirror::comparison::{Aspect, Mismatch};
 use ottla_metadata::config::Overrides;
 use ottla_metadata::config::describe::describe_topic;
 use ottla_metadata::config::dynamic::{AlterOp, Alteration};
+use ottla_metadata::config::portability::in_kafkas_terms;
 use ottla_protocol::ErrorCode;
 
 use crate::controller::configs::ConfigChange;
 use crate::mirror::error::SourceError;
 use crate::mirror::link::Link;
-use crate::mirror::source::Source;
+use crate::mirror::source::{Source, SourceTopics};
 
 const TOPICS_PER_REQUEST: usize = 200;
 
@@ -30,120 +33,278 @@ const NEVER_COPIED: [&str; 8] = [
     "message.timestamp.difference.",
 ];
 
-/// Prefixes of the keys for which this cluster's default holds, unless the topic itself sets one.
-/// The source's default must not weaken what this cluster promises.
+/// Prefixes of the keys for which the source's default counts only if it is the safer one.
 const OWN_DEFAULTS: [&str; 6] =
     ["acks.all.", "file.delete.", "flush.", "min.insync.", "preallocate", "unclean."];
 
-/// Keys with the override that they need here, if any. Other keys are not the mirror's to change.
-pub(super) type Configs = BTreeMap<String, Option<String>>;
+const MIN_INSYNC: &str = "min.insync.replicas";
+
+pub(super) type NewConfigs = Vec<(String, Option<String>)>;
+
+/// A config of a topic at the source.
+struct SourceConfig {
+    key: String,
+    value: String,
+    /// Whether the topic itself sets it.
+    is_set: bool,
+}
+
+/// The configs of a topic in this cluster.
+struct Here<'a> {
+    defaults: &'a Overrides,
+    overrides: &'a Overrides,
+    own: &'a BTreeSet<String>,
+    /// Whether a longer retention than the source's stays.
+    keeps_more: bool,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Wanted<'a> {
+    AsItIs,
+    /// `None` deletes the override.
+    Override(Option<String>),
+    /// This value was set here, and stays although the source has another.
+    Own(&'a str),
+}
 
 /// The configs of those topics for which the source shows them.
-pub(super) async fn read(
-    link: &Link,
+async fn read(
     source: &Source,
     names: &[Arc<str>],
-    problems: &mut Vec<String>,
-) -> Vec<(Arc<str>, Configs)> {
+    problems: &mut Vec<Mismatch>,
+) -> Vec<(Arc<str>, Vec<SourceConfig>)> {
     let asked: Vec<_> = names.iter().map(|name| ConfigResource::topic(&**name)).collect();
     let results = source.admin.describe_configs_with(&asked, None, false).await;
-    let results = results.map_err(|error| problems.push(SourceError::from(error).to_string()));
-    let effective = link.local.dynamic.at(&link.local.image.load());
-    let defaults = describe_topic(&Overrides::new(), &effective.layers()).into_iter();
-    let defaults: Overrides =
-        defaults.filter_map(|entry| Some((entry.name, entry.value?))).collect();
+    let results = results.unwrap_or_else(|error| {
+        problems.push(Aspect::Configs.pending(SourceError::from(error).to_string()));
+        Vec::new()
+    });
     let mut topics = Vec::new();
-    for (ConfigResource { name, .. }, entries) in results.unwrap_or_default() {
-        let entries = match entries.map_err(|error| error.code()) {
-            Ok(entries) => entries,
-            Err(None | Some(ErrorCode::UnknownTopicOrPartition)) => continue,
-            Err(Some(code)) => {
-                problems.push(format!(
-                    "cannot read the configs of topic {name} at the source ({code}); the mirror's \
-                     login needs DescribeConfigs on it"
-                ));
-                continue;
+    for (ConfigResource { name, .. }, entries) in results {
+        let failed = format!("cannot read the configs of topic {name} at the source");
+        match entries {
+            Ok(entries) => {
+                let configs = entries.iter().filter_map(|entry| {
+                    let key = entry.name.to_string();
+                    let value = in_kafkas_terms(&key, entry.value.as_deref()?)?.to_owned();
+                    let is_set = entry.source == ConfigSource::DynamicTopic;
+                    Some(SourceConfig { key, value, is_set })
+                });
+                topics.push((name.into(), configs.collect()));
             }
-        };
-        let mut configs = Configs::new();
-        for entry in &entries {
-            let Some(value) = entry.value.as_deref() else { continue };
-            let is_set = entry.source == ConfigSource::DynamicTopic;
-            let Some(wanted) = wanted(&entry.name, value, is_set, &defaults) else { continue };
-            let config = (entry.name.to_string(), wanted);
-            let refusal = config.1.as_ref().and_then(|_| {
-                link.local.admin.checked_topic_overrides(std::slice::from_ref(&config)).err()
-            });
-            match refusal {
-                Some(error) => {
-                    problems.push(format!("a config of topic {name} is not copied: {error}"))
-                }
-                None => configs.extend([config]),
+            Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
+                let text = format!("{failed}; the mirror's login needs DescribeConfigs on it");
+                problems.push(Aspect::Configs.unknown(text).of(&name));
+            }
+            Err(error) => {
+                problems.push(Aspect::Configs.pending(format!("{failed}: {error}")).of(&name))
             }
         }
-        topics.push((name.into(), configs));
     }
     topics
 }
 
-/// `None` leaves the key alone.
-fn wanted(key: &str, value: &str, is_set: bool, defaults: &Overrides) -> Option<Option<String>> {
-    let is_among = |prefixes: &[&str]| prefixes.iter().any(|prefix| key.starts_with(prefix));
-    if is_among(&NEVER_COPIED) || !is_set && is_among(&OWN_DEFAULTS) {
-        return None;
-    }
-    Some((is_set || defaults.get(key)? != value).then(|| value.to_owned()))
+fn defaults(link: &Link) -> Overrides {
+    let effective = link.local.dynamic.at(&link.local.image.load());
+    let defaults = describe_topic(&Overrides::new(), &effective.layers()).into_iter();
+    defaults.filter_map(|entry| Some((entry.name, entry.value?))).collect()
 }
 
-/// Updates the topics that are being copied. Returns the problems.
-pub(super) async fn follow(link: &Link, value: &MirrorLink, source: &Source) -> Vec<String> {
-    let image = link.local.image.load();
-    let topics = image.mirrors.topics_of(&link.name);
-    let copied = topics.filter(|(_, mirror)| mirror.state.is_copying() && mirror.stop.is_none());
+/// Whether a value keeps records better than another. False for keys without such an order.
+fn is_safer(key: &str, value: &str, other: &str) -> bool {
+    let rank = |text: &str| match key {
+        MIN_INSYNC => text.trim().parse().ok(),
+        "retention.ms" | "retention.bytes" => {
+            text.trim().parse().ok().map(|limit: i64| if limit < 0 { i64::MAX } else { limit })
+        }
+        "unclean.leader.election.enable" => Some(i64::from(text.eq_ignore_ascii_case("false"))),
+        "acks.all.durability" => Some(i64::from(text == "disk")),
+        _ => None,
+    };
+    rank(value).zip(rank(other)).is_some_and(|(one, other): (i64, i64)| one > other)
+}
+
+fn wanted<'a>(config: &SourceConfig, here: &Here<'a>) -> Wanted<'a> {
+    let SourceConfig { key, value, is_set } = config;
+    let is_among = |prefixes: &[&str]| prefixes.iter().any(|prefix| key.starts_with(prefix));
+    let (default, set_here) = (here.defaults.get(key), here.overrides.get(key));
+    if is_among(&NEVER_COPIED) || !is_set && default.is_none() {
+        return Wanted::AsItIs;
+    }
+    let effective = set_here.or(default).map_or("", String::as_str);
+    let only_if_safer =
+        !is_set && is_among(&OWN_DEFAULTS) || here.keeps_more && key.starts_with("retention.");
+    if only_if_safer && !is_safer(key, value, effective) {
+        return Wanted::AsItIs;
+    }
+    if here.own.contains(key) {
+        let is_as_good =
+            effective == value || is_among(&OWN_DEFAULTS) && is_safer(key, effective, value);
+        return if is_as_good { Wanted::AsItIs } else { Wanted::Own(effective) };
+    }
+    let wanted = (*is_set || default != Some(value)).then_some(value);
+    if wanted == set_here { Wanted::AsItIs } else { Wanted::Override(wanted.cloned()) }
+}
+
+/// The overrides that a topic needs changed. What differs after that is added to `problems`.
+fn changes(
+    link: &Link,
+    topic: &str,
+    configs: &[SourceConfig],
+    here: &Here<'_>,
+    problems: &mut Vec<Mismatch>,
+) -> NewConfigs {
+    let mut changes = NewConfigs::new();
+    for config in configs {
+        let SourceConfig { key, value, .. } = config;
+        let text = match wanted(config, here) {
+            Wanted::AsItIs => continue,
+            Wanted::Own(own) => format!(
+                "topic {topic} has {key}={value} at the source, and {own} was set here; delete the \
+                 config here to follow the source"
+            ),
+            Wanted::Override(wanted) => {
+                let change = (key.clone(), wanted);
+                let refusal = change.1.as_ref().and_then(|_| {
+                    link.local.admin.checked_topic_overrides(std::slice::from_ref(&change)).err()
+                });
+                let Some(error) = refusal else {
+                    changes.push(change);
+                    continue;
+                };
+                format!("a config of topic {topic} is not copied: {error}")
+            }
+        };
+        problems.push(Aspect::Configs.different(text).of(topic));
+    }
+    changes
+}
+
+/// The overrides of topics that are about to be created. Omits those whose configs are not known.
+pub(super) async fn for_new_topics(
+    link: &Link,
+    source: &Source,
+    names: &[Arc<str>],
+    problems: &mut Vec<Mismatch>,
+) -> Vec<(Arc<str>, NewConfigs)> {
+    let (found, defaults) = (read(source, names, problems).await, defaults(link));
+    let (overrides, own) = (Overrides::new(), BTreeSet::new());
+    let here = Here { defaults: &defaults, overrides: &overrides, own: &own, keeps_more: false };
+    let mut topics = Vec::new();
+    for (name, configs) in found {
+        let changes = changes(link, &name, &configs, &here, problems);
+        topics.push((name, changes));
+    }
+    topics
+}
+
+/// Updates the topics that are being copied. Returns what differs after that.
+pub(super) async fn follow(
+    link: &Link,
+    value: &MirrorLink,
+    source: &Source,
+    at_source: &SourceTopics,
+) -> Vec<Mismatch> {
+    let (image, defaults, mut problems) = (link.local.image.load(), defaults(link), Vec::new());
+    let copied = image.mirrors.topics_of(&link.name).filter(|(name, mirror)| {
+        mirror.state.is_copying() && mirror.stop.is_none() && at_source.contains_key(*name)
+    });
     let names: Vec<Arc<str>> = copied.map(|(name, _)| Arc::clone(name)).collect();
-    let mut problems = Vec::new();
     for names in names.chunks(TOPICS_PER_REQUEST) {
-        for (name, configs) in read(link, source, names, &mut problems).await {
-            let changes =
-                changes(configs, &image.topic_overrides(&name), value.settings.is_standby);
-            if !changes.is_empty() && names.contains(&name) {
-                let change = ConfigChange::Alter(changes);
-                let failure =
-                    link.local.admin.alter_topic_config(&name, &change, false).await.err();
-                problems.extend(failure.map(|why| format!("cannot configure topic {name}: {why}")));
+        for (name, configs) in read(source, names, &mut problems).await {
+            // The owner may have changed while the source answered.
+            let image = link.local.image.load();
+            let mirror = image.mirrors.topic(&name);
+            let mirror = mirror.filter(|it| *it.link == *link.name && it.state.is_copying());
+            let (Some(mirror), Some(topic)) = (mirror, image.topic(&name)) else { continue };
+            let overrides = image.topic_overrides(&name);
+            let here = Here {
+                defaults: &defaults,
+                overrides: &overrides,
+                own: &mirror.own_configs,
+                keeps_more: value.settings.is_standby,
+            };
+            let changes = changes(link, &name, &configs, &here, &mut problems);
+            let replicas = topic.partitions.iter().map(|it| it.replicas.len()).min().unwrap_or(0);
+            problems.extend(too_few_replicas(&name, replicas, &configs, at_source));
+            if let Err(text) = apply(link, &name, changes).await {
+                problems.push(Aspect::Configs.different(text).of(&name));
             }
         }
     }
     problems
 }
 
-/// A standby takes the source's retention only when its topic is created.
-fn changes(configs: Configs, current: &Overrides, is_standby: bool) -> Vec<Alteration> {
-    let changed = configs.into_iter().filter(|(key, value)| {
-        current.get(key) != value.as_ref() && !(is_standby && key.starts_with("retention."))
-    });
-    let alterations = changed.map(|(name, value)| {
+/// A write needs `min.insync.replicas` replicas, but at most as many as its partition has.
+fn too_few_replicas(
+    topic: &str,
+    replicas: usize,
+    configs: &[SourceConfig],
+    at_source: &SourceTopics,
+) -> Option<Mismatch> {
+    let minimum: usize = configs.iter().find(|it| it.key == MIN_INSYNC)?.value.parse().ok()?;
+    let there = at_source.get(topic)?.partitions.iter().map(|it| it.replicas.len()).min()?;
+    let needed = minimum.min(there);
+    let text = format!(
+        "{MIN_INSYNC} puts each write to topic {topic} on {needed} brokers of the source, and its \
+         replication factor here is {replicas}"
+    );
+    (replicas < needed).then(|| Aspect::Configs.different(text).of(topic))
+}
+
+async fn apply(link: &Link, topic: &str, changes: NewConfigs) -> Result<(), String> {
+    if changes.is_empty() {
+        return Ok(());
+    }
+    let alterations = changes.into_iter().map(|(name, value)| {
         let op = if value.is_some() { AlterOp::Set } else { AlterOp::Delete };
         Alteration { name, op, value }
     });
-    alterations.collect()
+    let change = ConfigChange::Alter(alterations.collect());
+    let changed = link.local.admin.alter_topic_config(topic, &change, false).await;
+    changed.map_err(|why| format!("cannot configure topic {topic}: {why}"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn overrides(entries: &[(&str, &str)]) -> Overrides {
+        entries.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
+    }
+
+    fn config(key: &str, value: &str, is_set: bool) -> SourceConfig {
+        SourceConfig { key: key.to_owned(), value: value.to_owned(), is_set }
+    }
+
+    fn set(value: &str) -> Wanted<'static> {
+        Wanted::Override(Some(value.to_owned()))
+    }
+
     #[test]
     fn a_default_of_the_source_becomes_an_override_if_it_differs() {
-        let defaults: Overrides = [("retention.ms", "7"), ("min.insync.replicas", "2")]
-            .map(|(k, v)| (k.into(), v.into()))
-            .into();
-        let wanted = |key, value, is_set| wanted(key, value, is_set, &defaults);
-        assert_eq!(wanted("retention.ms", "7", false), Some(None));
-        assert_eq!(wanted("retention.ms", "9", false), Some(Some("9".to_owned())));
-        assert_eq!(wanted("retention.ms", "7", true), Some(Some("7".to_owned())));
-        assert_eq!(wanted("min.insync.replicas", "1", false), None);
-        assert_eq!(wanted("remote.storage.enable", "true", true), None);
-        assert_eq!(wanted("unknown.here", "1", false), None);
+        let defaults = &overrides(&[("retention.ms", "7"), (MIN_INSYNC, "2")]);
+        let (overrides, own) = (&overrides(&[("retention.ms", "8")]), &BTreeSet::new());
+        let here = Here { defaults, overrides, own, keeps_more: false };
+        let wanted = |key, value, is_set| wanted(&config(key, value, is_set), &here);
+        assert_eq!(wanted("retention.ms", "7", false), Wanted::Override(None));
+        assert_eq!(wanted("retention.ms", "9", false), set("9"));
+        assert_eq!(wanted("retention.ms", "7", true), set("7"));
+        assert_eq!(wanted(MIN_INSYNC, "1", false), Wanted::AsItIs);
+        assert_eq!(wanted(MIN_INSYNC, "3", false), set("3"));
+        assert_eq!(wanted("remote.storage.enable", "true", true), Wanted::AsItIs);
+        assert_eq!(wanted("unknown.here", "1", false), Wanted::AsItIs);
+    }
+
+    #[test]
+    fn a_standby_keeps_as_much_as_its_source_unless_it_is_told_otherwise() {
+        let defaults = &overrides(&[("retention.ms", "7")]);
+        let (overrides, own) = (&overrides(&[("retention.ms", "8")]), &BTreeSet::new());
+        let here = Here { defaults, overrides, own, keeps_more: true };
+        assert_eq!(wanted(&config("retention.ms", "3", true), &here), Wanted::AsItIs);
+        assert_eq!(wanted(&config("retention.ms", "-1", true), &here), set("-1"));
+        let own = &BTreeSet::from(["retention.ms".to_owned()]);
+        let told = Here { own, ..here };
+        assert_eq!(wanted(&config("retention.ms", "-1", true), &told), Wanted::Own("8"));
     }
 }

@@ -8,13 +8,16 @@ use ottla_client::cluster::TopicMetadata;
 use ottla_common::clock::wall_time_ms;
 use ottla_common::cluster_tree::{MirrorLink, MirroredTopic};
 use ottla_common::coordination::protocol::Op;
-use ottla_common::mirror::{MirrorState, StopReason};
+use ottla_common::mirror::comparison::{Aspect, Mismatch};
+use ottla_common::mirror::{MirrorState, StopReason, is_brokers_own};
+use ottla_common::topic_name::is_valid_name;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::ErrorCode;
 
-use super::configs::{self, Configs};
+use super::configs::{self, NewConfigs};
 use crate::controller::admin::{AdminError, TopicSpec, create_node};
 use crate::mirror::link::Link;
+use crate::mirror::ownership::{Owner, Owners};
 use crate::mirror::rules::OUTDATED_AFTER_MIN_MS;
 use crate::mirror::source::{Source, SourceTopics};
 use crate::mirror::tree::TopicEdit;
@@ -22,13 +25,16 @@ use crate::mirror::tree::TopicEdit;
 /// Topics whose configs are read in one request, and which are created concurrently.
 const CREATED_AT_ONCE: usize = 50;
 
-/// Returns the problems.
+const DELETED_HERE: &str = "it was opened and then deleted here; exclude it from the mirror, or \
+                            copy it again with another one";
+
 pub(super) async fn follow(
     link: &Link,
     value: &Arc<MirrorLink>,
     source: &Source,
     at_source: &SourceTopics,
-) -> Vec<String> {
+    owners: &Owners,
+) -> Vec<Mismatch> {
     let image = link.local.image.load();
     let (mut problems, mut copied, mut new) = (Vec::new(), Vec::new(), Vec::new());
     for (name, mirror) in image.mirrors.topics_of(&link.name) {
@@ -38,35 +44,55 @@ pub(super) async fn follow(
         if at_source.contains_key(name) {
             copied.push(Arc::clone(name));
         } else {
-            problems.push(format!(
+            let text = format!(
                 "topic {name} is deleted at the source, or hidden from the mirror's login; its \
                  copy is kept"
-            ));
+            );
+            problems.push(Aspect::Topics.unknown(text).of(name));
         }
     }
     let [selection, _] = link.selections(value);
-    for (name, topic) in at_source.iter().filter(|(name, _)| selection.has(name)) {
-        if image.mirrors.topic(name).is_none_or(|mirror| *mirror.link != *link.name) {
-            match obstacle(&image, name, topic) {
-                Some(why) => problems.push(format!("topic {name} is not mirrored: {why}")),
-                None => new.push(Arc::clone(name)),
-            }
+    for (name, topic) in at_source.iter().filter(|(it, _)| selection.has(it) && !is_brokers_own(it))
+    {
+        let why_not = match owners.of_topic(name, topic.id) {
+            _ if image.mirrors.topic(name).is_some_and(|it| *it.link == *link.name) => continue,
+            Owner::Here if image.topic(name).is_some() => continue,
+            Owner::Here => Some(DELETED_HERE.to_owned()),
+            Owner::Source => obstacle(&image, name, topic),
+        };
+        match why_not.map(|why| format!("topic {name} is not mirrored: {why}")) {
+            Some(text) => problems.push(Aspect::Topics.different(text).of(name)),
+            None => new.push(Arc::clone(name)),
+        }
+    }
+    // A plain name among the patterns that matches nothing is probably mistyped.
+    for name in value.settings.topics.include.iter().filter(|name| is_valid_name(name)) {
+        if !at_source.contains_key(name.as_str())
+            && image.mirrors.topic(name).is_none()
+            && !owners.stored().topics.contains_key(name)
+            && selection.has(name)
+        {
+            let text = format!("no topic {name} was found at the source so far");
+            problems.push(Aspect::Topics.unknown(text).of(name));
         }
     }
     let edit = |edit: &mut TopicEdit<'_>| review(link, at_source, edit);
-    problems.extend(link.local.edit_topics(&copied, &edit).await.err().map(|error| error.message));
+    let failure = link.local.edit_topics(&copied, &edit).await.err();
+    problems.extend(failure.map(|error| Aspect::Topics.pending(error.message)));
     for name in &copied {
         if let Err(error) = grow(link, name, at_source).await {
-            problems.push(format!("cannot add partitions to topic {name}: {error}"));
+            let text = format!("cannot add partitions to topic {name}: {error}");
+            problems.push(Aspect::Topics.different(text).of(name).passing());
         }
     }
     for names in new.chunks(CREATED_AT_ONCE) {
         let mut creations = Vec::new();
-        for (name, configs) in configs::read(link, source, names, &mut problems).await {
+        for (name, configs) in configs::for_new_topics(link, source, names, &mut problems).await {
             if let Some(topic) = at_source.get(&name) {
                 creations.push(async move {
                     let error = create(link, topic, configs).await.err()?;
-                    Some(format!("cannot create topic {name}: {error}"))
+                    let text = format!("cannot create topic {name}: {error}");
+                    Some(Aspect::Topics.different(text).of(&name).passing())
                 });
             }
         }
@@ -80,11 +106,12 @@ fn obstacle(image: &MetadataImage, name: &str, topic: &TopicMetadata) -> Option<
     Some(if let Some(mirror) = image.mirrors.topic(name).filter(|mirror| !mirror.state.is_open()) {
         format!("mirror {:?} copies a topic of this name", mirror.link)
     } else if image.topic(name).is_some() || image.is_topic_missing(name) {
-        "this cluster has a topic of this name; delete it, or exclude it from the mirror".to_owned()
+        "this cluster has a topic of this name, which is no copy; exclude it from the mirror"
+            .to_owned()
     } else if let Some(other) = image.topic_by_id(topic.id) {
         format!("topic {} has the same ID", other.name)
     } else if image.trash.contains_key(&topic.id) {
-        "an earlier copy is in the trash; purge it to have the topic copied again".to_owned()
+        "an earlier copy is in the trash; \"ottla topics restore\" brings it back".to_owned()
     } else if image.deleted_topics.contains_key(&topic.id) {
         "some brokers have yet to delete an earlier copy".to_owned()
     } else {
@@ -153,7 +180,7 @@ async fn grow(link: &Link, name: &str, at_source: &SourceTopics) -> Result<(), A
     link.local.admin.create_partitions(topic, total, None, false).await.map(drop)
 }
 
-async fn create(link: &Link, topic: &TopicMetadata, configs: Configs) -> Result<(), AdminError> {
+async fn create(link: &Link, topic: &TopicMetadata, configs: NewConfigs) -> Result<(), AdminError> {
     let image = link.local.image.load();
     let Some(value) = image.mirrors.links.get(&link.name).filter(|held| !held.value.is_paused)
     else {
@@ -181,7 +208,7 @@ async fn create(link: &Link, topic: &TopicMetadata, configs: Configs) -> Result<
         partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
         replication_factor: chosen
             .unwrap_or(i16::try_from(factor.unwrap_or(1).max(1)).unwrap_or(i16::MAX)),
-        configs: configs.into_iter().filter(|(_, value)| value.is_some()).collect(),
+        configs,
         ..TopicSpec::default()
     };
     let id = Some(topic.id).filter(|id| !id.is_zero());

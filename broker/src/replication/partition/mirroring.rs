@@ -214,6 +214,11 @@ impl Partition {
         (self.shared.lease)(*broker_epoch)
     }
 
+    /// The largest timestamp in the log. It may wait for the disk.
+    pub(crate) fn largest_timestamp(&self) -> Option<i64> {
+        Some(self.log().offset_of_max_timestamp().ok()??.timestamp)
+    }
+
     pub(crate) fn note_source_end(&self, offset: i64) {
         self.mirroring.source_end_offset.store(offset, Ordering::Relaxed);
     }

@@ -5,6 +5,7 @@
 use ottla_common::mirror::status::{LinkStatus, MirrorTopicStatus};
 use ottla_common::mirror::{MirrorState, StopReason};
 
+use super::comparison::LinkComparison;
 use super::progress::{Phase, Progress, SILENCE_MAX_MS};
 
 /// A producer that has been idle for this long has probably moved.
@@ -26,6 +27,8 @@ pub fn next_step(link: &LinkStatus) -> NextStep {
     let mut producers = link.topics.iter().flat_map(|topic| &topic.direct_producers);
     let is_written = producers.any(|producer| producer.idle_ms < PRODUCER_IDLE_MS);
     let is_read = link.groups.iter().any(|group| group.has_members_at_source);
+    let has_doubts =
+        !link.problems.is_empty() || LinkComparison::of(link).doubts().next().is_some();
     let watch = |text| step(text, "status", " --watch");
     match progress.phase {
         // Compacted topics stop if the source is away for long. Their copy may be the only one.
@@ -39,8 +42,8 @@ pub fn next_step(link: &LinkStatus) -> NextStep {
         ),
         Phase::Draining => watch("Wait until the topics are open."),
         Phase::Copying => watch("Wait until it has caught up."),
-        Phase::CaughtUp | Phase::Promoted if !link.problems.is_empty() && progress.missing == 0 => {
-            watch("Resolve the mirror's problems: it may not copy all that you need.")
+        Phase::CaughtUp | Phase::Promoted if has_doubts && progress.missing == 0 => {
+            step("Resolve what is different or unknown, and compare again.", "check", "")
         }
         Phase::CaughtUp if link.settings.is_standby => {
             step("Nothing, while the source runs. Compare the copy now and then.", "verify", "")
@@ -52,7 +55,7 @@ pub fn next_step(link: &LinkStatus) -> NextStep {
         Phase::CaughtUp => step("Open the topics for writes in this cluster.", "promote", ""),
         Phase::Promoted if progress.missing > 0 => step(
             "Stop the producers that wrote to the source after the promotion, and send their \
-             records again.",
+             records again: those from each partition's end to the source's.",
             "status",
             " --partitions",
         ),
@@ -75,27 +78,36 @@ pub fn next_step(link: &LinkStatus) -> NextStep {
 }
 
 fn after_stop(link: &LinkStatus) -> NextStep {
-    let mut stops = link.topics.iter().filter(|topic| !topic.state.is_open());
-    let first = stops.find_map(|topic| Some((&topic.name, topic.stopped.first()?.reason)));
+    let copies = link.topics.iter().filter(|topic| !topic.state.is_open());
+    let stops = copies.flat_map(|topic| topic.stopped.iter().map(|it| (&topic.name, it.reason)));
+    // A resume for a damaged batch would also accept the risk of every outdated topic.
+    let first = stops.min_by_key(|(_, reason)| matches!(reason, StopReason::InvalidBatch { .. }));
     let name = &link.name;
-    let (text, command) = match first {
-        Some((topic, StopReason::Outdated)) => (
-            "Copy the topic again. If no key was deleted and no transaction ended meanwhile, \
-             \"ottla mirror resume\" is enough.",
+    // A standby may be the only one to have older records, so it is never advised to give up any.
+    let (text, command) = match (first, link.settings.is_standby) {
+        (Some((_, StopReason::Outdated)), true) => (
+            "Continue, and let \"ottla mirror verify\" find keys that the source has deleted. \
+             A new copy would lose the records that only the standby has.",
+            format!("mirror resume {name}"),
+        ),
+        (Some((topic, StopReason::Outdated)), false) => (
+            "Copy the topic again. Groups that have moved here lose their offsets in it, so note \
+             those first.",
             format!("mirror recopy {name} {topic} --from-start"),
         ),
-        Some((topic, StopReason::Truncated { .. } | StopReason::Recreated)) => (
-            "The copy has records that the source lacks. Keep them with \"ottla mirror failover\", \
-             or give them up and follow the source.",
-            format!("mirror recopy {name} {topic}"),
-        ),
-        Some((topic, StopReason::Gap { .. })) => (
-            "Save what you need of the copy, then let it start over where the source starts.",
-            format!("mirror recopy {name} {topic}"),
-        ),
-        Some((_, StopReason::InvalidBatch { .. })) | None => (
+        (Some((_, StopReason::InvalidBatch { .. })) | None, _) => (
             "Let another replica lead that partition at the source, then try again.",
             format!("mirror resume {name}"),
+        ),
+        (Some((topic, _)), true) => (
+            "The copy has records that the source lacks. A failover of this topic keeps them. Save \
+             them before you follow the source with \"ottla mirror recopy\".",
+            format!("mirror failover {name} {topic} --dry-run"),
+        ),
+        (Some((topic, _)), false) => (
+            "The copy may have records that the source lacks. Read those that you need first: this \
+             moves them to the trash, and follows the source. A failover of this topic keeps them.",
+            format!("mirror recopy {name} {topic}"),
         ),
     };
     NextStep { text, command }
@@ -117,18 +129,6 @@ pub fn topic_sentence(link: &LinkStatus, topic: &MirrorTopicStatus) -> String {
         "It is copied from {source} by mirror {name} ({phase}, lag {}); writes {writes}.",
         topic.lag
     )
-}
-
-/// The brokers' problems, and the plain names among the patterns that are no topic of the link.
-pub fn problem_sentences(link: &LinkStatus) -> Vec<String> {
-    let is_absent = |name: &&String| {
-        name.chars().all(is_of_name)
-            && link.topics.iter().all(|topic| topic.name != **name)
-            && problems_of(link, name).next().is_none()
-    };
-    let absent = link.settings.topics.include.iter().filter(is_absent);
-    let absent = absent.map(|name| format!("no topic {name} was found at the source so far"));
-    link.problems.iter().cloned().chain(absent).collect()
 }
 
 /// The problems that speak of `topic NAME`, or of one of its partitions.
@@ -161,6 +161,7 @@ pub fn stop_sentences(topic: &MirrorTopicStatus) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use ottla_common::mirror::comparison::Aspect;
     use ottla_common::mirror::status::StoppedPartition;
 
     use super::*;
@@ -181,19 +182,39 @@ mod tests {
     }
 
     #[test]
+    fn a_standby_is_never_advised_to_give_up_records() {
+        let (gap, truncated) =
+            (StopReason::Gap { source_start_offset: 9 }, StopReason::Truncated { offset: 1 });
+        for reason in [StopReason::Outdated, StopReason::Recreated, gap, truncated] {
+            let mut link = link();
+            link.settings.is_standby = true;
+            link.topics[0].stopped.push(StoppedPartition { partition: None, reason });
+            let command = next_step(&link).command;
+            let safe = ["mirror resume old", "mirror failover old orders --dry-run"];
+            assert!(safe.contains(&command.as_str()), "{reason}: {command}");
+        }
+    }
+
+    #[test]
+    fn a_damaged_batch_does_not_lead_to_the_resume_of_an_outdated_topic() {
+        let mut link = link();
+        let reasons = [StopReason::InvalidBatch { offset: 1 }, StopReason::Outdated];
+        link.topics[0].stopped =
+            reasons.map(|reason| StoppedPartition { partition: None, reason }).into();
+        assert_eq!(next_step(&link).command, "mirror recopy old orders --from-start");
+    }
+
+    #[test]
     fn problems_come_before_a_promotion_and_are_found_by_topic() {
         let mut link = link();
         assert_eq!(next_step(&link).command, "mirror promote old");
         link.problems =
             ["topic late is not mirrored", "cannot copy orders-1: why"].map(str::to_owned).to_vec();
-        assert_eq!(next_step(&link).command, "mirror status old --watch");
+        assert_eq!(next_step(&link).command, "mirror check old");
         let counts = ["late", "orders", "orders-1", "is"].map(|it| problems_of(&link, it).count());
         assert_eq!(counts, [1, 1, 0, 0]);
-        link.settings.topics.include =
-            ["orders", "late", "odrers", "x.*"].map(str::to_owned).into();
-        assert_eq!(
-            problem_sentences(&link)[2..],
-            ["no topic odrers was found at the source so far"]
-        );
+        link.problems.clear();
+        link.mismatches = Some(vec![Aspect::Records.different("the copy starts later")]);
+        assert_eq!(next_step(&link).command, "mirror check old");
     }
 }

@@ -1,8 +1,11 @@
 //! Sums up the status of a link or of a topic. Pure.
 
 use ottla_common::mirror::MirrorState;
+use ottla_common::mirror::comparison::MirrorVerdict;
 use ottla_common::mirror::status::{LinkStatus, MirrorTopicStatus};
 use serde::Serialize;
+
+use super::comparison::verdict;
 
 /// A source that has not answered for this long counts as unreachable. An election there takes
 /// less.
@@ -20,7 +23,8 @@ pub enum Phase {
     Draining,
     /// Also while the lag of a partition is not known.
     Copying,
-    /// Behind by at most what the source takes in a second.
+    /// The records are behind by at most what the source takes in a second. Whether it is safe to
+    /// move is a matter of the verdict.
     CaughtUp,
     FailedOver,
     Promoted,
@@ -63,6 +67,7 @@ impl Phase {
 pub struct Progress {
     #[serde(rename = "state")]
     pub phase: Phase,
+    pub verdict: MirrorVerdict,
     pub partitions: usize,
     /// Partitions whose lag is not known, and not in the sums.
     pub unknown_partitions: usize,
@@ -80,14 +85,14 @@ pub struct Progress {
 
 impl Progress {
     pub fn of_link(link: &LinkStatus) -> Self {
-        Self::of(link, &link.topics)
+        Self::of(link, &link.topics, verdict(link, None))
     }
 
     pub fn of_topic(link: &LinkStatus, topic: &MirrorTopicStatus) -> Self {
-        Self::of(link, std::slice::from_ref(topic))
+        Self::of(link, std::slice::from_ref(topic), verdict(link, Some(&topic.name)))
     }
 
-    fn of(link: &LinkStatus, topics: &[MirrorTopicStatus]) -> Self {
+    fn of(link: &LinkStatus, topics: &[MirrorTopicStatus], verdict: MirrorVerdict) -> Self {
         let sum = |is_open: bool, figure: fn(&MirrorTopicStatus) -> u64| {
             let chosen = topics.iter().filter(|topic| topic.state.is_open() == is_open);
             chosen.map(figure).fold(0, u64::saturating_add)
@@ -100,14 +105,17 @@ impl Progress {
         let unknown_partitions = copied.map(|topic| topic.unknown_partitions).sum();
         let records_per_second = sum(false, |it| it.records_per_second);
         let gain = records_per_second.saturating_sub(sum(false, |it| it.source_records_per_second));
+        let lacking =
+            lag.saturating_add(missing).saturating_add(sum(false, |it| it.deleted_offsets));
         let share = match total {
             0 if unknown_partitions > 0 || topics.is_empty() => 0.0,
             0 => 1.0,
-            _ => total.saturating_sub(lag.saturating_add(missing)) as f64 / total as f64,
+            _ => total.saturating_sub(lacking) as f64 / total as f64,
         };
         let time_left_ms = lag.saturating_mul(1000).checked_div(gain);
         Self {
             phase,
+            verdict,
             partitions: topics.iter().map(|topic| topic.partition_count).sum(),
             unknown_partitions,
             lag,
@@ -119,15 +127,20 @@ impl Progress {
         }
     }
 
-    /// Rounded down, and 100 only if nothing is left or unknown.
+    /// Rounded down, and 100 only if nothing is left, different or unknown.
     pub fn percent(&self) -> f64 {
-        let is_whole = self.unknown_partitions == 0 && self.lag == 0 && self.missing == 0;
+        let is_whole = self.unknown_partitions == 0
+            && self.lag == 0
+            && self.missing == 0
+            && self.verdict == MirrorVerdict::Equal;
         (self.share * 100.0).floor().min(if is_whole { 100.0 } else { 99.0 })
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use ottla_common::mirror::comparison::Aspect;
+
     use super::*;
 
     fn link(topics: &[MirrorTopicStatus]) -> LinkStatus {
@@ -157,6 +170,16 @@ mod tests {
         let unknown = MirrorTopicStatus { unknown_partitions: 1, ..behind(0, 0) };
         let progress = Progress::of_link(&link(&[behind(0, 10), unknown]));
         assert_eq!((progress.phase, progress.percent()), (Phase::Copying, 99.0));
+    }
+
+    #[test]
+    fn a_link_is_whole_only_if_everything_is_equal() {
+        let mut link = LinkStatus { mismatches: Some(Vec::new()), ..link(&[behind(0, 0)]) };
+        assert_eq!(Progress::of_link(&link).percent(), 100.0);
+        link.mismatches = Some(vec![Aspect::Groups.unknown("refused")]);
+        assert_eq!(Progress::of_link(&link).percent(), 99.0);
+        link.topics[0].deleted_offsets = 500;
+        assert_eq!(Progress::of_link(&link).percent(), 50.0);
     }
 
     #[test]

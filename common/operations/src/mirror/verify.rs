@@ -13,6 +13,7 @@ use std::ops::Range;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
 use ottla_common::kafka_client::ClientError;
+use ottla_common::mirror::is_brokers_own;
 use ottla_common::mirror::status::{LinkStatus, MirrorTopicStatus};
 use ottla_common::name_pattern;
 use ottla_common::types::{TopicPartition, is_internal_name};
@@ -106,6 +107,7 @@ impl<'a> Verifier<'a> {
                 include.iter().any(|pattern| pattern.is_match(name))
                     && !exclude.iter().any(|pattern| pattern.is_match(name))
                     && !is_internal_name(name)
+                    && !is_brokers_own(name)
                     && !copied.contains(name.as_str())
             };
             let names = at_source.iter().filter(|it| !it.is_internal).map(|it| it.name.to_string());
@@ -177,7 +179,11 @@ impl<'a> Verifier<'a> {
             let unknown = || Halt::Failed("the offset of the cut-over is not known".to_owned());
             copy.end = status.ok_or_else(unknown)?.end_offset;
         }
-        let source = self.offsets(Side::Source, name).await?;
+        let mut source = self.offsets(Side::Source, name).await?;
+        if topic.is_copied_back {
+            // Its later records are copies of this cluster's.
+            source.end = source.end.min(copy.end);
+        }
         let end = source.end.min(copy.end);
         let start = source.start.max(copy.start).min(end);
         tally.deleted_offsets = start.abs_diff(source.start.min(copy.start).min(start));

@@ -1,5 +1,6 @@
 //! `ottla mirror`: steers the links through which the brokers copy another cluster.
 
+mod check;
 mod cutover;
 mod links;
 mod report;
@@ -20,6 +21,8 @@ pub(crate) enum MirrorCommand {
     Create(links::CreateMirrorArguments),
     /// Show lag, rate and time left, what has stopped, and who still uses the source.
     Status(status::MirrorStatusArguments),
+    /// Say whether it is safe to move. Fails if anything differs from the source, or is unknown.
+    Check(check::CheckMirrorArguments),
     /// Read both clusters and compare their batches. Fails if they differ.
     Verify(verify::VerifyMirrorArguments),
     /// Copy the last records and open the topics for writes. Loses nothing.
@@ -48,7 +51,7 @@ pub(crate) enum MirrorCommand {
     Delete {
         /// The mirror.
         mirror: String,
-        /// Do not ask if applications still use the source.
+        /// Do not ask if applications still use the source, or the clusters differ.
         #[arg(short, long)]
         yes: bool,
     },
@@ -76,6 +79,7 @@ async fn dispatch(context: &Context, command: MirrorCommand) -> anyhow::Result<(
     match command {
         MirrorCommand::Create(arguments) => links::create(context, &arguments).await,
         MirrorCommand::Status(arguments) => status::run(context, &arguments).await,
+        MirrorCommand::Check(arguments) => check::run(context, &arguments).await,
         MirrorCommand::Verify(arguments) => verify::run(context, &arguments).await,
         MirrorCommand::Promote(arguments) => cutover::promote(context, arguments).await,
         MirrorCommand::Failover(arguments) => cutover::failover(context, arguments).await,

@@ -1,8 +1,10 @@
-//! The mirrors of other clusters, each with its progress, its topics and the next step.
+//! The mirrors of other clusters, each with its progress, its verdicts, its topics and the next
+//! step.
 
 use maud::{Markup, html};
+use ottla_common::mirror::comparison::MirrorVerdict;
 use ottla_common::mirror::status::LinkStatus;
-use ottla_operations::mirror::{Phase, Progress, next_step, problem_sentences, stop_sentences};
+use ottla_operations::mirror::{LinkComparison, Phase, Progress, next_step};
 
 use crate::failure::Outcome;
 use crate::limits::PAGE_ROWS;
@@ -28,15 +30,50 @@ pub(super) fn page(visit: &Visit) -> Outcome<Page> {
     Ok(Page::new("Mirrors", body))
 }
 
-fn state(phase: Phase) -> Markup {
-    let tone = match phase {
+fn state(progress: &Progress) -> Markup {
+    let tone = match progress.phase {
         Phase::Stopped | Phase::Unreachable => Tone::Bad,
         Phase::Paused | Phase::FailedOver => Tone::Warning,
-        Phase::CaughtUp | Phase::Promoted => Tone::Good,
+        Phase::CaughtUp if progress.verdict != MirrorVerdict::Equal => {
+            return ui::status(Tone::Warning, "Not safe to move");
+        }
+        Phase::CaughtUp | Phase::Promoted => tone_of(progress.verdict),
         Phase::Copying | Phase::Draining | Phase::Empty => Tone::Neutral,
     };
-    let (first, rest) = phase.word().split_at(1);
-    ui::status(tone, &(first.to_uppercase() + rest))
+    ui::status(tone, &capitalized(progress.phase.word()))
+}
+
+fn tone_of(verdict: MirrorVerdict) -> Tone {
+    match verdict {
+        MirrorVerdict::Equal => Tone::Good,
+        MirrorVerdict::Unknown => Tone::Warning,
+        MirrorVerdict::Different => Tone::Bad,
+    }
+}
+
+fn capitalized(word: &str) -> String {
+    let (first, rest) = word.split_at(1);
+    first.to_uppercase() + rest
+}
+
+fn verdicts(comparison: &LinkComparison) -> Markup {
+    let shown = |verdict: Option<MirrorVerdict>| match verdict {
+        Some(verdict) => ui::status(tone_of(verdict), &capitalized(verdict.word())),
+        None => ui::status(Tone::Neutral, "Not copied"),
+    };
+    html! {
+        dl.figures {
+            @for (aspect, verdict) in &comparison.aspects {
+                @let label = capitalized(aspect.word()).replace("Acls", "ACLs");
+                (ui::figure(&label, shown(*verdict), ""))
+            }
+        }
+        @for mismatch in comparison.mismatches.iter().take(NOTES_MAX) {
+            @let tone = if mismatch.is_passing { Tone::Neutral } else { tone_of(mismatch.verdict) };
+            @let word = capitalized(mismatch.verdict.word());
+            (ui::note(tone, &format!("{word}: {}", mismatch.reason)))
+        }
+    }
 }
 
 fn gauge(progress: &Progress) -> Markup {
@@ -53,7 +90,6 @@ fn rate(progress: &Progress) -> Markup {
 
 fn one(visit: &Visit, link: &LinkStatus) -> Markup {
     let (progress, next) = (Progress::of_link(link), next_step(link));
-    let stops = link.topics.iter().flat_map(stop_sentences).take(NOTES_MAX);
     let missing = text::count_of(progress.missing as usize, "offset");
     let partitions = format!("of {}", text::count_of(progress.partitions, "partition"));
     let groups = format!("of {}", text::count_of(link.groups.len(), "group"));
@@ -65,10 +101,7 @@ fn one(visit: &Visit, link: &LinkStatus) -> Markup {
             (ui::figure("Time left", time(progress.time_left_ms), ""))
             (ui::figure("Age of offsets", time(link.offsets_age_ms), &groups))
         }
-        @for sentence in stops { (ui::note(Tone::Bad, &sentence)) }
-        @for sentence in problem_sentences(link).iter().take(NOTES_MAX) {
-            (ui::note(Tone::Warning, sentence))
-        }
+        (verdicts(&LinkComparison::of(link)))
         @if progress.missing > 0 {
             (ui::note(Tone::Bad, &format!("The open topics lack {missing} of the source.")))
         }
@@ -77,7 +110,7 @@ fn one(visit: &Visit, link: &LinkStatus) -> Markup {
         @if !link.topics.is_empty() { (topics(link)) }
     };
     let title = format!("{} from {}", link.name, link.settings.bootstrap.join(","));
-    ui::section(&text::shortened(&title, 120), state(progress.phase), body)
+    ui::section(&text::shortened(&title, 120), state(&progress), body)
 }
 
 /// Those that need attention first.
@@ -88,7 +121,7 @@ fn topics(link: &LinkStatus) -> Markup {
         @for (topic, progress) in all.iter().take(PAGE_ROWS) {
             tr data-key=(topic.name) {
                 td { (ui::link(&links::topic(&topic.name), &topic.name)) }
-                td { (state(progress.phase)) }
+                td { (state(progress)) }
                 td { (gauge(progress)) }
                 td.num { (ui::number(Some(topic.lag as i64))) }
                 td.num { (rate(progress)) }

@@ -6,7 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_client::cluster::EpochQuery;
 use ottla_client::consumer::FetchPosition;
+use ottla_common::clock::wall_time_ms;
 use ottla_common::cluster_tree::ProducerIdRange;
+use ottla_common::mirror::comparison::{Aspect, Mismatch};
 use ottla_common::mirror::{CutRecords, StopReason};
 use ottla_common::tasks;
 use ottla_common::types::TopicId;
@@ -20,6 +22,7 @@ use tracing::info;
 
 use crate::mirror::copying::batches::prepare;
 use crate::mirror::copying::findings::Finding;
+use crate::mirror::link::LocalBroker;
 use crate::mirror::progress::Progress;
 use crate::mirror::rules;
 use crate::replication::divergence::{DivergingEpoch, LogEnd};
@@ -114,8 +117,9 @@ impl PartitionCopy {
         self.assigned.progress.forget_agreement();
     }
 
-    pub(super) fn problem(&self) -> Option<String> {
-        self.problem.clone()
+    pub(super) fn problem(&self) -> Option<Mismatch> {
+        let topic = &self.assigned.partition.topic_partition().topic;
+        Some(Aspect::Records.pending(self.problem.clone()?).of(topic))
     }
 
     pub(super) fn back_off(&mut self, failure: CopyFailure) {
@@ -217,6 +221,7 @@ impl PartitionCopy {
         &mut self,
         data: PartitionData,
         own: Option<ProducerIdRange>,
+        local: &LocalBroker,
     ) -> Result<(u64, u64), CopyFailure> {
         let Assigned { partition, progress, leader_epoch, .. } = &self.assigned;
         let Some(offset) = self.offset else { return Ok((0, 0)) };
@@ -237,6 +242,11 @@ impl PartitionCopy {
         };
         let new = prepare(records, LogEnd { offset, ..self.end() }, *leader_epoch);
         let new = new.map_err(|error| invalid(error.to_string()))?;
+        if partition.log_start_offset() >= offset {
+            progress.start_over(wall_time_ms());
+        } else if new.have_gaps(offset) && self.is_outdated(local) {
+            return Err(CopyFailure::Found(Finding::Stop(StopReason::Outdated)));
+        }
         let size = new.records.len() as u64;
         if size > 0 {
             let end = match partition.append_copied(*leader_epoch, offset, new.records) {
@@ -256,12 +266,31 @@ impl PartitionCopy {
         Ok((size, counts.map(|header| u64::try_from(header.records_count).unwrap_or(0)).sum()))
     }
 
+    /// Whether the source may have removed tombstones and markers that it got after the copy took
+    /// their records. It keeps those for `delete.retention.ms`.
+    fn is_outdated(&self, local: &LocalBroker) -> bool {
+        let Assigned { partition, progress, .. } = &self.assigned;
+        let (image, topic) = (local.image.load(), &partition.topic_partition().topic);
+        let config = local.dynamic.topic(&image, topic);
+        let Some(mirror) = image.mirrors.topic(topic).filter(|_| config.cleanup_compact) else {
+            return false;
+        };
+        let covered_at_ms = progress.covered_at_ms(|| {
+            let newest_ms = tasks::block_in_place(|| partition.largest_timestamp());
+            newest_ms.unwrap_or(0).min(wall_time_ms()).max(mirror.since_ms)
+        });
+        // An operator accepts the risk for all that the source has at that moment.
+        mirror.risked_at_ms.is_none_or(|at_ms| at_ms <= covered_at_ms)
+            && wall_time_ms().saturating_sub(covered_at_ms) > config.delete_retention_ms
+    }
+
     /// Called after each response while the partition is in the session. Returns the log start
     /// that it should have now.
     pub(super) fn answered(&mut self, now: Instant) -> Option<(Arc<Partition>, i64)> {
         let Assigned { partition, progress, leader_epoch, follows_start, .. } = &self.assigned;
         let offset = self.offset?;
         progress.confirm(*leader_epoch, now);
+        progress.reached(offset, wall_time_ms());
         (self.failures, self.retry_at, self.problem) = (0, None, None);
         if self.has_appended {
             self.has_appended = partition.high_watermark() < offset;
@@ -282,10 +311,10 @@ impl PartitionCopy {
         if offset >= start {
             return Err(CopyFailure::Source(ErrorCode::OffsetOutOfRange));
         }
-        if partition.log_start_offset() < offset {
+        if offset > 0 || progress.has_followed() {
             return Err(self.contradicted(offset, Cut::StartOver(start)));
         }
-        // A log without records has nothing to lose.
+        // A new copy begins where the source does.
         tasks::block_in_place(|| partition.skip_to(*leader_epoch, offset, start))?;
         info!(partition = %partition.topic_partition(), start, "copying from the source's start");
         self.offset = Some(start);

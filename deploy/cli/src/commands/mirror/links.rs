@@ -1,19 +1,26 @@
 //! `ottla mirror create`, `reverse`, `alter`, `pause`, `resume` and `delete`.
 
+use std::time::Duration;
+
 use clap::Args;
 use ottla_cli_records::waiting::announced;
 use ottla_client::admin::Admin;
 use ottla_common::mirror::LinkSettings;
+use ottla_common::mirror::comparison::Aspect;
 use ottla_common::mirror::requests::{LinkChange, MirrorReply, MirrorRequest};
 use ottla_common::quantities::count_of;
-use ottla_operations::mirror::{NextStep, Progress};
+use ottla_operations::mirror::{LinkComparison, NextStep, Progress};
 use serde_json::json;
 
-use super::report::{advise_to_watch, link, print_step, some_of, warn_of_problems};
+use super::check::settled;
+use super::report::{advise_to_watch, link, print_step, some_of, warn_of};
 use super::settings::SettingArguments;
 use super::source::StoredSourceArguments;
 use crate::context::Context;
 use crate::output::{confirm, misuse};
+
+/// How long `delete` waits for a source that does not answer. It has often been stopped by then.
+const DELETE_PATIENCE: Duration = Duration::from_secs(3);
 
 /// Flags of `ottla mirror create`.
 #[derive(Args, Debug)]
@@ -97,9 +104,13 @@ pub(super) async fn reverse(
             true => "",
             false => " Old records that it has deleted are deleted for good; --standby keeps them.",
         };
+        let acls = match settings.copies_acls {
+            true => " ACLs on these topics that it lacks are removed.",
+            false => "",
+        };
         confirm(&format!(
             "The topics of {here} that {source} has taken over become mirrors of it. Their last \
-             records that it lacks move to the trash.{older} Continue?"
+             records that it lacks move to the trash.{older}{acls} Continue?"
         ))?;
     }
     let request = MirrorRequest::Create { name: name.clone(), settings, reverse: true };
@@ -163,13 +174,20 @@ pub(super) async fn delete(
     is_confirmed: bool,
 ) -> anyhow::Result<()> {
     let admin = context.admin().await?;
-    let link = link(&admin, name, false).await?;
-    let progress = Progress::of_link(&link);
+    let mut link = link(&admin, name, false).await?;
+    let is_open = !link.topics.is_empty() && link.topics.iter().all(|it| it.state.is_open());
+    if is_open && !is_confirmed {
+        link = settled(&admin, name, DELETE_PATIENCE, &|it| it.mismatches.iter().collect()).await?;
+    }
+    let (progress, comparison) = (Progress::of_link(&link), LinkComparison::of(&link));
     let readers = link.groups.iter().filter(|group| group.has_members_at_source);
     let readers = some_of(readers.map(|group| &group.name));
-    let is_open = !link.topics.is_empty() && link.topics.iter().all(|it| it.state.is_open());
-    if is_open && (progress.missing > 0 || !readers.is_empty() || !link.problems.is_empty()) {
-        warn_of_problems(&link);
+    // Brokers of an earlier version show only their problems and the missing offsets.
+    let differs = comparison.mismatches.iter().any(|it| it.aspect != Aspect::Link || it.is_passing)
+        || progress.missing > 0
+        || !link.problems.is_empty();
+    if is_open && (differs || !readers.is_empty()) {
+        warn_of(&Vec::from_iter(&comparison.mismatches));
         if progress.missing > 0 {
             let missing = count_of(progress.missing, "offset");
             eprintln!("Warning: the source has {missing} that the open topics lack");

@@ -2,9 +2,9 @@
 
 use anyhow::Context as _;
 use ottla_client::admin::Admin;
+use ottla_common::mirror::comparison::{Aspect, MirrorVerdict, Mismatch};
 use ottla_common::mirror::status::{LinkStatus, MirrorTopicStatus};
-use ottla_common::quantities;
-use ottla_operations::mirror::{NextStep, next_step};
+use ottla_operations::mirror::{LinkComparison, NextStep, next_step};
 
 use crate::context::Context;
 use crate::output::{Color, paint, printable};
@@ -46,20 +46,28 @@ pub(super) fn print_step(context: &Context, step: &NextStep) -> anyhow::Result<(
     context.output.done(format_args!("\n{next} {}\n  {}", step.text, printable(&command)))
 }
 
-pub(super) fn warn_of_problems(link: &LinkStatus) {
-    for problem in link.problems.iter().take(NAMED_MAX) {
-        eprintln!("Warning: {}", printable(problem));
+pub(super) fn warn_of(mismatches: &[&Mismatch]) {
+    for mismatch in mismatches.iter().take(NAMED_MAX) {
+        eprintln!("Warning: {}", printable(&mismatch.reason));
     }
-    if link.problems.len() > NAMED_MAX {
-        eprintln!("Warning: the status has all {} problems", link.problems.len());
+    if mismatches.len() > NAMED_MAX {
+        eprintln!("Warning: \"ottla mirror check\" shows all {} of these", mismatches.len());
     }
 }
 
-/// Prints the problems and the next step after a change. That is made, so nothing here fails it.
+/// All mismatches but the lag of records, which has figures of its own.
+pub(super) fn without_lag(comparison: &LinkComparison) -> Vec<&Mismatch> {
+    let is_lag = |it: &Mismatch| {
+        it.aspect == Aspect::Records && it.is_passing && it.verdict == MirrorVerdict::Different
+    };
+    comparison.mismatches.iter().filter(|it| !is_lag(it)).collect()
+}
+
+/// Prints the mismatches and the next step after a change. That is made, so nothing here fails it.
 pub(super) async fn advise(context: &Context, admin: &Admin, name: &str) -> anyhow::Result<()> {
     match link(admin, name, false).await {
         Ok(link) => {
-            warn_of_problems(&link);
+            warn_of(&without_lag(&LinkComparison::of(&link)));
             print_step(context, &next_step(&link))
         }
         Err(_) => advise_to_watch(context, name),

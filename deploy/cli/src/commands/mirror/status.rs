@@ -9,17 +9,17 @@ use ottla_cli_records::waiting::announced;
 use ottla_client::admin::Admin;
 use ottla_client::units::duration_ms;
 use ottla_common::mirror::NameFilter;
+use ottla_common::mirror::comparison::MirrorVerdict;
 use ottla_common::mirror::status::{LinkStatus, MirrorTopicStatus};
 use ottla_common::quantities::{count_of, count_text, duration_text, size_text};
-use ottla_operations::mirror::{
-    NextStep, Phase, Progress, next_step, problem_sentences, stop_sentences,
-};
+use ottla_operations::mirror::{LinkComparison, NextStep, Phase, Progress, next_step};
 use serde_json::{Value, json};
 
-use super::report::{command_line, link, print_step, some_of};
+use super::check::{PATIENCE, print_mismatches, settled, summary};
+use super::report::{command_line, link, print_step, some_of, without_lag};
 use crate::context::Context;
 use crate::keyboard::until_quit;
-use crate::output::{Color, Output, paint, printable};
+use crate::output::{Color, Output, paint};
 
 const BAR_WIDTH: usize = 30;
 /// How many rows of each kind a screen of --watch has.
@@ -41,7 +41,7 @@ pub(crate) struct MirrorStatusArguments {
     #[arg(long, value_name = "TIME", default_value = "1s", value_parser = interval_ms)]
     #[arg(requires = "watch")]
     interval: u64,
-    /// First wait until the mirror has caught up. Fails if it is paused or has stopped.
+    /// First wait until the mirror has caught up. Fails if it cannot, or is not safe to move.
     #[arg(long, requires = "mirror", conflicts_with = "watch")]
     wait: bool,
     /// Fail if --wait takes longer than this [default: no limit]
@@ -54,7 +54,7 @@ pub(super) async fn list(context: &Context) -> anyhow::Result<()> {
     if links.is_empty() {
         return print_none(context);
     }
-    let row = |link: &LinkStatus| -> [Value; 6] {
+    let row = |link: &LinkStatus| -> [Value; 7] {
         let progress = Progress::of_link(link);
         let phase = progress.phase;
         [
@@ -64,9 +64,10 @@ pub(super) async fn list(context: &Context) -> anyhow::Result<()> {
             link.topics.len().into(),
             progress.partitions.into(),
             progress.lag.into(),
+            progress.verdict.word().into(),
         ]
     };
-    let head = ["mirror", "source", "state", "topics", "partitions", "lag"];
+    let head = ["mirror", "source", "state", "topics", "partitions", "lag", "verdict"];
     context.output.rows(head, links.iter().map(row))
 }
 
@@ -87,19 +88,30 @@ pub(super) async fn run(
     let mut waited = Ok(());
     if let Some(name) = arguments.mirror.as_deref().filter(|_| arguments.wait) {
         let waiting = wait(&admin, name, arguments.timeout);
-        waited = announced(|| format!("mirror {name} to catch up"), waiting).await;
+        waited = match announced(|| format!("mirror {name} to catch up"), waiting).await {
+            Ok(Phase::CaughtUp) => check_caught_up(&admin, name).await,
+            ended => ended.map(drop),
+        };
     }
     let links = admin.describe_mirrors(arguments.mirror.as_deref(), arguments.partitions).await?;
     print_all(context, &links, usize::MAX)?;
     waited
 }
 
-async fn wait(admin: &Admin, name: &str, timeout_ms: Option<u64>) -> anyhow::Result<()> {
+async fn check_caught_up(admin: &Admin, name: &str) -> anyhow::Result<()> {
+    let link = settled(admin, name, PATIENCE, &|it| it.doubts().collect()).await?;
+    let comparison = LinkComparison::of(&link);
+    let doubts = Vec::from_iter(comparison.doubts());
+    anyhow::ensure!(doubts.is_empty(), "mirror {name} is not safe to move: {}", summary(&doubts));
+    Ok(())
+}
+
+async fn wait(admin: &Admin, name: &str, timeout_ms: Option<u64>) -> anyhow::Result<Phase> {
     let began = Instant::now();
     loop {
         let expired_ms = timeout_ms.filter(|ms| began.elapsed() >= Duration::from_millis(*ms));
         match Progress::of_link(&link(admin, name, false).await?).phase {
-            Phase::CaughtUp | Phase::Promoted | Phase::FailedOver => return Ok(()),
+            phase @ (Phase::CaughtUp | Phase::Promoted | Phase::FailedOver) => return Ok(phase),
             phase @ (Phase::Stopped | Phase::Paused) => {
                 anyhow::bail!("mirror {name} cannot catch up: it is {}", phase.word());
             }
@@ -142,9 +154,11 @@ fn print_all(context: &Context, links: &[LinkStatus], rows_max: usize) -> anyhow
         return print_none(context);
     }
     for (number, link) in links.iter().enumerate() {
+        let comparison = LinkComparison::of(link);
         if output.json {
             let mut object = serde_json::to_value(link)?;
             object["progress"] = json!(Progress::of_link(link));
+            object["verdicts"] = json!(comparison.aspects);
             let step = next_step(link);
             object["next_step"] =
                 json!({ "text": step.text, "command": command_line(context, &step) });
@@ -157,14 +171,7 @@ fn print_all(context: &Context, links: &[LinkStatus], rows_max: usize) -> anyhow
         print_head(output, link)?;
         print_topics(output, link, rows_max)?;
         print_users(output, link, rows_max)?;
-        let stops = link.topics.iter().flat_map(stop_sentences).map(|it| (Color::Red, it));
-        let problems = problem_sentences(link)
-            .into_iter()
-            .map(|it| (Color::Yellow, printable(&it).into_owned()));
-        for (index, (color, sentence)) in stops.chain(problems).take(rows_max).enumerate() {
-            let gap = if index == 0 { "\n" } else { "" };
-            output.line(format_args!("{gap}{}", paint(color, sentence)))?;
-        }
+        print_mismatches(output, &without_lag(&comparison), rows_max)?;
         print_step(context, &next_step(link))?;
     }
     Ok(())
@@ -182,7 +189,9 @@ fn rate(progress: &Progress) -> String {
 fn print_head(output: Output, link: &LinkStatus) -> anyhow::Result<()> {
     let (progress, settings) = (Progress::of_link(link), &link.settings);
     let (name, source) = (paint(Color::Bold, &link.name), some_of(&settings.bootstrap));
-    output.line(format_args!("Mirror {name} of {source}: {}", progress.phase.word()))?;
+    let is_doubtful = progress.phase == Phase::CaughtUp && progress.verdict != MirrorVerdict::Equal;
+    let doubt = if is_doubtful { " is not safe to move yet; its records" } else { "" };
+    output.line(format_args!("Mirror {name} of {source}{doubt}: {}", progress.phase.word()))?;
     let mut figures = vec![format!("lag {}", count_text(progress.lag)), rate(&progress)];
     figures.extend(progress.time_left_ms.map(|ms| format!("{} left", duration_text(ms.max(1000)))));
     if progress.unknown_partitions > 0 {

@@ -4,11 +4,13 @@ use anyhow::Context as _;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use ottla_cli_records::waiting::announced;
+use ottla_common::mirror::comparison::{Aspect, MirrorVerdict, Mismatch};
 use ottla_common::quantities::{count_of, count_text, size_text};
-use ottla_operations::mirror::NextStep;
 use ottla_operations::mirror::verify::{Tally, VerifiedPartition, Verifier};
+use ottla_operations::mirror::{LinkComparison, NextStep};
 use serde_json::json;
 
+use super::check::{PATIENCE, print_mismatches, settled, summary};
 use super::report::{advise, chosen, link, print_step, some_of};
 use super::source::SourceArguments;
 use crate::context::Context;
@@ -49,6 +51,10 @@ pub(super) async fn run(
         false => comparing.await,
     };
     bar.finish_and_clear();
+    let named = &arguments.topics;
+    let comparison =
+        LinkComparison::of(&settled(&copy, name, PATIENCE, &|it| doubts(it, named)).await?);
+    let doubts = doubts(&comparison, named);
 
     let mut total = Tally::default();
     results.iter().for_each(|result| total.add(&result.tally));
@@ -60,11 +66,13 @@ pub(super) async fn run(
             "differing_partitions": differing,
             "failed_partitions": failed,
             "left_out_topics": left_out,
+            "mismatches": doubts,
             "total": total,
             "partitions": results,
         }))?;
     } else {
         print(output, &results, &total)?;
+        print_mismatches(output, &doubts, usize::MAX)?;
     }
     if let Some(first) = results.iter().find(|it| it.difference.is_some()) {
         let text = "Look at the record on both sides, and at the state of its partition.";
@@ -86,12 +94,25 @@ pub(super) async fn run(
         total.equal_records > 0 || lacked == 0,
         "nothing was compared: the copy has none of the source's records"
     );
+    anyhow::ensure!(
+        doubts.is_empty(),
+        "mirror {name} does not equal its source: {}",
+        summary(&doubts)
+    );
     output.done(match total.equal_records {
         0 => "No record was compared.".to_owned(),
         _ if lacked > 0 => "No difference was found in the records that the copy has.".to_owned(),
         _ => paint(Color::Green, "No difference was found."),
     })?;
     advise(context, &copy, name).await
+}
+
+/// Those of the named topics, or all. What the brokers do not know about records was just read.
+fn doubts<'a>(comparison: &'a LinkComparison, named: &[String]) -> Vec<&'a Mismatch> {
+    let is_named = |topic: &str| named.iter().any(|name| name == topic);
+    let all = comparison.doubts().filter(|it| named.is_empty() || it.topic().is_some_and(is_named));
+    all.filter(|it| it.aspect != Aspect::Records || it.verdict == MirrorVerdict::Different)
+        .collect()
 }
 
 fn print(output: Output, results: &[VerifiedPartition], total: &Tally) -> anyhow::Result<()> {

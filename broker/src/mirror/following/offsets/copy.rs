@@ -1,0 +1,129 @@
+//! Compares one group with the source, whatever its kind.
+
+use ottla_client::admin::CommittedOffset;
+use ottla_common::cluster_tree::MirroredTopic;
+use ottla_common::mirror::MirrorState;
+use ottla_common::mirror::comparison::Aspect;
+use ottla_common::mirror::status::MirroredGroup;
+use ottla_common::types::TopicPartition;
+use ottla_metadata::image::MetadataImage;
+
+use crate::mirror::group_rounds::Followed;
+use crate::mirror::link::Link;
+use crate::mirror::ownership::offsets::{Held, OffsetAction, OffsetFacts, decide};
+use crate::mirror::source::groups::SourceGroup;
+
+pub(super) struct GroupCopy<'a> {
+    pub link: &'a Link,
+    /// The group's partition of `__consumer_offsets`.
+    pub shard: i32,
+    pub name: &'a str,
+    pub group: &'a SourceGroup,
+    pub last: Option<&'a Followed>,
+}
+
+/// Looks up the offset in this cluster, and whether its text is another than this one.
+type HeldOffsets<'a> = &'a dyn Fn(&TopicPartition, &MirroredTopic, &str) -> Option<(Held, bool)>;
+
+impl GroupCopy<'_> {
+    pub(super) fn last_offset(&self, name: &TopicPartition) -> Option<i64> {
+        self.last?.offsets.get(name).copied()
+    }
+
+    /// Returns the group's state once the offsets beside it are stored.
+    pub(super) fn compare(
+        &self,
+        image: &MetadataImage,
+        has_members_here: bool,
+        held: HeldOffsets<'_>,
+    ) -> (Followed, Vec<(TopicPartition, CommittedOffset)>) {
+        let (group, has_members_at_source) = (self.name, self.group.has_members);
+        let mut followed = Followed {
+            status: MirroredGroup {
+                name: group.to_owned(),
+                has_members_at_source,
+                has_members_here,
+            },
+            may_read_any: has_members_at_source && self.group.offsets.is_empty(),
+            mismatch: self.group.unread.clone(),
+            ..Followed::default()
+        };
+        if let Some(last) = self.last.filter(|_| self.group.unread.is_some()) {
+            // What is not known now may still be true.
+            (followed.topics, followed.offsets) = (last.topics.clone(), last.offsets.clone());
+        }
+        let (mut due, mut found) = (Vec::new(), None);
+        for (name, offset) in &self.group.offsets {
+            let mirror = image.mirrors.topic(&name.topic).filter(|it| *it.link == *self.link.name);
+            let Some(mirror) = mirror.filter(|it| !it.is_copied_back) else { continue };
+            // Consumers may still be finishing at the source after a promotion.
+            if mirror.state == MirrorState::FailedOver {
+                continue;
+            }
+            followed.topics.insert(name.topic.clone());
+            let last = self.last_offset(name);
+            let Some(offset) = storable(image, mirror, name, offset) else {
+                followed.offsets.extend(last.map(|last| (name.clone(), last)));
+                if mirror.state.is_copying() && mirror.stop_of(name.partition).is_none() {
+                    let text = format!("the offset of group {group:?} in {name} is not copied yet");
+                    found = found.or(Some(Aspect::Groups.pending(text)));
+                }
+                continue;
+            };
+            followed.offsets.insert(name.clone(), offset.offset);
+            if has_members_here {
+                continue;
+            }
+            let held = held(name, mirror, &offset.metadata);
+            let facts = OffsetFacts {
+                at_source: Some(offset.offset),
+                last,
+                has_members_at_source,
+                held: held.map(|(held, _)| held),
+                has_other_metadata: held.is_some_and(|(_, is_other)| is_other),
+                is_topic_open: mirror.state.is_open(),
+            };
+            match decide(facts) {
+                OffsetAction::Take => due.push((name.clone(), offset)),
+                OffsetAction::Report => {
+                    let here = facts.held.map_or("none".to_owned(), |held| held.offset.to_string());
+                    found = Some(Aspect::Groups.different(format!(
+                        "group {group:?} has offset {} in {name} at the source, and {here} here, \
+                         where it has moved: if that is no reset or deletion, set it with \"ottla \
+                         groups reset\"",
+                        offset.offset
+                    )));
+                }
+                OffsetAction::Keep | OffsetAction::Remove => {}
+            }
+        }
+        if has_members_here && has_members_at_source && followed.uses_link() {
+            let text = format!("group {group:?} has members in both clusters: stop those of one");
+            found = Some(Aspect::Groups.different(text));
+        }
+        followed.mismatch = followed.mismatch.take().or(found.map(|it| it.of(group)));
+        (followed, due)
+    }
+}
+
+/// The source's offset as it can be stored now.
+fn storable(
+    image: &MetadataImage,
+    mirror: &MirroredTopic,
+    name: &TopicPartition,
+    offset: &CommittedOffset,
+) -> Option<CommittedOffset> {
+    let (state, mut offset) =
+        (image.topic(&name.topic)?.partition(name.partition)?, offset.clone());
+    if mirror.state.is_open() {
+        let end = *mirror.end_offsets.get(usize::try_from(name.partition).ok()?)?;
+        if offset.offset > end {
+            (offset.offset, offset.leader_epoch) = (end, None);
+        }
+    }
+    // Consumers ignore a leader whose epoch is below that of their offset. It is raised soon.
+    let is_storable = mirror.state != MirrorState::Sealed
+        && mirror.stop_of(name.partition).is_none()
+        && offset.leader_epoch.unwrap_or(-1) <= state.leader_epoch;
+    is_storable.then_some(offset)
+}
