@@ -3,9 +3,11 @@
 mod copying;
 mod guards;
 mod opening;
+mod ownership;
 mod pair;
 mod queues;
 mod rights;
 mod stops;
 mod stored;
 mod trash;
+mod verdicts;

@@ -233,3 +233,39 @@ async fn a_group_moves_with_its_offsets_once_its_members_have_left_the_source() 
     mirror.stop().await;
     source.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_without_offsets_is_in_one_cluster_also_during_a_pause() {
+    let (source, mirror) = pair(1, 1).await;
+    // Both wait until the group has a coordinator.
+    assert_eq!((source.committed().await, mirror.committed().await), (None, None));
+    let there = source.admin.cluster().any_connection().await.unwrap();
+    let here = mirror.admin.cluster().any_connection().await.unwrap();
+    assert_eq!(join(&there).await.0, ErrorCode::None);
+    until(true, async || mirror.status().await.groups.iter().any(|it| it.has_members_at_source))
+        .await;
+    assert_eq!(join(&here).await.0, ErrorCode::CoordinatorLoadInProgress);
+    mirror.change(pause()).await;
+    until(0, async || mirror.status().await.groups.len()).await;
+    assert_eq!(join(&here).await.0, ErrorCode::CoordinatorLoadInProgress);
+    mirror.stop().await;
+    source.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_that_has_joined_keeps_its_offsets_when_the_source_deletes_them() {
+    let (source, mirror) = pair(1, 1).await;
+    source.commit(5).await;
+    until(Some(5), async || mirror.committed().await).await;
+    let here = mirror.admin.cluster().any_connection().await.unwrap();
+    let (joined, member_id) = join(&here).await;
+    assert_eq!(joined, ErrorCode::None);
+    let member_id = member_id.into();
+    let leave = LeaveGroupRequest { group_id: GROUP.into(), member_id, ..Default::default() };
+    here.dispatch(2, &leave).await.unwrap().await.unwrap();
+    source.admin.delete_group(GROUP).await.unwrap();
+    mirror.until_equal().await;
+    assert_eq!(mirror.committed().await, Some(5));
+    mirror.stop().await;
+    source.stop().await;
+}

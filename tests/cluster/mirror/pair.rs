@@ -4,14 +4,16 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use ottla_client::admin::{Admin, NewTopic};
+use ottla_client::admin::{Admin, ConfigChange, ConfigResource, NewTopic};
 use ottla_client::cluster::{Cluster, ClusterOptions};
 use ottla_client::producer::{Delivery, Producer, ProducerOptions, ProducerRecord};
 use ottla_common::kafka_client::{ClientError, ClientOptions};
 use ottla_common::mirror::LinkSettings;
+use ottla_common::mirror::comparison::Mismatch;
 use ottla_common::mirror::requests::{MirrorReply, MirrorRequest, PromoteLimits};
 use ottla_common::mirror::status::{LinkStatus, MirrorTopicStatus};
 use ottla_common::types::TopicPartition;
+use ottla_operations::configs;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::fetch::FetchRequest;
 use ottla_protocol::messages::fetch::request::{FetchPartition, FetchTopic};
@@ -139,6 +141,29 @@ impl Side {
 
     pub(super) async fn status(&self) -> LinkStatus {
         retry(async || self.admin.describe_mirrors(Some(LINK), true).await).await.remove(0)
+    }
+
+    /// The mismatches after a new comparison that has found none of a passing kind.
+    pub(super) async fn compared(&self) -> Vec<Mismatch> {
+        retry(async || {
+            let link = retry(async || self.admin.check_mirror(LINK).await).await.remove(0);
+            let all = link.mismatches.unwrap();
+            if all.iter().any(|it| it.is_passing) { Err(all) } else { Ok(all) }
+        })
+        .await
+    }
+
+    pub(super) async fn until_equal(&self) {
+        until(Vec::new(), async || self.compared().await).await;
+    }
+
+    /// Waits for a lasting mismatch whose reason has these words.
+    pub(super) async fn mismatch(&self, words: &str) -> Mismatch {
+        retry(async || {
+            let all = self.compared().await;
+            all.iter().find(|it| it.reason.contains(words)).cloned().ok_or(all)
+        })
+        .await
     }
 
     /// Waits until the topic's status is as wanted.
@@ -277,13 +302,30 @@ impl Side {
         }
     }
 
+    pub(super) async fn configure(&self, change: ConfigChange) {
+        configs::alter(&self.admin, ConfigResource::topic(TOPIC), vec![change]).await.unwrap();
+    }
+
+    /// An override of the topic.
+    pub(super) fn config(&self, key: &str) -> Option<String> {
+        self.brokers.broker(1).parts().image.load().topic_overrides(TOPIC).get(key).cloned()
+    }
+
     pub(super) async fn commit(&self, offset: i64) {
+        self.commit_as(GROUP, offset).await;
+    }
+
+    pub(super) async fn commit_as(&self, group: &str, offset: i64) {
         let offsets = BTreeMap::from([(partition(0), offset)]);
-        retry(async || self.admin.set_group_offsets(GROUP, &offsets).await?.remove(0).1).await;
+        retry(async || self.admin.set_group_offsets(group, &offsets).await?.remove(0).1).await;
     }
 
     pub(super) async fn committed(&self) -> Option<i64> {
-        let offsets = retry(async || self.admin.group_offsets(GROUP).await).await;
+        self.committed_by(GROUP).await
+    }
+
+    pub(super) async fn committed_by(&self, group: &str) -> Option<i64> {
+        let offsets = retry(async || self.admin.group_offsets(group).await).await;
         offsets.get(&partition(0)).map(|committed| committed.offset)
     }
 

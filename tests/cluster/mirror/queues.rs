@@ -1,12 +1,15 @@
 //! A share group on the cluster that holds the copy.
 
+use std::collections::BTreeMap;
+
 use ottla_client::admin::{ConfigChange, ConfigResource};
 use ottla_client::share_consumer::{Acknowledgement, ShareConsumer};
 use ottla_common::kafka_client::ClientOptions;
 use ottla_common::mirror::LinkSettings;
+use ottla_common::mirror::requests::MirrorRequest;
 use ottla_common::types::TopicPartition;
 
-use super::pair::{GROUP, Side, TOPIC, connect, retry, until};
+use super::pair::{GROUP, LINK, Side, TOPIC, connect, partition, retry, until};
 
 const DEAD_LETTERS: &str = "dlq.orders";
 
@@ -57,6 +60,30 @@ async fn a_read_only_dead_letter_topic_is_reported_while_the_group_reads() {
     until(true, async || warns()).await;
     drop(consumer);
     until(false, async || warns()).await;
+    mirror.stop().await;
+    source.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_start_of_a_share_group_follows_the_source_and_is_clamped_in_a_failover() {
+    let small = [("share.coordinator.state.topic.num.partitions", "1")];
+    let source = Side::start_with(1, &small, ClientOptions::default()).await;
+    let mirror = Side::start_with(1, &small, ClientOptions::default()).await;
+    source.create(TOPIC, 1, &[]).await;
+    source.write(0, 0..10).await;
+    mirror.link(source.settings()).await;
+    mirror.until_copied(&source, TOPIC).await;
+    let start =
+        async || mirror.admin.share_group_offsets(GROUP).await.ok()?.get(&partition(0))?.start;
+    for offset in [7, 3, 14] {
+        let offsets = BTreeMap::from([(partition(0), offset)]);
+        retry(async || source.admin.set_share_group_offsets(GROUP, &offsets).await?.remove(0).1)
+            .await;
+        until(Some(offset), async || start().await).await;
+    }
+    let failover = MirrorRequest::Failover { name: LINK.to_owned(), topics: Vec::new() };
+    let clamped = mirror.change(failover).await.opened.remove(0).clamped;
+    assert_eq!((clamped[0].from, clamped[0].to, start().await), (14, 10, Some(10)));
     mirror.stop().await;
     source.stop().await;
 }

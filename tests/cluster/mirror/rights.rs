@@ -10,12 +10,13 @@ use ottla_common::config::Secret;
 use ottla_common::coordination::client::{Client, ClientConfig};
 use ottla_common::coordination::protocol::CreateMode;
 use ottla_common::kafka_client::{ClientOptions, ClientSecurity, SaslLogin, SaslMechanism};
+use ottla_common::mirror::comparison::MirrorVerdict;
 use ottla_common::mirror::requests::{LinkChange, MirrorRequest};
 use ottla_common::mirror::{LinkSettings, NameFilter, SourceProperties};
 use ottla_common::types::BrokerId;
 use ottla_protocol::ErrorCode;
 
-use super::pair::{LINK, Side, TOPIC, connect, pause, until};
+use super::pair::{GROUP, LINK, Side, TOPIC, connect, pause, until};
 
 const SECURE: [(&str, &str); 6] = [
     ("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT"),
@@ -40,7 +41,7 @@ fn create(settings: LinkSettings) -> MirrorRequest {
     MirrorRequest::Create { name: LINK.to_owned(), settings, reverse: false }
 }
 
-fn may_read(user: &str) -> AclBinding {
+pub(super) fn may_read(user: &str) -> AclBinding {
     let entry = AclEntry {
         principal: format!("User:{user}"),
         host: HostPattern::new("*"),
@@ -104,6 +105,45 @@ async fn a_link_logs_in_keeps_its_password_and_copies_the_changes_of_rights() {
         assert!(text.contains("sasl.password") && !text.contains("sesame"), "{text}");
     }
     assert!(access::is_secret(&MirrorLink::path(LINK)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_that_the_source_refuses_is_unknown_and_keeps_its_offsets() {
+    let source = Side::start_with(1, &SECURE, login("alice")).await;
+    let mirror = Side::start_with(1, &SECURE, login("alice")).await;
+    source.create(TOPIC, 1, &[]).await;
+    source.commit(5).await;
+    let bobs = |pattern| {
+        let entry = AclEntry { operation: AclOperation::All, ..may_read("bob").entry };
+        AclBinding { pattern, entry }
+    };
+    let of_group = bobs(ResourcePattern::literal(ResourceType::Group, GROUP));
+    let of_topic = bobs(may_read("bob").pattern);
+    let acls = [of_group.clone(), of_topic, bobs(ResourcePattern::cluster())];
+    source.admin.create_acls(&acls).await.unwrap();
+    let properties = [
+        ("security.protocol", "SASL_PLAINTEXT"),
+        ("sasl.mechanism", "PLAIN"),
+        ("sasl.username", "bob"),
+        ("sasl.password", "sesame"),
+    ];
+    let properties = SourceProperties(properties.map(|(k, v)| (k.into(), v.into())).into());
+    mirror.link(LinkSettings { properties, ..source.settings() }).await;
+    mirror.until_copied(&source, TOPIC).await;
+    until(Some(5), async || mirror.committed().await).await;
+
+    source.admin.delete_acls(&[of_group.into()]).await.unwrap();
+    let found = mirror.mismatch("refuses the offsets of group \"billing\"").await;
+    assert_eq!((found.verdict, mirror.committed().await), (MirrorVerdict::Unknown, Some(5)));
+    // The mirror removes bob's ACL on the group here too.
+    let bob = Admin::new(connect(&mirror.brokers, login("bob")).await);
+    until(true, async || {
+        let seen = format!("{:?}", bob.check_mirror(LINK).await.unwrap());
+        seen.contains("a group that you may not describe") && !seen.contains(GROUP)
+    })
+    .await;
+    mirror.stop().await;
+    source.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,12 +3,13 @@
 use ottla_client::producer::ProducerOptions;
 use ottla_common::cluster_tree::MirroredTopic;
 use ottla_common::coordination::client::{Client, ClientConfig};
+use ottla_common::kafka_client::ClientOptions;
 use ottla_common::mirror::StopReason;
 use ottla_common::mirror::requests::MirrorRequest;
 use ottla_protocol::ErrorCode;
 
 use super::pair::{
-    LIMITS, LINK, Side, TOPIC, pair, partition, pause, promote, resume, retry, send,
+    LIMITS, LINK, Side, TOPIC, pair, partition, pause, promote, resume, retry, send, until,
 };
 
 fn recopy(from_start: bool) -> MirrorRequest {
@@ -95,6 +96,58 @@ async fn a_compacted_topic_that_was_not_copied_for_too_long_is_copied_again_on_r
     mirror.write(0, 10..20).await;
     mirror.change(recopy(true)).await;
     mirror.until_copied(&source, TOPIC).await;
+    mirror.stop().await;
+    source.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_empty_copy_stops_at_a_gap() {
+    let (source, mirror) = pair(1, 1).await;
+    // A copy that has followed its source, and has no record left.
+    source.write(0, 0..5).await;
+    mirror.until_copied(&source, TOPIC).await;
+    source.admin.delete_records(&[(partition(0), 5)]).await.remove(0).1.unwrap();
+    mirror.until_copied(&source, TOPIC).await;
+    mirror.change(pause()).await;
+    source.write(0, 5..10).await;
+    source.admin.delete_records(&[(partition(0), 10)]).await.remove(0).1.unwrap();
+    mirror.change(resume()).await;
+    assert_eq!(stop_reason(&mirror).await, StopReason::Gap { source_start_offset: 10 });
+    mirror.change(recopy(false)).await;
+    mirror.until_copied(&source, TOPIC).await;
+    mirror.stop().await;
+    source.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_stops_where_the_source_has_compacted_what_it_was_too_late_for() {
+    let cleaner = [("log.cleaner.backoff.ms", "50")];
+    let source = Side::start_with(1, &cleaner, ClientOptions::default()).await;
+    let mirror = Side::start(1).await;
+    let configs = [
+        ("cleanup.policy", "compact"),
+        ("delete.retention.ms", "1"),
+        ("min.cleanable.dirty.ratio", "0"),
+        ("segment.ms", "1"),
+    ];
+    source.create(TOPIC, 1, &configs).await;
+    source.write(0, 0..10).await;
+    mirror.link(source.settings()).await;
+    mirror.topic_status(TOPIC, |topic| topic.partitions[0].end_offset == 10).await;
+    mirror.change(pause()).await;
+    let mut written = 10;
+    until(true, async || {
+        source.write(0, written..written + 20).await;
+        written += 20;
+        !source.values(0).await.contains(&10)
+    })
+    .await;
+    mirror.change(resume()).await;
+    assert_eq!(stop_reason(&mirror).await, StopReason::Outdated);
+
+    mirror.change(resume()).await;
+    mirror.topic_status(TOPIC, |topic| topic.partitions[0].end_offset == i64::from(written)).await;
+    mirror.mismatch("was resumed although it was outdated").await;
     mirror.stop().await;
     source.stop().await;
 }

@@ -1,9 +1,9 @@
-//! The znodes of mirroring, as their first version stored them, lose nothing when they are read.
+//! The znodes of mirroring, as each version has stored them, lose nothing when they are read.
 
 use std::collections::BTreeMap;
 
 use ottla_common::cluster_tree::{
-    CopiedAccess, MirrorLink, MirroredTopic, ProducerIdRange, TreePath,
+    CopiedAccess, MirrorLink, MirroredTopic, OwnedTopics, ProducerIdRange, TreePath,
 };
 use serde_json::Value;
 
@@ -17,6 +17,7 @@ fn released_znodes_can_be_read() {
             Some(TreePath::ProducerIdRange) => ProducerIdRange::decode(&data).unwrap().encode(),
             Some(TreePath::MirrorLink(_)) => MirrorLink::decode(&data).unwrap().encode(),
             Some(TreePath::MirroredTopic(_)) => MirroredTopic::decode(&data).unwrap().encode(),
+            _ if path.ends_with("/owned") => OwnedTopics::decode(&data).unwrap().encode(),
             _ => CopiedAccess::decode(&data).unwrap().encode(),
         };
         assert_eq!(serde_json::from_slice::<Value>(&encoded).unwrap(), value, "{path}");

@@ -112,6 +112,9 @@ def copy(source, target, is_full):
         raise Failed(f"verify has left out too much of {load.sent} records: {total}")
     yield f"verify at rest: {total['equal_records']:,} of {load.sent:,} records are equal, the rest compacted or trimmed"
 
+    target.ottla("mirror", "check", MIRROR, "--wait", "2min")
+    yield "check finds topics, records, configs, groups and rights equal"
+
 
 def compare(source, target):
     partitions = [(topic, partition) for topic in [*PLAIN, *TRANSACTIONAL] for partition in range(PARTITIONS)]

@@ -61,7 +61,8 @@ def run(arguments, base, stack):
     count = write(source.bootstrap, "direct")
     group(source.bootstrap, stack).commit(offsets=[TopicPartition("format-1", 0, 77)], asynchronous=False)
 
-    target.ottla("mirror", "create", "old", "--from", source.bootstrap)
+    # This Kafka has no request that lists quotas.
+    target.ottla("mirror", "create", "old", "--from", source.bootstrap, "--quotas", "off")
     target.until_copied("old", len(FORMATS))
     count += write(target.bootstrap, "forwarded")
     reader = group(target.bootstrap, stack)

@@ -16,8 +16,8 @@ HARMLESS = """
     configs describe, quotas list, export, secure, users list, acls list, acls explain, tokens list, groups list,
     groups describe, groups members, groups offsets, lag, why, transactions list, transactions describe,
     transactions describe-producers, transactions find-hanging, cluster describe, cluster status, cluster health,
-    cluster log-dirs, cluster apis, mirror status, mirror verify, mirror list, top, log, profiles, completions, man,
-    kafka-links, help, version"""
+    cluster log-dirs, cluster apis, mirror status, mirror check, mirror verify, mirror list, top, log, profiles,
+    sql, completions, man, kafka-links, help, version"""
 
 EXCUSED = {
     "adopt, coordinator restore, coordinator new-ensemble": "works on stopped servers",

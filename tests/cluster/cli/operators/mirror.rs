@@ -140,10 +140,11 @@ async fn a_topic_is_copied_verified_and_promoted() {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_the_copy_lacks_is_not_passed_over() {
     let (source, target) = mirrored("--topics orders,late,typo").await;
-    target.says(0, "mirror status old", "no topic typo was found").await;
+    target.says(1, "mirror check old", "Unknown: no topic typo was found").await;
+    target.says(0, "mirror status old", "is not safe to move yet; its records: caught up").await;
+    target.says(1, "mirror status old --wait", "not safe to move: topics unknown").await;
+    assert!(target.console_page("no topic typo was found").await.contains("Not safe to move"));
     target.says(2, "mirror alter old --from-property sasl.password=new", "security.protocol").await;
-    target.ends_with(0, "topics trim orders --before 2 --yes").await;
-    target.says(0, "mirror verify old", "2 offsets that the copy has deleted").await;
 
     target.ends_with(0, "topics create late").await;
     source.ends_with(0, "topics create late").await;
@@ -151,20 +152,51 @@ async fn what_the_copy_lacks_is_not_passed_over() {
     target.until_status("old", |it| it["problems"].to_string().contains("topic late")).await;
     target.says(1, "mirror verify old", "lacks 1 topic of the source: late").await;
     target.ends_with(0, "mirror verify old orders").await;
+
+    target.ends_with(0, "topics trim orders --before 2 --yes").await;
+    target.says(1, "mirror verify old orders", "2 offsets that the copy has deleted").await;
+    target.says(0, "mirror failover old --dry-run", "Known to be missing: 2 offsets").await;
+    target.says(0, "mirror failover old --dry-run", "  ottla mirror promote old").await;
     let promote = "mirror promote old --quiet-for 0 --wait 25s --max-pause 25s";
-    target.says(0, promote, "Warning: topic late is not mirrored").await;
+    target.says(2, promote, "Warning: the copy of orders-0 has deleted 2 offsets").await;
+    target.says(0, &format!("{promote} --yes"), "Warning: topic late is not mirrored").await;
     target.says(2, "mirror delete old", "Warning: topic late is not mirrored").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_share_group_is_reported_until_it_has_offsets_here() {
+async fn a_share_group_is_reported_while_it_is_behind_here() {
     let (source, target) = mirrored("--topics orders").await;
-    let reset = "groups reset workers --share --topic orders --to 2 --execute";
+    let reset =
+        |offset| format!("groups reset workers --share --topic orders --to {offset} --execute");
     let is_reported = |status: &Value| status["problems"].to_string().contains("workers");
-    source.ends_with(0, reset).await;
+    source.ends_with(0, &reset(2)).await;
+    target.ends_with(0, "mirror check old").await;
+    target.ends_with(0, &reset(1)).await;
     target.until_status("old", is_reported).await;
-    target.ends_with(0, reset).await;
+    target.ends_with(0, &reset(2)).await;
     target.until_status("old", |status| !is_reported(status)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_promotion_that_is_interrupted_while_it_waits_does_not_happen() {
+    let (source, target) = mirrored("--acls off").await;
+    target.ends_with(0, "mirror alter old --throttle 1").await;
+    // The first of these takes minutes to pay for.
+    source.write(50).await;
+    target.until_status("old", |it| it["topics"][0]["partitions"][0]["end_offset"] != 5).await;
+    source.write(50).await;
+    let promote = "mirror promote old --quiet-for 0 --wait 10min --max-pause 25s";
+    let mut command = Command::new(&target.operator.ottla);
+    command.args(promote.split(' ')).args(["-b", &target.brokers.bootstrap()]);
+    let mut waiting = command.stderr(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
+    let mut lines = BufReader::new(waiting.stderr.take().unwrap()).lines();
+    while !lines.next_line().await.unwrap().unwrap().contains("the mirror to catch up") {}
+    waiting.kill().await.unwrap();
+
+    target.ends_with(0, "mirror alter old --throttle off").await;
+    target.until_copied("old", 105).await;
+    assert_eq!(target.json("mirror check old").await["aspects"]["records"], "equal");
+    target.says(0, promote, "Promoted 1 topic: orders").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
