@@ -112,6 +112,12 @@ async function openPage(baseURL, options = {}) {
   // A toast goes after some seconds, which a busy machine may spend on other things.
   await page.addInitScript(() => addEventListener("DOMContentLoaded", () => (window.lastToast = document.querySelector("#toast")?.textContent)));
   page.announces = (text) => until(async () => assert.ok((await page.evaluate(() => window.lastToast)).includes(text), `no toast says ${text}`) ?? true);
+  page.fillForm = async (fields) => {
+    for (const [name, value] of Object.entries(fields)) {
+      const field = page.locator(`#change [name=${name}]`);
+      await ((await field.evaluate((it) => it.tagName)) === "SELECT" ? field.selectOption(value) : field.fill(value));
+    }
+  };
   page.push = (name) => page.getByRole("button", { name, exact: true }).click();
   page.follow = (name) => page.getByRole("link", { name, exact: true }).first().click();
   // The browser logs every answer with such a status.

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Tests the console in Chromium, with Playwright and axe-core.
-# usage: run.sh FOLDER [pages|tasks|safety|login|proxy|kafka]...
+# usage: run.sh FOLDER [pages|tasks|records|safety|login|proxy|kafka]...
 #        run.sh FOLDER screenshots DIR    every page of `ottla dev --demo`, at three widths and in both themes
 # Needs chromium on the PATH (or $CHROMIUM), and node and npm, which downloads the rest into $SUITES_DIR.
 set -euo pipefail
@@ -18,7 +18,7 @@ if ! cmp -s "$here/package.json" "$work/installed"; then
 fi
 export CHROMIUM NODE_PATH=$work/node_modules PATH=$binaries:$PATH OTTLA_COMMAND_CONFIG=
 [ "${1:-}" != screenshots ] || exec node "$here/screenshots.js" "${@:2}"
-[ $# -gt 0 ] || set -- pages tasks safety login proxy kafka
+[ $# -gt 0 ] || set -- pages tasks records safety login proxy kafka
 status=0
 for part in "$@"; do node --test-reporter=spec "$here/$part.js" || status=1; done
 exit $status
