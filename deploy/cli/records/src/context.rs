@@ -145,7 +145,7 @@ fn block_on_pinned(
 }
 
 impl Context {
-    /// Reads the client properties, and chooses the addresses as [`Pair::choose`] describes.
+    /// Reads the client properties, and chooses the addresses as `Pair::choose` describes.
     pub fn new(arguments: &GlobalArguments) -> anyhow::Result<Self> {
         let GlobalArguments { bootstrap_server, coordinators, command_config, .. } = arguments;
         let name = arguments.profile.clone().or_else(profiles::in_environment);

@@ -65,7 +65,12 @@ pub(crate) fn run(global: &GlobalArguments, command: ProfilesCommand) -> anyhow:
                 profiles.existing(&name)?;
             }
             write(&profiles.choice_file(), &format!("{name}\n"))?;
-            for variable in ["OTTLA_PROFILE", "OTTLA_COMMAND_CONFIG", "OTTLA_BOOTSTRAP_SERVER"] {
+            for variable in [
+                "OTTLA_PROFILE",
+                "OTTLA_COMMAND_CONFIG",
+                "OTTLA_BOOTSTRAP_SERVER",
+                "OTTLA_COORDINATORS",
+            ] {
                 if std::env::var_os(variable).is_some() {
                     eprintln!("Warning: {variable} is set, and comes before this choice");
                 }
