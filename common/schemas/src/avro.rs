@@ -7,6 +7,7 @@ mod decoder;
 mod encoder;
 mod parser;
 mod printer;
+mod shape;
 #[cfg(test)]
 mod tests;
 mod validation;
@@ -15,8 +16,9 @@ use std::collections::HashMap;
 
 pub(super) use self::compatibility::compare;
 use self::decimal::Decimal;
-pub(super) use self::decoder::{decode, validate};
+pub(super) use self::decoder::{Style, decode, validate};
 pub(super) use self::encoder::encode;
+pub(super) use self::shape::shape;
 use super::json::Json;
 
 /// Types refer to each other by their index in `types`, so they can be recursive.

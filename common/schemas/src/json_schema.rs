@@ -11,6 +11,7 @@ mod loader;
 mod matching;
 #[cfg(feature = "json-payloads")]
 mod payloads;
+mod shape;
 #[cfg(test)]
 mod tests;
 

@@ -10,6 +10,7 @@ mod json;
 mod json_schema;
 pub mod limits;
 mod protobuf;
+mod shape;
 #[cfg(test)]
 mod tests;
 
@@ -19,7 +20,7 @@ use std::sync::Arc;
 
 use prost_reflect::prost_types::FileDescriptorProto;
 
-use self::avro::Avro;
+use self::avro::{Avro, Style};
 pub use self::comparison::{Incompatibility, Policy};
 pub use self::errors::{PayloadError, SchemaError};
 pub use self::framing::{
@@ -32,6 +33,7 @@ use self::limits::{
     SCHEMA_BYTES_MAX,
 };
 use self::protobuf::Protobuf;
+pub use self::shape::Shape;
 
 /// Whether this build can check payloads against a JSON Schema.
 pub const JSON_PAYLOADS: bool = cfg!(feature = "json-payloads");
@@ -260,7 +262,7 @@ impl Schema {
         bytes_max: usize,
     ) -> Result<String, PayloadError> {
         match &self.0.model {
-            Model::Avro(avro) => avro::decode(avro, payload, bytes_max, false),
+            Model::Avro(avro) => avro::decode(avro, payload, bytes_max, Style::Plain),
             Model::Protobuf(protobuf) => protobuf.decode(path, payload, bytes_max),
             Model::Json(_) if payload.len() > bytes_max => {
                 Err(PayloadError::too_large_to_decode(bytes_max))
@@ -275,8 +277,29 @@ impl Schema {
     /// [`Schema::decode`] for JSON that will be encoded again: an Avro union names its branch.
     pub fn decode_for_editing(&self, path: &[u32], payload: &[u8]) -> Result<String, PayloadError> {
         match &self.0.model {
-            Model::Avro(avro) => avro::decode(avro, payload, DECODED_BYTES_MAX, true),
+            Model::Avro(avro) => {
+                avro::decode(avro, payload, DECODED_BYTES_MAX, Style::NamedBranches)
+            }
             _ => self.decode(path, payload),
+        }
+    }
+
+    /// The types of what [`Schema::decode_shaped`] prints.
+    pub fn shape(&self, path: &[u32]) -> Shape {
+        match &self.0.model {
+            Model::Avro(avro) => avro::shape(avro),
+            Model::Protobuf(protobuf) => protobuf.shape(path).unwrap_or_default(),
+            Model::Json(schema) => schema.shape(),
+        }
+    }
+
+    /// [`Schema::decode`] for a reader that knows the [`Shape`]. A JSON payload is returned as it
+    /// is, unparsed: the reader has to look at its types anyway.
+    pub fn decode_shaped(&self, path: &[u32], payload: &[u8]) -> Result<String, PayloadError> {
+        match &self.0.model {
+            Model::Avro(avro) => avro::decode(avro, payload, DECODED_BYTES_MAX, Style::Shaped),
+            Model::Protobuf(_) => self.decode(path, payload),
+            Model::Json(_) => Ok(binary::utf8(payload)?.to_owned()),
         }
     }
 

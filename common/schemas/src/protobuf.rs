@@ -12,6 +12,7 @@ mod normalizer;
 mod option_names;
 mod options;
 mod printer;
+mod shape;
 #[cfg(test)]
 mod tests;
 mod tokens;
@@ -26,6 +27,7 @@ pub(super) use self::compatibility::compare;
 use self::model::Model;
 use super::errors::{PayloadError, SchemaError};
 use super::json::Json;
+use super::shape::{Shape, Walk};
 
 /// The linked declarations of imports, by their paths.
 pub(super) type Files<'a> = HashMap<&'a str, &'a FileDescriptorProto>;
@@ -77,6 +79,14 @@ impl Protobuf {
 
     pub(super) fn message_path(&self, name: &str) -> Option<Vec<u32>> {
         self.model.path_of(name)
+    }
+
+    pub(super) fn shape(&self, path: &[u32]) -> Option<Shape> {
+        Some(shape::of_message(
+            &self.model,
+            self.model.message_at(path).ok()?,
+            &mut Walk::default(),
+        ))
     }
 
     pub(super) fn validate(&self, path: &[u32], payload: &[u8]) -> Result<(), PayloadError> {

@@ -4,6 +4,7 @@
 use super::{Kind, Type};
 use crate::errors::PayloadError;
 use crate::json::{ExactNumber, Json};
+use crate::shape::Shape;
 
 /// Converting is quadratic in the number of digits. Larger decimals are treated as plain bytes.
 const PRECISION_MAX: usize = 1000;
@@ -26,6 +27,10 @@ impl Decimal {
             && (1..=PRECISION_MAX).contains(&precision)
             && scale <= precision;
         is_valid.then_some(Decimal { precision, scale })
+    }
+
+    pub(super) fn shape(self) -> Shape {
+        Shape::decimal(self.precision, self.scale)
     }
 
     pub(super) fn write(self, out: &mut String, bytes: &[u8]) -> Result<(), PayloadError> {

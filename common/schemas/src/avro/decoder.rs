@@ -5,24 +5,34 @@
 
 use std::fmt;
 
+use super::shape::Temporal;
 use super::{Avro, Kind, Record, Type};
 use crate::binary::{Input, utf8};
 use crate::errors::PayloadError;
 use crate::json::{fits_as_string, write_display, write_float, write_string};
 use crate::limits::{PAYLOAD_NESTING_MAX, payload_values_max};
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Style {
+    Plain,
+    /// A union that has a choice besides null is printed as `{"type": value}`.
+    NamedBranches,
+    /// Decimals, bytes, dates and times are printed as [`Shape`](crate::Shape) describes.
+    Shaped,
+}
+
 pub(crate) fn validate(avro: &Avro, payload: &[u8]) -> Result<(), PayloadError> {
-    walk(avro, payload, None, 0, false)
+    walk(avro, payload, None, 0, Style::Plain)
 }
 
 pub(crate) fn decode(
     avro: &Avro,
     payload: &[u8],
     bytes_max: usize,
-    names_branches: bool,
+    style: Style,
 ) -> Result<String, PayloadError> {
     let mut out = String::new();
-    walk(avro, payload, Some(&mut out), bytes_max, names_branches)?;
+    walk(avro, payload, Some(&mut out), bytes_max, style)?;
     Ok(out)
 }
 
@@ -31,17 +41,11 @@ fn walk(
     payload: &[u8],
     out: Option<&mut String>,
     bytes_max: usize,
-    names_branches: bool,
+    style: Style,
 ) -> Result<(), PayloadError> {
     let values_left = payload_values_max(payload.len());
-    let mut decoder = Decoder {
-        types: &avro.types,
-        input: Input(payload),
-        out,
-        bytes_max,
-        values_left,
-        names_branches,
-    };
+    let mut decoder =
+        Decoder { types: &avro.types, input: Input(payload), out, bytes_max, values_left, style };
     decoder.value(avro.root, 0)?;
     match decoder.input.0.len() {
         0 => Ok(()),
@@ -56,8 +60,7 @@ struct Decoder<'a> {
     /// The limit of `out`.
     bytes_max: usize,
     values_left: usize,
-    /// Whether a union that has a choice besides null is printed as `{"type": value}`.
-    names_branches: bool,
+    style: Style,
 }
 
 impl<'a> Decoder<'a> {
@@ -82,9 +85,7 @@ impl<'a> Decoder<'a> {
                 if matches!(ty.kind, Kind::Int) && i32::try_from(number).is_err() {
                     return Err(problem(format_args!("{number} is out of range for an int")));
                 }
-                if let Some(out) = &mut self.out {
-                    write_display(out, format_args!("{number}"));
-                }
+                self.print_integer(ty, number)?;
             }
             Kind::Float => {
                 let bits = self.input.fixed(4)?;
@@ -116,24 +117,34 @@ impl<'a> Decoder<'a> {
             }
             Kind::Union(branches) => {
                 let index = self.index(branches.len(), "union branch")?;
-                let types = self.types;
-                let is_value = |branch: &usize| !matches!(types[*branch].kind, Kind::Null);
-                let is_named = self.names_branches
-                    && is_value(&branches[index])
-                    && branches.iter().filter(|branch| is_value(branch)).count() > 1;
-                if is_named {
-                    self.print("{");
-                    self.print_start(0, Some(types[branches[index]].label()));
-                }
-                self.value(branches[index], depth)?;
-                if is_named {
-                    self.print("}");
-                }
+                self.branch(branches, index, depth)?;
             }
             _ if depth == PAYLOAD_NESTING_MAX => return Err(PayloadError::too_deep()),
             Kind::Array(items) => self.blocks(*items, false, depth + 1)?,
             Kind::Map(values) => self.blocks(*values, true, depth + 1)?,
             Kind::Record(record) => self.record(record, depth + 1)?,
+        }
+        Ok(())
+    }
+
+    fn branch(
+        &mut self,
+        branches: &[usize],
+        index: usize,
+        depth: usize,
+    ) -> Result<(), PayloadError> {
+        let types = self.types;
+        let is_value = |branch: &usize| !matches!(types[*branch].kind, Kind::Null);
+        let is_named = self.style == Style::NamedBranches
+            && is_value(&branches[index])
+            && branches.iter().filter(|branch| is_value(branch)).count() > 1;
+        if is_named {
+            self.print("{");
+            self.print_start(0, Some(types[branches[index]].label()));
+        }
+        self.value(branches[index], depth)?;
+        if is_named {
+            self.print("}");
         }
         Ok(())
     }
@@ -230,15 +241,33 @@ impl<'a> Decoder<'a> {
         }
     }
 
+    #[inline]
+    fn print_integer(&mut self, ty: &Type, number: i64) -> Result<(), PayloadError> {
+        let Some(out) = &mut self.out else { return Ok(()) };
+        match (self.style == Style::Shaped).then(|| Temporal::of(ty)).flatten() {
+            Some(temporal) => write_string(out, &temporal.text(number)?),
+            None => write_display(out, format_args!("{number}")),
+        }
+        Ok(())
+    }
+
     fn print_bytes(&mut self, ty: &Type, bytes: &[u8]) -> Result<(), PayloadError> {
         self.check_room(bytes, true)?;
         let Some(out) = &mut self.out else { return Ok(()) };
+        let is_shaped = self.style == Style::Shaped;
         if let Some(decimal) = ty.decimal {
-            return decimal.write(out, bytes);
+            let quote = if is_shaped { "\"" } else { "" };
+            out.push_str(quote);
+            decimal.write(out, bytes)?;
+            out.push_str(quote);
+            return Ok(());
         }
         out.push('"');
         for byte in bytes {
             match byte {
+                _ if is_shaped && !byte.is_ascii_alphanumeric() => {
+                    write_display(out, format_args!("\\\\x{byte:02X}"));
+                }
                 b'"' | b'\\' => out.extend(['\\', char::from(*byte)]),
                 b' '..=b'~' => out.push(char::from(*byte)),
                 _ => write_display(out, format_args!("\\u{byte:04X}")),
