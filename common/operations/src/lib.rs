@@ -23,6 +23,7 @@ pub mod record_text;
 pub mod registry;
 pub mod replication_factor;
 pub mod search;
+pub mod sql;
 pub mod status;
 pub mod topic_clients;
 pub mod topics;

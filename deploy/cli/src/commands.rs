@@ -66,6 +66,8 @@ pub(crate) enum Command {
     Consume(records::ConsumeArguments),
     /// Find records by key, text, header, field or time.
     Search(records::SearchArguments),
+    /// Answer a statement in SQL from topics, or export them to Parquet or CSV.
+    Sql(records::SqlArguments),
     /// Create, list, describe, change and delete topics.
     #[command(subcommand)]
     Topics(topics::TopicsCommand),
@@ -165,6 +167,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
         Command::Produce(arguments) => records::run_produce(&context()?, &arguments),
         Command::Consume(arguments) => records::run_consume(&context()?, &arguments),
         Command::Search(arguments) => records::run_search(&context()?, &arguments),
+        Command::Sql(arguments) => records::run_sql(&context()?, &arguments),
         Command::Schemas(arguments) => block_on(schemas::run(&context()?, arguments)),
         Command::Topics(command) => block_on(topics::run(&context()?, command)),
         Command::Configs(command) => block_on(configs::run(&context()?, command)),

@@ -44,6 +44,15 @@ pub struct Editable {
     pub message: Option<String>,
 }
 
+/// A value for a table.
+pub(crate) struct Shaped {
+    /// See [`ottla_schemas::Schema::decode_shaped`].
+    pub json: String,
+    pub schema: ottla_schemas::Schema,
+    /// The schema's ID, and the path of a Protobuf message.
+    pub kind: (SchemaId, Vec<u32>),
+}
+
 /// Clones share the cache, which holds what the client's login may read.
 #[derive(Clone, Debug)]
 pub struct Decoder {
@@ -141,6 +150,15 @@ impl Decoder {
         Some(self.read(topic, part, header, bytes).await?.and_then(|read| read.editable()))
     }
 
+    pub(crate) async fn shaped(
+        &self,
+        topic: &str,
+        record: &Record,
+    ) -> Option<Result<Shaped, String>> {
+        let (header, bytes) = framing_of(record, Part::Value)?;
+        Some(self.read(topic, Part::Value, header, bytes).await?.and_then(Read::shaped))
+    }
+
     async fn read<'a>(
         &self,
         topic: &str,
@@ -206,6 +224,13 @@ impl Read<'_> {
             schema_id: if let SchemaId::Id(id) = self.id { Some(id) } else { None },
             schema_type: schema.format().name().to_owned(),
         })
+    }
+
+    fn shaped(self) -> Result<Shaped, String> {
+        let schema = self.resolved.schema.clone();
+        let json = schema.decode_shaped(&self.frame.path, self.frame.payload);
+        let json = json.map_err(|error| format!("schema {}: {error}", self.id))?;
+        Ok(Shaped { json, schema, kind: (self.id, self.frame.path) })
     }
 
     fn editable(&self) -> Result<Editable, String> {

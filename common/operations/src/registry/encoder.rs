@@ -1,7 +1,7 @@
 //! Turns JSON into keys and values that a registry's deserializers read.
 
 use bytes::Bytes;
-use ottla_schemas::{Format, SchemaId, write_frame};
+use ottla_schemas::{Format, SchemaId, Shape, write_frame};
 
 use super::compile::compile;
 use super::{RegistryClient, RegistryError};
@@ -57,6 +57,10 @@ impl Encoder {
     /// The name of the message or the record that it writes.
     pub fn record_name(&self) -> Option<String> {
         self.schema.record_name(&self.path)
+    }
+
+    pub(crate) fn shape(&self) -> Shape {
+        self.schema.shape(&self.path)
     }
 
     /// An error names the field that does not fit.

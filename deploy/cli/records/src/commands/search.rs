@@ -18,6 +18,7 @@ use serde_json::json;
 use super::consume::{Shown, Template, write_json};
 use super::decoding::Decoding;
 use super::encoding::{Encoding, encodings};
+use super::status_line::StatusLine;
 use crate::context::Context;
 use crate::output::{misuse, printable, refuse};
 use crate::registry::RegistryArguments;
@@ -97,7 +98,7 @@ pub(crate) async fn run(context: &Context, arguments: &SearchArguments) -> anyho
         None => write_line(to, shown, encodings.map(Option::unwrap_or_default)),
     };
     let mut to = BufWriter::new(io::stdout().lock());
-    let mut status = StatusLine { is_shown: false };
+    let mut status = StatusLine::default();
     let shows_status = !arguments.quiet && !arguments.follow && io::stderr().is_terminal();
     while let Some(event) = search.next().await? {
         status.clear();
@@ -109,7 +110,7 @@ pub(crate) async fn run(context: &Context, arguments: &SearchArguments) -> anyho
                     to.flush()?;
                 }
             }
-            SearchEvent::Progress(progress) if shows_status => status.show(&progress),
+            SearchEvent::Progress(progress) if shows_status => status.show(&progress, "searched"),
             SearchEvent::Progress(_) => {}
             SearchEvent::Warning(warning) => eprintln!("Warning: {}", printable(&warning)),
         }
@@ -164,7 +165,7 @@ impl SearchArguments {
     }
 }
 
-fn parse_filter(text: &str) -> anyhow::Result<Filter> {
+pub(super) fn parse_filter(text: &str) -> anyhow::Result<Filter> {
     Filter::parse(text, wall_time_ms()).map_err(|error| {
         let column = printable(text.get(..error.position).unwrap_or_default()).chars().count();
         misuse(format!("invalid filter: {error}\n  {}\n  {:column$}^", printable(text), ""))
@@ -203,31 +204,6 @@ fn write_line(to: &mut dyn Write, shown: &Shown<'_>, encodings: [Encoding; 2]) -
     let (partition, key, value) =
         (shown.partition.partition, text(key.as_deref()), text(value.as_deref()));
     writeln!(to, "{time}\t{partition}/{}\t{key}\t{value}", record.offset)
-}
-
-/// The progress, on the last line of a terminal.
-struct StatusLine {
-    is_shown: bool,
-}
-
-impl StatusLine {
-    fn show(&mut self, progress: &Progress) {
-        let [done, all] = [progress.offsets_searched, progress.offsets_total].map(count_text);
-        eprint!("{done} of {all} offsets searched");
-        self.is_shown = true;
-    }
-
-    fn clear(&mut self) {
-        if std::mem::take(&mut self.is_shown) {
-            eprint!("\r\x1b[K");
-        }
-    }
-}
-
-impl Drop for StatusLine {
-    fn drop(&mut self) {
-        self.clear();
-    }
 }
 
 fn report(
