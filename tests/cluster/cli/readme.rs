@@ -10,9 +10,10 @@ use ottla_tests::process::{DevProcess, ottla_binary, printed};
 
 const README: &str = include_str!("../../../README.md");
 
-/// The lines of all shell blocks.
+/// The lines of all shell blocks. `tests/manual/pages.py` runs the `console` blocks.
 fn shell_lines() -> impl Iterator<Item = &'static str> {
     let blocks = README.split("```").skip(1).step_by(2);
+    let blocks = blocks.filter(|block| !block.starts_with("console\n"));
     blocks.flat_map(|block| block.strip_prefix("sh\n").expect("a block for a shell").lines())
 }
 
