@@ -1,18 +1,4 @@
-# Three brokers. They need the secrets and config maps that make-secrets prints.
-apiVersion: v1
-kind: Service
-metadata:
-  name: broker
-spec:
-  clusterIP: None
-  # Servers must find each other before they can become ready.
-  publishNotReadyAddresses: true
-  selector:
-    app.kubernetes.io/name: ottla
-    app.kubernetes.io/component: broker
-  ports:
-    - {name: kafka, port: 9092}
-    - {name: http, port: 9180}
+# Generated from the Helm chart by deploy/helm/make-manifests. The pods need the secrets that make-secrets prints.
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -25,6 +11,138 @@ spec:
       app.kubernetes.io/name: ottla
       app.kubernetes.io/component: broker
 ---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: ottla-broker
+data:
+  broker-0.properties: |
+    node.id=1
+    log.dirs=/var/lib/ottla/broker-1
+    listeners=SASL_SSL://0.0.0.0:9092
+    advertised.listeners=SASL_SSL://broker-0.broker.${env:NAMESPACE}.svc:9092
+    listener.security.protocol.map=SASL_SSL:SASL_SSL
+    inter.broker.listener.name=SASL_SSL
+    http.listen=0.0.0.0:9180
+    ssl.keystore.type=PEM
+    ssl.keystore.location=/etc/ottla/server.pem
+    ssl.truststore.type=PEM
+    ssl.truststore.location=/etc/ottla/ca.pem
+    authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+    coordinator.connect=coordinator-0.coordinator.${env:NAMESPACE}.svc:2181,coordinator-1.coordinator.${env:NAMESPACE}.svc:2181,coordinator-2.coordinator.${env:NAMESPACE}.svc:2181
+    coordinator.ssl.enable=true
+    coordinator.ssl.truststore.location=/etc/ottla/ca.pem
+    coordinator.user=broker
+    config.providers=env,file
+    config.providers.env.param.allowlist.pattern=NAMESPACE
+    config.providers.file.param.allowed.paths=/etc/ottla/broker.secrets
+    coordinator.password=${file:/etc/ottla/broker.secrets:coordinator.password}
+    sasl.scram.initial.users=${file:/etc/ottla/broker.secrets:sasl.scram.initial.users}
+    delegation.token.secret.key=${file:/etc/ottla/broker.secrets:delegation.token.secret.key}
+    http.auth.token=${file:/etc/ottla/broker.secrets:http.auth.token}
+    default.replication.factor=3
+    min.insync.replicas=2
+    sasl.enabled.mechanisms=SCRAM-SHA-512,SCRAM-SHA-256
+    super.users=User:admin
+  broker-1.properties: |
+    node.id=2
+    log.dirs=/var/lib/ottla/broker-2
+    listeners=SASL_SSL://0.0.0.0:9092
+    advertised.listeners=SASL_SSL://broker-1.broker.${env:NAMESPACE}.svc:9092
+    listener.security.protocol.map=SASL_SSL:SASL_SSL
+    inter.broker.listener.name=SASL_SSL
+    http.listen=0.0.0.0:9180
+    ssl.keystore.type=PEM
+    ssl.keystore.location=/etc/ottla/server.pem
+    ssl.truststore.type=PEM
+    ssl.truststore.location=/etc/ottla/ca.pem
+    authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+    coordinator.connect=coordinator-0.coordinator.${env:NAMESPACE}.svc:2181,coordinator-1.coordinator.${env:NAMESPACE}.svc:2181,coordinator-2.coordinator.${env:NAMESPACE}.svc:2181
+    coordinator.ssl.enable=true
+    coordinator.ssl.truststore.location=/etc/ottla/ca.pem
+    coordinator.user=broker
+    config.providers=env,file
+    config.providers.env.param.allowlist.pattern=NAMESPACE
+    config.providers.file.param.allowed.paths=/etc/ottla/broker.secrets
+    coordinator.password=${file:/etc/ottla/broker.secrets:coordinator.password}
+    sasl.scram.initial.users=${file:/etc/ottla/broker.secrets:sasl.scram.initial.users}
+    delegation.token.secret.key=${file:/etc/ottla/broker.secrets:delegation.token.secret.key}
+    http.auth.token=${file:/etc/ottla/broker.secrets:http.auth.token}
+    default.replication.factor=3
+    min.insync.replicas=2
+    sasl.enabled.mechanisms=SCRAM-SHA-512,SCRAM-SHA-256
+    super.users=User:admin
+  broker-2.properties: |
+    node.id=3
+    log.dirs=/var/lib/ottla/broker-3
+    listeners=SASL_SSL://0.0.0.0:9092
+    advertised.listeners=SASL_SSL://broker-2.broker.${env:NAMESPACE}.svc:9092
+    listener.security.protocol.map=SASL_SSL:SASL_SSL
+    inter.broker.listener.name=SASL_SSL
+    http.listen=0.0.0.0:9180
+    ssl.keystore.type=PEM
+    ssl.keystore.location=/etc/ottla/server.pem
+    ssl.truststore.type=PEM
+    ssl.truststore.location=/etc/ottla/ca.pem
+    authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+    coordinator.connect=coordinator-0.coordinator.${env:NAMESPACE}.svc:2181,coordinator-1.coordinator.${env:NAMESPACE}.svc:2181,coordinator-2.coordinator.${env:NAMESPACE}.svc:2181
+    coordinator.ssl.enable=true
+    coordinator.ssl.truststore.location=/etc/ottla/ca.pem
+    coordinator.user=broker
+    config.providers=env,file
+    config.providers.env.param.allowlist.pattern=NAMESPACE
+    config.providers.file.param.allowed.paths=/etc/ottla/broker.secrets
+    coordinator.password=${file:/etc/ottla/broker.secrets:coordinator.password}
+    sasl.scram.initial.users=${file:/etc/ottla/broker.secrets:sasl.scram.initial.users}
+    delegation.token.secret.key=${file:/etc/ottla/broker.secrets:delegation.token.secret.key}
+    http.auth.token=${file:/etc/ottla/broker.secrets:http.auth.token}
+    default.replication.factor=3
+    min.insync.replicas=2
+    sasl.enabled.mechanisms=SCRAM-SHA-512,SCRAM-SHA-256
+    super.users=User:admin
+  hosts: |
+    broker-0.broker
+    broker-1.broker
+    broker-2.broker
+  in-sync: |
+    #!/bin/bash
+    # The brokers' startup probe. It succeeds when this broker is ready, and all brokers report that every partition has a
+    # leader and all its replicas in sync. Until then Kubernetes neither updates nor evicts the next broker.
+    # usage: in-sync SECRETS_FILE THIS_HOST FILE_WITH_ALL_HOSTS
+    set -u
+    token=$(sed -n 's/^http\.auth\.token=//p' "$1")
+
+    get() { # HOST PATH
+        {
+            printf 'GET %s HTTP/1.1\r\nHost: %s\r\nAuthorization: Bearer %s\r\nConnection: close\r\n\r\n' "$2" "$1" "$token" >&3
+            cat <&3
+        } 3<>"/dev/tcp/$1/9180"
+    }
+    fail() { echo "$1" && exit 1; }
+
+    [[ $(get "$2" /ready) = "HTTP/1.1 200 "* ]] || fail "this broker is not ready"
+    hosts=$(cat "$3") || exit
+    for host in $hosts; do
+        counts=$(get "$host" /metrics | grep -E '^ottla_broker_(under_replicated|offline)_partitions ')
+        [ -n "$counts" ] || fail "$host does not serve its metrics"
+        [ "$(grep -cE ' 0(\.0)?$' <<<"$counts")" = 2 ] || fail "$host reports: ${counts//$'\n'/, }"
+    done
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: broker
+spec:
+  clusterIP: None
+  # Servers must find each other before they can become ready, and a broker that is catching up serves clients.
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: ottla
+    app.kubernetes.io/component: broker
+  ports:
+    - {name: kafka, port: 9092}
+    - {name: http, port: 9180}
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -33,15 +151,20 @@ spec:
   serviceName: broker
   replicas: 3
   podManagementPolicy: Parallel
-  # Time for the replicas of a restarted broker to catch up before the next one stops.
-  minReadySeconds: 60
+  # Time for clients to reconnect before the next broker stops.
+  minReadySeconds: 10
   selector:
-    matchLabels: &labels
+    matchLabels:
       app.kubernetes.io/name: ottla
       app.kubernetes.io/component: broker
   template:
     metadata:
-      labels: *labels
+      labels:
+        app.kubernetes.io/name: ottla
+        app.kubernetes.io/component: broker
+      annotations:
+        # Restarts the pods when their configuration changes.
+        checksum/config: d802d286548c173723a839145c25476353715c71b9eb1abbab97ed3f6c187107
     spec:
       terminationGracePeriodSeconds: 180
       automountServiceAccountToken: false
@@ -57,23 +180,22 @@ spec:
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: DoNotSchedule
           labelSelector:
-            matchLabels: *labels
+            matchLabels:
+              app.kubernetes.io/name: ottla
+              app.kubernetes.io/component: broker
       containers:
         - name: broker
-          image: ottla
           args: ["broker", "--config", "/etc/ottla/$(POD).properties"]
-          env:
-            - name: POD
-              valueFrom:
-                fieldRef: {fieldPath: metadata.name}
           ports:
             - {name: kafka, containerPort: 9092}
             - {name: http, containerPort: 9180}
-          # Recovery after a crash, and the wait for the other servers, may take long.
+          # A restart would not speed up recovery or catching up, so this probe waits for weeks.
           startupProbe:
-            httpGet: {path: /health, port: http}
+            exec:
+              command: [bash, /etc/ottla/in-sync, /etc/ottla/broker.secrets, 127.0.0.1, /etc/ottla/hosts]
             periodSeconds: 5
-            failureThreshold: 720
+            timeoutSeconds: 30
+            failureThreshold: 1000000
           livenessProbe:
             httpGet: {path: /health, port: http}
             timeoutSeconds: 5
@@ -81,21 +203,30 @@ spec:
           readinessProbe:
             httpGet: {path: /ready, port: http}
             timeoutSeconds: 5
+          volumeMounts:
+            - {name: config, mountPath: /etc/ottla, readOnly: true}
+            - {name: data, mountPath: /var/lib/ottla}
+          image: "ottla"
+          env:
+            - name: POD
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
+            - name: NAMESPACE
+              valueFrom:
+                fieldRef: {fieldPath: metadata.namespace}
           resources:
-            requests: {cpu: 250m, memory: 1Gi}
+            requests:
+              cpu: 250m
+              memory: 1Gi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
-          volumeMounts:
-            - {name: config, mountPath: /etc/ottla, readOnly: true}
-            - {name: data, mountPath: /var/lib/ottla}
       volumes:
         - name: config
           projected:
             sources:
-              # The config files read their secrets through the config provider "file".
-              - configMap: {name: ottla-broker, optional: true}
+              - configMap: {name: ottla-broker}
               - secret: {name: ottla-broker}
             # Octal 0440.
             defaultMode: 288

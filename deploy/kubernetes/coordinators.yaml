@@ -1,4 +1,82 @@
-# Three coordinators. They need the secrets and config maps that make-secrets prints.
+# Generated from the Helm chart by deploy/helm/make-manifests. The pods need the secrets that make-secrets prints.
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: coordinator
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: ottla
+      app.kubernetes.io/component: coordinator
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: ottla-coordinator
+data:
+  coordinator-0.properties: |
+    id=1
+    data.dir=/var/lib/ottla/coordinator-1
+    members=1=coordinator-0.coordinator.${env:NAMESPACE}.svc:2888;coordinator-0.coordinator.${env:NAMESPACE}.svc:2181,2=coordinator-1.coordinator.${env:NAMESPACE}.svc:2888;coordinator-1.coordinator.${env:NAMESPACE}.svc:2181,3=coordinator-2.coordinator.${env:NAMESPACE}.svc:2888;coordinator-2.coordinator.${env:NAMESPACE}.svc:2181
+    listen=
+    tls.listen=0.0.0.0:2181
+    peer.listen=0.0.0.0:2888
+    http.listen=0.0.0.0:9181
+    tls.key.store=/etc/ottla/server.pem
+    tls.trust.store=/etc/ottla/ca.pem
+    tls.client.auth=none
+    peer.tls=true
+    auth.required=digest
+    config.providers=env,file
+    config.providers.env.param.allowlist.pattern=NAMESPACE
+    config.providers.file.param.allowed.paths=/etc/ottla/coordinator.secrets
+    auth.digests=${file:/etc/ottla/coordinator.secrets:auth.digests}
+    super.digest=${file:/etc/ottla/coordinator.secrets:super.digest}
+    peer.key=${file:/etc/ottla/coordinator.secrets:peer.key}
+    http.auth.token=${file:/etc/ottla/coordinator.secrets:http.auth.token}
+  coordinator-1.properties: |
+    id=2
+    data.dir=/var/lib/ottla/coordinator-2
+    members=1=coordinator-0.coordinator.${env:NAMESPACE}.svc:2888;coordinator-0.coordinator.${env:NAMESPACE}.svc:2181,2=coordinator-1.coordinator.${env:NAMESPACE}.svc:2888;coordinator-1.coordinator.${env:NAMESPACE}.svc:2181,3=coordinator-2.coordinator.${env:NAMESPACE}.svc:2888;coordinator-2.coordinator.${env:NAMESPACE}.svc:2181
+    listen=
+    tls.listen=0.0.0.0:2181
+    peer.listen=0.0.0.0:2888
+    http.listen=0.0.0.0:9181
+    tls.key.store=/etc/ottla/server.pem
+    tls.trust.store=/etc/ottla/ca.pem
+    tls.client.auth=none
+    peer.tls=true
+    auth.required=digest
+    config.providers=env,file
+    config.providers.env.param.allowlist.pattern=NAMESPACE
+    config.providers.file.param.allowed.paths=/etc/ottla/coordinator.secrets
+    auth.digests=${file:/etc/ottla/coordinator.secrets:auth.digests}
+    super.digest=${file:/etc/ottla/coordinator.secrets:super.digest}
+    peer.key=${file:/etc/ottla/coordinator.secrets:peer.key}
+    http.auth.token=${file:/etc/ottla/coordinator.secrets:http.auth.token}
+  coordinator-2.properties: |
+    id=3
+    data.dir=/var/lib/ottla/coordinator-3
+    members=1=coordinator-0.coordinator.${env:NAMESPACE}.svc:2888;coordinator-0.coordinator.${env:NAMESPACE}.svc:2181,2=coordinator-1.coordinator.${env:NAMESPACE}.svc:2888;coordinator-1.coordinator.${env:NAMESPACE}.svc:2181,3=coordinator-2.coordinator.${env:NAMESPACE}.svc:2888;coordinator-2.coordinator.${env:NAMESPACE}.svc:2181
+    listen=
+    tls.listen=0.0.0.0:2181
+    peer.listen=0.0.0.0:2888
+    http.listen=0.0.0.0:9181
+    tls.key.store=/etc/ottla/server.pem
+    tls.trust.store=/etc/ottla/ca.pem
+    tls.client.auth=none
+    peer.tls=true
+    auth.required=digest
+    config.providers=env,file
+    config.providers.env.param.allowlist.pattern=NAMESPACE
+    config.providers.file.param.allowed.paths=/etc/ottla/coordinator.secrets
+    auth.digests=${file:/etc/ottla/coordinator.secrets:auth.digests}
+    super.digest=${file:/etc/ottla/coordinator.secrets:super.digest}
+    peer.key=${file:/etc/ottla/coordinator.secrets:peer.key}
+    http.auth.token=${file:/etc/ottla/coordinator.secrets:http.auth.token}
+---
 apiVersion: v1
 kind: Service
 metadata:
@@ -15,17 +93,6 @@ spec:
     - {name: peer, port: 2888}
     - {name: http, port: 9181}
 ---
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: coordinator
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels:
-      app.kubernetes.io/name: ottla
-      app.kubernetes.io/component: coordinator
----
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -35,12 +102,17 @@ spec:
   replicas: 3
   podManagementPolicy: Parallel
   selector:
-    matchLabels: &labels
+    matchLabels:
       app.kubernetes.io/name: ottla
       app.kubernetes.io/component: coordinator
   template:
     metadata:
-      labels: *labels
+      labels:
+        app.kubernetes.io/name: ottla
+        app.kubernetes.io/component: coordinator
+      annotations:
+        # Restarts the pods when their configuration changes.
+        checksum/config: 1c446bf652973c4df85112141335ae220ed0895342b9797c298baf9a2c3892bb
     spec:
       terminationGracePeriodSeconds: 60
       automountServiceAccountToken: false
@@ -56,20 +128,17 @@ spec:
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: DoNotSchedule
           labelSelector:
-            matchLabels: *labels
+            matchLabels:
+              app.kubernetes.io/name: ottla
+              app.kubernetes.io/component: coordinator
       containers:
         - name: coordinator
-          image: ottla
           args: ["coordinator", "serve", "--config", "/etc/ottla/$(POD).properties"]
-          env:
-            - name: POD
-              valueFrom:
-                fieldRef: {fieldPath: metadata.name}
           ports:
             - {name: client, containerPort: 2181}
             - {name: peer, containerPort: 2888}
             - {name: http, containerPort: 9181}
-          # Recovery after a crash, and the wait for the other servers, may take long.
+          # Recovery after a crash may take long.
           startupProbe:
             httpGet: {path: /health, port: http}
             periodSeconds: 5
@@ -81,21 +150,30 @@ spec:
           readinessProbe:
             httpGet: {path: /ready, port: http}
             timeoutSeconds: 5
+          volumeMounts:
+            - {name: config, mountPath: /etc/ottla, readOnly: true}
+            - {name: data, mountPath: /var/lib/ottla}
+          image: "ottla"
+          env:
+            - name: POD
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
+            - name: NAMESPACE
+              valueFrom:
+                fieldRef: {fieldPath: metadata.namespace}
           resources:
-            requests: {cpu: 250m, memory: 128Mi}
+            requests:
+              cpu: 250m
+              memory: 128Mi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
-          volumeMounts:
-            - {name: config, mountPath: /etc/ottla, readOnly: true}
-            - {name: data, mountPath: /var/lib/ottla}
       volumes:
         - name: config
           projected:
             sources:
-              # The config files read their secrets through the config provider "file".
-              - configMap: {name: ottla-coordinator, optional: true}
+              - configMap: {name: ottla-coordinator}
               - secret: {name: ottla-coordinator}
             # Octal 0440.
             defaultMode: 288

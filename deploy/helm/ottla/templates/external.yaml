@@ -1,0 +1,31 @@
+{{- $values := .Values.external }}
+{{- if and $values.sourceRanges (ne $values.type "LoadBalancer") }}
+{{- fail "external.sourceRanges needs external.type=LoadBalancer: a node port accepts every network" }}
+{{- end }}
+{{- if $values.domain }}
+{{- range until (int .Values.brokers.replicas) }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: broker-{{ . }}-external
+  {{- $name := dict "external-dns.alpha.kubernetes.io/hostname" (printf "broker-%d.%s" . $values.domain) }}
+  annotations: {{- merge $name $values.annotations | toYaml | nindent 4 }}
+spec:
+  type: {{ $values.type }}
+  # Clients must reach each leader, also one that Kubernetes does not count as ready yet.
+  publishNotReadyAddresses: true
+  {{- with $values.sourceRanges }}
+  loadBalancerSourceRanges: {{- toYaml . | nindent 4 }}
+  {{- end }}
+  selector:
+    {{- include "ottla.labels" "broker" | nindent 4 }}
+    statefulset.kubernetes.io/pod-name: broker-{{ . }}
+  ports:
+    - name: external
+      port: 9094
+      {{- if eq $values.type "NodePort" }}
+      nodePort: {{ add $values.firstNodePort . }}
+      {{- end }}
+{{- end }}
+{{- end }}

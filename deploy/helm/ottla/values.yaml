@@ -1,0 +1,61 @@
+# TLS, logins and ACLs are always on. Their secrets come from deploy/kubernetes/make-secrets; see docs/operate/kubernetes.md.
+
+# The image that you have built from deploy/container/Containerfile, with its registry and tag.
+image: ottla
+imagePullSecrets: []
+
+coordinators:
+  # 1, 3 or 5. Choose before the first installation: the ensemble's log decides who belongs to it afterwards.
+  replicas: 3
+  storage: 5Gi
+  # Empty for the cluster's default class.
+  storageClass: ""
+  resources:
+    requests: {cpu: 250m, memory: 128Mi}
+  # Pods are spread evenly over the values of these node labels. Add topology.kubernetes.io/zone for zones.
+  spreadOver: [kubernetes.io/hostname]
+  nodeSelector: {}
+  tolerations: []
+  # Further keys of coordinator.properties.
+  config: {}
+
+brokers:
+  replicas: 3
+  storage: 100Gi
+  storageClass: ""
+  resources:
+    requests: {cpu: 250m, memory: 1Gi}
+  spreadOver: [kubernetes.io/hostname]
+  nodeSelector: {}
+  tolerations: []
+  # Further keys of broker.properties, such as "num.partitions: 6".
+  config: {}
+
+# A second listener for clients outside of Kubernetes, with a service for each broker.
+external:
+  # Broker pod N advertises broker-N.DOMAIN. Empty for no access from outside.
+  domain: ""
+  # LoadBalancer, with port 9094, or NodePort, with the port firstNodePort + N.
+  type: LoadBalancer
+  firstNodePort: 30094
+  # The networks that a load balancer accepts; empty for all.
+  sourceRanges: []
+  annotations: {}
+
+# The web console, over HTTPS. People log in with their user of the cluster.
+console:
+  enabled: true
+  allowChanges: false
+  # The name under which browsers reach it, besides localhost and console.NAMESPACE.svc.
+  host: ""
+  serviceType: ClusterIP
+  resources:
+    requests: {cpu: 50m, memory: 128Mi}
+
+monitoring:
+  # A PodMonitor and a PrometheusRule with the alerts. They need the Prometheus Operator.
+  prometheusOperator: false
+  # The labels by which your Prometheus selects them.
+  labels: {}
+  # A ConfigMap with the dashboards, labelled for Grafana's sidecar.
+  dashboards: false

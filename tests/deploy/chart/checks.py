@@ -1,0 +1,228 @@
+"""The checks of `../chart.sh`, which runs this file in namespaces of its own. It follows docs/operate/kubernetes.md."""
+
+import json
+import os
+import re
+import ssl
+import sys
+import tomllib
+from pathlib import Path
+from urllib.parse import urlencode
+
+import yaml
+from kubernetes import WORK, attempt, decoded, make_pods, objects, publish, request, run, start_api_server
+from servers import Failed, until
+
+DEPLOY = Path(__file__).resolve().parents[3] / "deploy"
+CHART, SECURE, NAMESPACE = DEPLOY / "helm/ottla", WORK / "secure", "shop"
+passed = 0
+
+
+def check(what, holds, seen=""):
+    global passed
+    if not holds:
+        raise Failed(f"not true: {what}\n{seen}")
+    passed += 1
+    print(f"ok: {what}", flush=True)
+
+
+def helm_template(values):
+    return attempt("helm", "template", "ottla", CHART, "--kube-version=1.30.0", "--values=-", stdin=json.dumps(values))
+
+
+def render(values):
+    result = helm_template(values)
+    if result.returncode != 0:
+        raise Failed(result.stderr)
+    return {(each["kind"], each["metadata"]["name"]): each for each in yaml.safe_load_all(result.stdout) if each}
+
+
+def make_secrets(*options, namespace=NAMESPACE, folder=SECURE):
+    run("kubectl", "apply", "-f", "-", stdin=run(DEPLOY / "kubernetes/make-secrets", *options, namespace, folder))
+
+
+def check_templates():
+    run("helm", "lint", "--strict", CHART)
+    chart = yaml.safe_load((CHART / "Chart.yaml").read_text())
+    version = tomllib.loads((DEPLOY.parent / "Cargo.toml").read_text())["workspace"]["package"]["version"]
+    check("the chart has the version in Cargo.toml", chart["version"] == chart["appVersion"] == version)
+    default = render({})
+    plain = [each for path in DEPLOY.glob("kubernetes/*.yaml") for each in yaml.safe_load_all(path.read_text()) if each]
+    check("the plain manifests are current; if not, run deploy/helm/make-manifests",
+          {(each["kind"], each["metadata"]["name"]): each for each in plain} == default)
+    for values, cause in [({"broker": {}}, "broker"), ({"coordinators": {"replicas": 2}}, "replicas"),
+                          ({"brokers": {"config": {"listeners": "PLAINTEXT://:9092"}}}, "remove listeners"),
+                          ({"coordinators": {"config": {"auth.required": ""}}}, "remove auth.required"),
+                          ({"external": {"type": "NodePort", "sourceRanges": ["192.0.2.0/24"]}}, "sourceRanges")]:
+        result = helm_template(values)
+        check(f"{values} is refused", result.returncode != 0 and cause in result.stderr, result.stderr)
+
+    def restarts(values):
+        return render(values)["StatefulSet", "broker"]["spec"]["template"] != default["StatefulSet", "broker"]["spec"]["template"]
+
+    check("another config restarts the brokers", restarts({"brokers": {"config": {"num.partitions": 2}}}))
+    check("more brokers restart none", not restarts({"brokers": {"replicas": 5}}))
+    small = render({"brokers": {"replicas": 1, "config": {"ssl.principal.mapping.rules": r"RULE:^CN=(\w+)$/$1/"}},
+                    "external": {"domain": "kafka.example", "type": "NodePort"}})
+    config = small["ConfigMap", "ottla-broker"]["data"]["broker-0.properties"]
+    check("a single broker needs one replica", "factor=1\nmin.insync.replicas=1\n" in config, config)
+    check("a backslash is escaped", r"(\\w+)" in config, config)
+    port = small["Service", "broker-0-external"]["spec"]["ports"][0]["nodePort"]
+    check("a broker advertises its node port", f"EXTERNAL://broker-0.kafka.example:{port}\n" in config, config)
+    monitored = render({"monitoring": {"prometheusOperator": True, "dashboards": True}})
+    check("the rule has the alerts",
+          monitored["PrometheusRule", "ottla"]["spec"] == yaml.safe_load((DEPLOY / "monitoring/alerts.yml").read_text()))
+    check("the dashboards are whole",
+          {name: json.loads(text) for name, text in monitored["ConfigMap", "ottla-dashboards"]["data"].items()} ==
+          {f"ottla-{path.name}": json.loads(path.read_text()) for path in DEPLOY.glob("monitoring/dashboards/*.json")})
+    return monitored["PodMonitor", "ottla"]["spec"]["podMetricsEndpoints"][0]
+
+
+def install():
+    """Returns the objects that the API server has afterwards."""
+    servers = start_api_server()
+    for namespace in (NAMESPACE, "plain"):
+        run("kubectl", "create", "namespace", namespace)
+        run("kubectl", "label", "namespace", namespace, "pod-security.kubernetes.io/warn=restricted")
+    make_secrets(namespace="plain", folder=WORK / "plain")
+    result = attempt("kubectl", "apply", "--warnings-as-errors", "-n", "plain", "-f", DEPLOY / "kubernetes")
+    check("the plain manifests are valid, and their pods are restricted", result.returncode == 0, result.stderr)
+    result = attempt(DEPLOY / "kubernetes/make-secrets", NAMESPACE, WORK / "plain")
+    check("the folder of another namespace is refused", result.returncode != 0 and not result.stdout, result.stderr)
+
+    make_secrets()
+    run("helm", "install", "ottla", CHART, "-n", NAMESPACE, "--set=image=registry.example/ottla:1")
+    make_secrets("--external-domain", "kafka.example", "--console-host", "console.example")
+    # A renewal, which must keep those names.
+    make_secrets()
+    values = {"external": {"domain": "kafka.example", "sourceRanges": ["192.0.2.0/24"]}, "console": {"host": "console.example"},
+              "brokers": {"config": {"log.retention.bytes": 5000000000, "auto.create.topics.enable": False}},
+              "monitoring": {"dashboards": True}}
+    result = attempt("helm", "upgrade", "ottla", CHART, "-n", NAMESPACE, "--reuse-values", "--values=-", stdin=json.dumps(values))
+    check("the chart installs and upgrades", result.returncode == 0 and "violate" not in result.stderr, result.stderr)
+    result = attempt("helm", "upgrade", "ottla", CHART, "-n", NAMESPACE, "--reuse-values", "--set=coordinators.replicas=1")
+    check("an upgrade cannot shrink the ensemble", "keep coordinators.replicas at 3" in result.stderr, result.stderr)
+    stored = objects(NAMESPACE)
+    for server in servers:
+        server.kill()
+    return stored
+
+
+def check_pods(stored, endpoint):
+    pods = make_pods(stored)
+    for pod in pods.values():
+        pod.start()
+    # In Kubernetes a name resolves only some time after its pod has started.
+    until(lambda: all(pod.passes("liveness") for name, pod in pods.items() if name.startswith("coordinator")), "coordinators run")
+    publish(stored, pods)
+    for pod in pods.values():
+        pod.until_ready()
+    brokers, coordinators = ([pods[f"{kind}-{ordinal}"] for ordinal in range(3)] for kind in ("broker", "coordinator"))
+    login = (SECURE / "client.properties").read_text()
+
+    def admin(*arguments):
+        properties = re.sub(r"=/.*/ca.pem", "=/etc/ottla/ca.pem", login)
+        return brokers[0].execute("ottla", "--command-config", "/dev/stdin", *arguments, stdin=properties)
+
+    def outside(*arguments, stdin=""):
+        addresses = ",".join(f"broker-{ordinal}.kafka.example:9094" for ordinal in range(3))
+        return run("ottla", "--command-config", SECURE / "client.properties", "-b", addresses, *arguments, stdin=stdin)
+
+    result = admin("topics", "create", "orders", "--partitions", "3")
+    check("the administrator works in a pod, and a topic has three replicas", "replication factor 3" in result.stdout, result)
+    check("the coordinators agree", admin("coordinator", "verify").returncode == 0)
+    configs = admin("configs", "describe", "broker", "1").stdout
+    check("a large number and a false value arrive",
+          re.search(r"log.retention.bytes +5000000000", configs) and re.search(r"auto.create.topics.enable +false", configs), configs)
+    check("clients outside are told the outer names", "broker-2.kafka.example:9094" in outside("cluster", "describe"))
+    (WORK / "no-login").write_text(f"security.protocol=SSL\nssl.ca.location={SECURE}/ca.pem\n")
+    for address in (f"broker-0.broker.{NAMESPACE}.svc:9092", "broker-0.kafka.example:9094"):
+        result = attempt("ottla", "--command-config", WORK / "no-login", "-b", address, "topics", "list")
+        check(f"{address} needs a login", result.returncode != 0 and "SASL" in result.stderr, result)
+
+    credentials = endpoint["authorization"]["credentials"]
+    bearer = {"Authorization": "Bearer " + decoded(stored["Secret", credentials["name"]])[credentials["key"]]}
+    for pod in (brokers[0], coordinators[0]):
+        statuses = [request(pod.address, pod.port(endpoint["port"]), "/metrics", headers=each).status for each in (bearer, {})]
+        check(f"{pod.name} serves its metrics only with the PodMonitor's token", statuses == [200, 401], statuses)
+    check_console(re.search(r'password="(\w+)"', login)[1])
+
+    written = []
+
+    def produce():
+        records = [f"{len(written) + number}" for number in range(20)]
+        outside("produce", "orders", "--key-separator", ":", stdin="".join(f"{each}:{each}\n" for each in records))
+        written.extend(records)
+
+    for broker, coordinator in zip(reversed(brokers), reversed(coordinators)):
+        for pod in (broker, coordinator):
+            pod.process.terminate()
+        produce()
+        other = next(each for each in brokers if each is not broker)
+        check(f"while {broker.name} is down, no broker would count as started", not other.passes("startup"))
+        for pod in (broker, coordinator):
+            pod.start()
+        publish(stored, pods)
+        for pod in (broker, coordinator):
+            pod.until_ready()
+        # The probe reads the leaders' state, which may reach the other brokers a moment later.
+        result = admin("cluster", "health", "--wait", "--timeout=60s")
+        check(f"{broker.name} has started, and the cluster is healthy", result.returncode == 0, result)
+    check("a rolling restart keeps every record", sorted(outside("consume", "orders", "-f", "-e").split()) == sorted(written))
+    check_catching_up(brokers[2], admin, outside, lambda: publish(stored, pods))
+
+
+def check_catching_up(broker, admin, outside, publish_names):
+    """A throttle keeps a restarted broker behind. /ready alone would let the rollout continue."""
+    outside("topics", "create", "large", "--partitions", "1", "--config", "leader.replication.throttled.replicas=*")
+    for each in "123":
+        outside("configs", "set", "broker", each, "leader.replication.throttled.rate=1000")
+    broker.process.terminate()
+    outside("produce", "large", stdin=("x" * 999 + "\n") * 5000)
+    broker.start()
+    publish_names()
+    until(lambda: broker.passes("readiness"), "the broker is ready")
+    probe = broker.container["startupProbe"]["exec"]["command"]
+    until(lambda: "under_replicated_partitions 1" in broker.execute(*probe).stdout, "the probe names the one partition", pause_s=0.3)
+    check("a broker that is ready but behind has not started", not broker.passes("startup"))
+    for each in "123":
+        outside("configs", "unset", "broker", each, "leader.replication.throttled.rate")
+    broker.until_ready()
+    check("it has started once it has caught up", admin("cluster", "health", "--wait", "--timeout=60s").returncode == 0)
+
+
+def check_console(password):
+    context = ssl.create_default_context(cafile=SECURE / "ca.pem")
+    host = f"console.{NAMESPACE}.svc"
+
+    def get(path, **options):
+        return request(host, 9080, path, context, **options)
+
+    check("the console shows nothing without a login", get("/topics").status == 303)
+    form = get("/login", headers={"Host": "console.example"})
+    check("the console answers under console.host", form.status == 200, form.text)
+    form = get("/login")
+    fields = dict(re.findall(r'<input type="hidden" name="(\w+)" value="([^"]*)"', form.text))
+    headers = {"Origin": f"https://{host}:9080", "Content-Type": "application/x-www-form-urlencoded",
+               "Cookie": form.getheader("Set-Cookie", "").split(";")[0]}
+    answer = get("/login", headers=headers, body=urlencode({**fields, "user": "admin", "password": password}))
+    check("a user logs in to the console", answer.status == 303, answer.text)
+    session = {"Cookie": answer.getheader("Set-Cookie").split(";")[0]}
+    until(lambda: "orders" in get("/topics", headers=session).text, "the console shows the topic")
+
+
+def main():
+    # As the first process of its namespace, it takes all servers with it when it ends.
+    assert os.getpid() == 1, "run it through chart.sh"
+    run("ip", "link", "set", "lo", "up")
+    try:
+        endpoint = check_templates()
+        check_pods(install(), endpoint)
+    except Failed as failure:
+        for log in sorted(WORK.glob("*.log")):
+            print(f"--- the end of {log.name}", *log.read_text().splitlines()[-4:], sep="\n")
+        sys.exit(f"FAILED: {failure}")
+    print(f"chart: {passed} passed, 0 failed")
+
+
+main()
