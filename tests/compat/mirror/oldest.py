@@ -1,5 +1,6 @@
 """A move from Apache Kafka 2.1, with an Ottla coordinator as its ZooKeeper. Yields each check that passes."""
 
+import json
 import os
 
 from confluent_kafka import Consumer, Producer, TopicPartition
@@ -61,12 +62,16 @@ def run(arguments, base, stack):
     count = write(source.bootstrap, "direct")
     group(source.bootstrap, stack).commit(offsets=[TopicPartition("format-1", 0, 77)], asynchronous=False)
 
-    # This Kafka has no request that lists quotas.
-    target.ottla("mirror", "create", "old", "--from", source.bootstrap, "--quotas", "off")
+    target.ottla("mirror", "create", "old", "--from", source.bootstrap)
     target.until_copied("old", len(FORMATS))
     count += write(target.bootstrap, "forwarded")
     reader = group(target.bootstrap, stack)
     until(lambda: reader.committed([TopicPartition("format-1", 0)], TIMEOUT_S)[0].offset == 77, "the group's offset is copied")
+    # This Kafka has no request that lists quotas. That must be said, and must not hold up the move.
+    checked = target.attempt("mirror", "check", "old", "--wait", "2min")
+    found = json.loads(checked.stdout.splitlines()[0])["mismatches"] if checked.stdout else []
+    if [(each["aspect"], each["verdict"]) for each in found] != [("quotas", "unknown")]:
+        raise Failed(f"check does not find exactly the quotas unknown: {checked.stderr} {checked.stdout}")
     target.ottla("mirror", "promote", "old", "--wait", "2min", "--max-pause", "20s")
     total = target.ottla("mirror", "verify", "old")["total"]
     if total["equal_records"] != count:

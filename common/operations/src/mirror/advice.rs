@@ -92,7 +92,7 @@ fn after_stop(link: &LinkStatus) -> NextStep {
         ),
         (Some((topic, StopReason::Outdated)), false) => (
             "Copy the topic again. Groups that have moved here lose their offsets in it, so note \
-             those first.",
+             those first. Raise delete.retention.ms at the source if a copy takes longer.",
             format!("mirror recopy {name} {topic} --from-start"),
         ),
         (Some((_, StopReason::InvalidBatch { .. })) | None, _) => (

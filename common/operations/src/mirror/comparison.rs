@@ -44,10 +44,12 @@ impl LinkComparison {
 
     /// What an operator has to resolve or accept before applications move. That leaves out a lag,
     /// for which a promotion waits, and a pause or an old broker, which find nothing to resolve.
+    /// Nor do quotas that cannot be read hold up a move: Kafka before 2.6 never lists them.
     pub fn doubts(&self) -> impl Iterator<Item = &Mismatch> {
         self.mismatches.iter().filter(|it| match it.aspect {
             Aspect::Link => it.is_passing,
             Aspect::Records => !it.is_passing,
+            Aspect::Quotas => it.is_passing || it.verdict == MirrorVerdict::Different,
             _ => true,
         })
     }
@@ -101,6 +103,13 @@ mod tests {
         assert_eq!(verdicts[2..], [Some(Unknown), Some(Unknown), Some(Different), None]);
         assert_eq!((compared(None).verdict, compared(None).doubts().count()), (Unknown, 0));
         assert_eq!(compared(Some(Vec::new())).verdict, Equal);
+    }
+
+    #[test]
+    fn quotas_hold_up_a_move_if_they_differ_and_not_if_the_source_cannot_list_them() {
+        let unlisted = compared(Some(vec![Aspect::Quotas.unknown("too old")]));
+        assert_eq!((unlisted.verdict, unlisted.doubts().count()), (Unknown, 0));
+        assert_eq!(compared(Some(vec![Aspect::Quotas.different("lower")])).doubts().count(), 1);
     }
 
     #[test]

@@ -98,7 +98,10 @@ impl GroupCopy<'_> {
             }
         }
         if has_members_here && has_members_at_source && followed.uses_link() {
-            let text = format!("group {group:?} has members in both clusters: stop those of one");
+            let text = format!(
+                "group {group:?} has members in both clusters: stop those of one, or exclude it \
+                 from the mirror if they are different applications"
+            );
             found = Some(Aspect::Groups.different(text));
         }
         followed.mismatch = followed.mismatch.take().or(found.map(|it| it.of(group)));
