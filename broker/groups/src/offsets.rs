@@ -236,6 +236,7 @@ mod tests {
     use ottla_protocol::wire::UnknownTaggedField;
 
     use super::*;
+    use crate::records::GroupRecord;
 
     fn position(offset: i64, producer: Option<i64>) -> LogPosition {
         let transaction = producer.map(|id| Producer { id, epoch: 0 });
@@ -264,6 +265,18 @@ mod tests {
         };
         assert_eq!(is_copied(Some(&[1])), Some(true));
         assert_eq!((is_copied(Some(&[0])), is_copied(None)), (Some(false), None));
+    }
+
+    #[test]
+    fn a_released_copy_of_an_offset_is_read_and_written_alike() {
+        let key = OffsetCommitKey { group: "g".into(), topic: "t".into(), partition: 2 };
+        let mut stored = GroupRecord::Offset(key, None).encode().unwrap();
+        stored.value = Some(include_bytes!("../../../tests/released/copied-offset")[..].into());
+        let record = GroupRecord::decode(&stored).unwrap();
+        assert_eq!(record.encode().unwrap().value, stored.value);
+        let GroupRecord::Offset(_, Some(value)) = record else { panic!("not an offset") };
+        let offset = CommittedOffset::new(&value, 0);
+        assert_eq!((offset.offset, offset.is_copied), (7, Some(true)));
     }
 
     #[test]

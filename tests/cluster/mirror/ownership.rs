@@ -1,6 +1,6 @@
 //! What has passed to this cluster no longer follows the source, and all else does.
 
-use ottla_client::admin::ConfigChange;
+use ottla_client::admin::{ClientQuotaEntity, ConfigChange, QuotaPart};
 use ottla_common::acl::AclFilter;
 use ottla_common::cluster_tree::OwnedTopics;
 use ottla_common::coordination::client::{Client, ClientConfig};
@@ -49,6 +49,34 @@ async fn rights_pass_with_a_promotion_and_back_with_a_reversal() {
     new.admin.delete_acls(&[may_read("dave").into()]).await.unwrap();
     old.change(reverse(new.settings())).await;
     until("carol".to_owned(), async || readers(&old).await).await;
+    new.stop().await;
+    old.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn quotas_pass_with_the_first_topic_and_are_compared_until_the_last() {
+    let (old, new) = pair(1, 1).await;
+    let set_rate = async |rate: f64| {
+        let till = ClientQuotaEntity::from([(QuotaPart::ClientId, Some("till".to_owned()))]);
+        let change = [("producer_byte_rate".to_owned(), Some(rate))];
+        old.admin.alter_client_quotas(&till, &change, false).await.unwrap();
+    };
+    let rates = async || {
+        let all = new.admin.describe_client_quotas(&Default::default(), false).await.unwrap();
+        Vec::from_iter(all.into_iter().flat_map(|it| it.values).map(|(_, rate)| rate))
+    };
+    set_rate(5000.0).await;
+    old.create("stays", 1, &[]).await;
+    new.until_copied(&old, "stays").await;
+    until(vec![5000.0], async || rates().await).await;
+    let topics = vec![TOPIC.to_owned()];
+    new.change(MirrorRequest::Promote { name: LINK.to_owned(), topics, limits: LIMITS }).await;
+
+    set_rate(1.0).await;
+    assert_eq!(new.mismatch("is 1 at the source, and 5000 here").await.aspect, Aspect::Quotas);
+    new.change(promote(LIMITS)).await;
+    new.until_equal().await;
+    assert_eq!(rates().await, [5000.0]);
     new.stop().await;
     old.stop().await;
 }

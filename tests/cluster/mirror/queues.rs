@@ -8,6 +8,8 @@ use ottla_common::kafka_client::ClientOptions;
 use ottla_common::mirror::LinkSettings;
 use ottla_common::mirror::requests::MirrorRequest;
 use ottla_common::types::TopicPartition;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::share_group_heartbeat::ShareGroupHeartbeatRequest;
 
 use super::pair::{GROUP, LINK, Side, TOPIC, connect, partition, retry, until};
 
@@ -84,6 +86,43 @@ async fn the_start_of_a_share_group_follows_the_source_and_is_clamped_in_a_failo
     let failover = MirrorRequest::Failover { name: LINK.to_owned(), topics: Vec::new() };
     let clamped = mirror.change(failover).await.opened.remove(0).clamped;
     assert_eq!((clamped[0].from, clamped[0].to, start().await), (14, 10, Some(10)));
+    mirror.stop().await;
+    source.stop().await;
+}
+
+/// Epoch 0 joins the group, and -1 leaves it.
+async fn heartbeat(side: &Side, member_epoch: i32) -> ErrorCode {
+    let request = ShareGroupHeartbeatRequest {
+        group_id: GROUP.into(),
+        member_id: "worker".into(),
+        member_epoch,
+        subscribed_topic_names: (member_epoch == 0).then(|| vec![TOPIC.into()]),
+        ..Default::default()
+    };
+    let coordinator = side.admin.cluster().any_connection().await.unwrap();
+    ErrorCode::from_code(coordinator.dispatch(1, &request).await.unwrap().await.unwrap().error_code)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_of_a_share_group_waits_until_the_last_has_left_the_source() {
+    let properties = [
+        ("share.coordinator.state.topic.num.partitions", "1"),
+        ("group.share.max.session.timeout.ms", "600000"),
+        ("group.share.session.timeout.ms", "600000"),
+    ];
+    let source = Side::start_with(1, &properties, ClientOptions::default()).await;
+    let mirror = Side::start_with(1, &properties, ClientOptions::default()).await;
+    source.create(TOPIC, 1, &[]).await;
+    mirror.link(source.settings()).await;
+    mirror.until_copied(&source, TOPIC).await;
+    // Both wait until the group has a coordinator.
+    assert_eq!((source.committed().await, mirror.committed().await), (None, None));
+    assert_eq!(heartbeat(&source, 0).await, ErrorCode::None);
+    until(true, async || mirror.status().await.groups.iter().any(|it| it.has_members_at_source))
+        .await;
+    assert_eq!(heartbeat(&mirror, 0).await, ErrorCode::CoordinatorLoadInProgress);
+    assert_eq!(heartbeat(&source, -1).await, ErrorCode::None);
+    until(ErrorCode::None, async || heartbeat(&mirror, 0).await).await;
     mirror.stop().await;
     source.stop().await;
 }

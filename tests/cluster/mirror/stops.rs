@@ -119,8 +119,8 @@ async fn an_empty_copy_stops_at_a_gap() {
     source.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_copy_stops_where_the_source_has_compacted_what_it_was_too_late_for() {
+/// A mirror that has copied the first ten records of a topic which its source compacts at once.
+async fn compacting_pair() -> (Side, Side) {
     let cleaner = [("log.cleaner.backoff.ms", "50")];
     let source = Side::start_with(1, &cleaner, ClientOptions::default()).await;
     let mirror = Side::start(1).await;
@@ -134,7 +134,11 @@ async fn a_copy_stops_where_the_source_has_compacted_what_it_was_too_late_for() 
     source.write(0, 0..10).await;
     mirror.link(source.settings()).await;
     mirror.topic_status(TOPIC, |topic| topic.partitions[0].end_offset == 10).await;
-    mirror.change(pause()).await;
+    (source, mirror)
+}
+
+/// Writes until the source has removed the next record. Returns the source's end.
+async fn overwrite(source: &Side) -> u32 {
     let mut written = 10;
     until(true, async || {
         source.write(0, written..written + 20).await;
@@ -142,6 +146,25 @@ async fn a_copy_stops_where_the_source_has_compacted_what_it_was_too_late_for() 
         !source.values(0).await.contains(&10)
     })
     .await;
+    written
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_leader_stops_where_the_source_has_compacted_meanwhile() {
+    let (source, mut mirror) = compacting_pair().await;
+    mirror.brokers.stop_broker(1).await.unwrap();
+    overwrite(&source).await;
+    mirror.start_again(1).await;
+    assert_eq!(stop_reason(&mirror).await, StopReason::Outdated);
+    mirror.stop().await;
+    source.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_stops_where_the_source_has_compacted_what_it_was_too_late_for() {
+    let (source, mirror) = compacting_pair().await;
+    mirror.change(pause()).await;
+    let written = overwrite(&source).await;
     mirror.change(resume()).await;
     assert_eq!(stop_reason(&mirror).await, StopReason::Outdated);
 

@@ -118,3 +118,24 @@ async fn the_registry_names_the_mirror_that_copies_its_topic() {
     mirror.stop().await;
     source.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_difference_is_found_again_after_each_broker_has_failed() {
+    let (source, mut mirror) = pair(2, 1).await;
+    source.write(0, 0..10).await;
+    source.commit(8).await;
+    until(Some(8), async || mirror.committed().await).await;
+    mirror.until_copied(&source, TOPIC).await;
+    mirror.commit(2).await;
+    mirror.configure(ConfigChange::set("max.message.bytes", "7000")).await;
+    mirror.admin.delete_records(&[(partition(0), 4)]).await.remove(0).1.unwrap();
+    for id in [1, 2] {
+        mirror.brokers.stop_broker(id).await.unwrap();
+        let found = async || Vec::from_iter(mirror.compared().await.iter().map(|it| it.aspect));
+        until(vec![Aspect::Records, Aspect::Configs, Aspect::Groups], found).await;
+        mirror.start_again(id).await;
+    }
+    assert_eq!(mirror.committed().await, Some(2));
+    mirror.stop().await;
+    source.stop().await;
+}
