@@ -162,4 +162,5 @@ def main():
     print("rolling features: 1 passed, 0 failed")
 
 
-main()
+if __name__ == "__main__":
+    main()

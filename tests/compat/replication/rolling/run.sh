@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
 # Kafka's Java client, confluent-kafka and franz-go write and read during a rolling restart of three brokers and three
 # coordinators. No error may reach the application, and every acknowledged record must be read.
-# usage: run.sh FOLDER [COMMIT [features]]
+# usage: run.sh FOLDER [COMMIT [features|mirrors]]
 # FOLDER has `ottla`, `ottla-broker` and `ottla-coordinator`. With COMMIT, the cluster begins with the servers of that
 # commit, which are built once, and is upgraded, downgraded and upgraded again. `features` runs features.py instead: an
-# upgrade with a mirror, a queue and the registry in use, and with the command lines of both versions.
+# upgrade with a mirror, a queue and the registry in use, and with the command lines of both versions. `mirrors` runs
+# mirrors.py: mirrors that COMMIT has left in every state continue.
 # Needs a JDK with mvn, python3 with venv, and Go. Downloads into $SUITES_DIR (default: target/suites).
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
@@ -31,7 +32,7 @@ if [ $# -gt 1 ]; then
     fi
 fi
 python=$top/tests/harness/python
-[ "${3:-}" != features ] || exec "$python" "$here/features.py" "$binaries" "$earlier"
+case ${3:-} in features | mirrors) exec "$python" "$here/$3.py" "$binaries" "$earlier" ;; esac
 exec "$python" "$here/rolling.py" "$binaries" "$earlier" \
     "java=$kafka source $here/Client.java" \
     "librdkafka=$python $here/client.py" \
