@@ -149,7 +149,7 @@ impl Comparison {
         for offset in offsets {
             match (at_source.get(&offset), in_copy.get(&offset)) {
                 (Some(one), Some(other)) => {
-                    if one != other || origin(&source.header) != origin(&copy.header) {
+                    if one != other || !self.has_same_origin(&source.header, &copy.header) {
                         return Err(Difference::OtherRecord { offset });
                     }
                     self.tally.count_equal(&source.header, 1);
@@ -163,6 +163,13 @@ impl Comparison {
             }
         }
         Ok(())
+    }
+
+    /// Redpanda's compaction turns the batches of committed transactions into plain ones.
+    fn has_same_origin(&self, source: &BatchHeader, copy: &BatchHeader) -> bool {
+        let may_be_plain = self.unmatched.is_some() && !source.is_transactional();
+        origin(source) == origin(copy)
+            && (may_be_plain || source.is_transactional() == copy.is_transactional())
     }
 
     fn on_one_side(
@@ -193,10 +200,10 @@ impl Comparison {
     }
 }
 
-/// What a record takes from its batch, besides offset and timestamp.
+/// What a record takes from its batch, besides offset, timestamp and transaction.
 fn origin(header: &BatchHeader) -> impl PartialEq {
     let producer = (header.producer_id, header.producer_epoch, header.base_sequence);
-    (producer, header.partition_leader_epoch, header.is_transactional(), header.is_control())
+    (producer, header.partition_leader_epoch, header.is_control())
 }
 
 fn check(side: Side, batch: &RecordBatch) -> Result<(), Difference> {

@@ -103,6 +103,19 @@ fn compaction_explains_an_aborted_record_but_not_a_committed_one() {
 }
 
 #[test]
+fn only_the_compaction_of_the_source_may_take_a_batch_out_of_its_transaction() {
+    let log = |transactional| {
+        [batch_with(BatchOptions { producer_id: 5, transactional, ..at(0) }, &["a=1"])]
+    };
+    let found = |is_compacted, source, copy| {
+        compare(&mut Comparison::new(0..1, is_compacted), &log(source), &log(copy))
+    };
+    assert_eq!(found(true, false, true).unwrap().equal_records, 1);
+    assert_eq!(found(true, true, false), Err(Difference::OtherRecord { offset: 0 }));
+    assert_eq!(found(false, false, true), Err(Difference::OtherRecord { offset: 0 }));
+}
+
+#[test]
 fn offsets_that_are_deleted_meanwhile_are_not_counted_as_equal() {
     let mut comparison = Comparison::new(0..3, false);
     comparison.add(Side::Copy, read(&[batch(0, &["a=1", "b=1"])]));
