@@ -1,7 +1,6 @@
 //! `ottla adopt` on the folders of a real Kafka 4.4 with three brokers and a controller, which
 //! `tests/released/adoption/record.sh` has archived. `tests/compat/adopt` runs Kafka itself.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
@@ -15,6 +14,7 @@ use ottla_common::shutdown::Shutdown;
 use ottla_common::types::TopicPartition;
 use ottla_coordinator::server::{Config, Server};
 use ottla_metadata::config::BrokerConfig;
+use ottla_tests::brokers::Brokers;
 use ottla_tests::process::{ottla_binary, run};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -124,6 +124,37 @@ impl Site {
             }
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
+    }
+
+    async fn until_in_sync(&self, topic: &str) {
+        let deadline = tokio::time::Instant::now() + TIMEOUT;
+        let count = |ids: &Value| ids.as_array().unwrap().len();
+        loop {
+            let printed = self.eventually(&format!("topics describe {topic} --json")).await;
+            let described: Value = serde_json::from_str(&printed).unwrap();
+            let mut partitions = described["partitions"].as_array().unwrap().iter();
+            if partitions.all(|it| count(&it["isr"]) == count(&it["replicas"])) {
+                return;
+            }
+            assert!(tokio::time::Instant::now() < deadline, "{printed}");
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+    }
+
+    /// The values of a topic, sorted.
+    async fn records(&self, topic: &str) -> Vec<String> {
+        let line = format!("consume {topic} --from-beginning --exit-at-end");
+        let mut values: Vec<_> = self.eventually(&line).await.lines().map(str::to_owned).collect();
+        values.sort_unstable();
+        values
+    }
+
+    /// Goes back and adopts again, so that the brokers serve what Kafka was given.
+    async fn go_back_and_forth(&mut self) {
+        self.stop_brokers().await;
+        self.adopt(&NODES, "--back").await.unwrap();
+        self.adopt(&NODES, "").await.unwrap();
+        self.start(&BROKERS).await;
     }
 
     async fn stop_brokers(&mut self) {
@@ -340,23 +371,61 @@ async fn following_the_advice_loses_nothing() {
     site.start(&BROKERS).await;
     site.eventually("configs set topic plain retention.ms=-1").await;
     site.eventually("coordinator get /brokers/topics/plain/configured").await;
-    let records = site.eventually("consume plain --from-beginning --exit-at-end").await;
+    let records = site.records("plain").await;
     site.stop_brokers().await;
     site.ottla("coordinator delete /config/topics/plain", "").await.unwrap();
     let refusal = site.adopt(&NODES, "--back").await.unwrap_err();
     assert!(refusal.contains("Start the brokers and set the configs again"), "{refusal}");
     site.start(&BROKERS).await;
     site.eventually("configs set topic plain retention.ms=-1").await;
-    site.stop_brokers().await;
-    site.adopt(&NODES, "--back").await.unwrap();
-
-    // This reads what Kafka was given.
-    site.adopt(&NODES, "").await.unwrap();
-    site.start(&BROKERS).await;
+    site.go_back_and_forth().await;
     site.eventually("adopt confirm").await;
     assert!(site.eventually("coordinator get /config/topics/plain").await.contains("-1"));
-    let kept = site.eventually("consume plain --from-beginning --exit-at-end").await;
-    assert_eq!(BTreeSet::from_iter(kept.lines()), BTreeSet::from_iter(records.lines()));
-    assert_eq!(kept.lines().count(), 3 * 53);
+    assert_eq!(records.len(), 3 * 53);
+    assert_eq!(site.records("plain").await, records);
     site.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_advice_for_a_lost_directory_keeps_all_records() {
+    let mut site = Site::unpack("adopted").await;
+    site.start(&BROKERS).await;
+    let records = site.records("plain").await;
+    site.stop_brokers().await;
+    let lost = site.data.join("2b");
+    fs::remove_dir_all(&lost).unwrap();
+    let text = fs::read_to_string(site.file(2)).unwrap();
+    fs::write(site.file(2), text.replace(&format!(",{}", lost.display()), "")).unwrap();
+    let refusal = site.adopt(&NODES, "--back").await.unwrap_err();
+    assert!(refusal.contains("If it is lost, start all brokers"), "{refusal}");
+
+    site.start(&BROKERS).await;
+    site.until_in_sync("plain").await;
+    site.go_back_and_forth().await;
+    assert_eq!(records.len(), 3 * 53);
+    assert_eq!(site.records("plain").await, records);
+    site.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_advice_for_a_mirror_keeps_its_latest_records() {
+    let (source, mut site) = (Brokers::start(1, &[]).await.unwrap(), Site::unpack("adopted").await);
+    let from = source.bootstrap();
+    site.start(&BROKERS).await;
+    site.eventually(&format!("-b {from} topics create foreign --partitions 1")).await;
+    site.ottla(&format!("-b {from} produce foreign"), "early\n").await.unwrap();
+    site.eventually(&format!("mirror create old --from {from} --replication-factor 3")).await;
+    site.eventually("mirror status old --wait").await;
+    site.stop_brokers().await;
+    let refusal = site.adopt(&NODES, "--back").await.unwrap_err();
+    assert!(refusal.contains("promote the mirrors' topics, and then delete"), "{refusal}");
+    site.ottla(&format!("-b {from} produce foreign"), "late\n").await.unwrap();
+
+    site.start(&BROKERS).await;
+    site.eventually("mirror promote old").await;
+    site.eventually("mirror delete old").await;
+    site.go_back_and_forth().await;
+    assert_eq!(site.records("foreign").await, ["early", "late"]);
+    site.stop().await;
+    source.stop().await;
 }

@@ -94,3 +94,18 @@ fn moving_a_diverging_replica_away_keeps_the_committed_log() {
     let partition = planned(cluster(&[2], &[]), &[in_sync], false).unwrap();
     assert_eq!((partition.isr, partition.unclean_epoch), (brokers(&[2]), None));
 }
+
+#[test]
+fn users_that_an_old_kraft_cannot_hold_get_another_login_first() {
+    let problems = |cluster: &Cluster, level| {
+        let mut findings = Findings::default();
+        cluster.refuse_newer_than(level, &mut findings);
+        findings.problems.concat()
+    };
+    let user = "/config/users/alice";
+    let quota = ("producer_byte_rate", "1");
+    let with_password = configured(user, &[("SCRAM-SHA-256", super::CREDENTIAL), quota]);
+    assert!(problems(&with_password, 7).contains("another login, then delete them"));
+    assert_eq!(problems(&with_password, 11), "");
+    assert_eq!(problems(&configured(user, &[quota]), 7), "");
+}
