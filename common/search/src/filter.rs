@@ -10,6 +10,7 @@ mod tests;
 
 use std::ops::Range;
 
+use crate::framing::Part;
 use condition::{Axis, Condition, Place, Test};
 pub use matcher::{Content, Contents, Matcher, Verdict};
 
@@ -67,6 +68,11 @@ impl Filter {
         explanation::of(&self.root)
     }
 
+    /// Whether a condition looks into keys in particular, and so misses one that is not decoded.
+    pub fn looks_into_keys(&self) -> bool {
+        looks_into_keys(&self.root)
+    }
+
     /// The words to mark in a hit.
     pub fn highlights(&self) -> Vec<&str> {
         let mut words = Vec::new();
@@ -91,6 +97,16 @@ impl Filter {
         hashes.sort_unstable();
         hashes.dedup();
         Some(hashes)
+    }
+}
+
+fn looks_into_keys(condition: &Condition) -> bool {
+    match condition {
+        Condition::All(parts) | Condition::Any(parts) => parts.iter().any(looks_into_keys),
+        Condition::Not(inner) => looks_into_keys(inner),
+        Condition::Key(forms) => forms.is_object(),
+        Condition::Test(Place::Whole(part) | Place::Field(part, _), _) => *part == Part::Key,
+        Condition::Test(..) | Condition::Within(..) => false,
     }
 }
 

@@ -4,7 +4,7 @@ use ottla_common::http::Method;
 use ottla_common::http_client::HttpClient;
 use ottla_common::tls::ConnectorOptions;
 use ottla_tests::process::{DevProcess, printed};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 const ORDER: &str = r#"{"type":"record","name":"Order","fields":[{"name":"id","type":"long"},
     {"name":"state","type":{"type":"enum","name":"State","symbols":["OPEN","SHIPPED"]}}]}"#;
@@ -38,7 +38,11 @@ impl Dev {
 
     /// Sends a request about a subject's mode, and returns the answer.
     fn mode(&self, method: &Method, subject: &str, body: &'static str) -> Value {
-        let url = format!("{}/mode/{subject}", self.process.registry);
+        self.ask(method, &format!("/mode/{subject}"), body)
+    }
+
+    fn ask(&self, method: &Method, path: &str, body: &'static str) -> Value {
+        let url = format!("{}{path}", self.process.registry);
         tokio::runtime::Runtime::new().unwrap().block_on(async {
             let client = HttpClient::new(ConnectorOptions::default(), 1 << 20);
             for _ in 0..10 {
@@ -191,6 +195,30 @@ fn references_are_those_of_the_schemas_own_context() {
 }
 
 #[test]
+fn a_guid_that_contexts_share_has_the_references_of_the_topics_subject() {
+    let dev = Dev::start();
+    let tile = r#"{"type":"record","name":"Tile","fields":[{"name":"size","type":"Side"}]}"#;
+    let mut guids = Vec::new();
+    for (context, topic, field) in [("", "walls", "width"), (":.eu:", "tiles", "height")] {
+        let fields = format!(r#"[{{"name":"{field}","type":"int"}}]"#);
+        let side = format!(r#"{{"type":"record","name":"Side","fields":{fields}}}"#);
+        dev.ok(&format!("schemas register {context}side -"), &side);
+        dev.ok(&format!("schemas register {context}{topic}-value - -r Side=side:1"), tile);
+        let path = format!("/subjects/{context}{topic}-value/versions/1");
+        let guid = dev.ask(&Method::GET, &path, "")["guid"].as_str().unwrap().replace('-', "");
+        dev.ok("produce guids --value-encoding hex", &format!("01{guid}"));
+        let header = dev.ok("consume guids -o 0 -n 1 --value-encoding base64", "");
+        let header = json!({"key": "__value_schema_id", "value_base64": header.trim()});
+        let record = json!({"value": "\u{2}", "headers": [header]});
+        dev.ok(&format!("produce {topic} --input-format json"), &record.to_string());
+        let shown = dev.ok(&format!("consume {topic} -f -e --decode"), "");
+        assert_eq!(shown, format!("{{\"size\":{{\"{field}\":1}}}}\n"));
+        guids.push(guid);
+    }
+    assert_eq!(guids[0], guids[1]);
+}
+
+#[test]
 fn a_key_is_found_and_shown_as_what_it_is() {
     let dev = Dev::start();
     let key = r#"{"type":"record","name":"Key","fields":[{"name":"id","type":"int"}]}"#;
@@ -202,10 +230,19 @@ fn a_key_is_found_and_shown_as_what_it_is() {
         assert_eq!(dev.ok(&format!("search rows {filter} --format %s"), ""), value, "{filter}");
     }
 
-    // The bytes of the last key above: the ID 1, and 9000 in three bytes.
+    let records = dev.ok("consume rows -f -e --json", "");
+    for topic in ["rows.dead", "archive"] {
+        dev.ok(&format!("produce {topic} --input-format json --repartition"), &records);
+        assert_eq!(dev.ok(&format!("search {topic} key.id:9000 --format %s"), ""), "c");
+    }
+    assert_eq!(dev.ok("search rows.dead key:9000 --format %k", ""), "{\"id\":9000}");
+    // Two longs, which only look as if they began with a schema's ID.
+    dev.ok("produce windows --key-encoding hex --key 00000000630000000000000000000001", "e\nf\n");
+    assert_eq!(dev.ok("search windows e --key-encoding hex --format %k%s", "").len(), 33);
+
+    // The bytes of the last key of rows: the ID 1, and 9000 in three bytes.
     let long = 0x01d0_8c01_i64.to_string();
     dev.ok(&format!("produce longs --key-encoding long --key {long}"), "d\n");
-    assert_eq!(dev.ok("search longs key:9000", ""), "");
     let shown = dev.ok("search longs -n 1", "");
     assert!(shown.ends_with("\td\n") && !shown.contains("9000}"), "{shown}");
     assert_eq!(

@@ -139,6 +139,21 @@ impl Decoder {
         Some(self.read(topic, part, header, bytes).await?.and_then(|read| read.decoded()))
     }
 
+    /// Like [`Self::decode_view`], but a key that may be a long is decoded too: a search must not
+    /// miss a copy from another topic.
+    pub(crate) async fn decode_for_filter(
+        &self,
+        topic: &str,
+        record: &RecordView<'_>,
+        part: Part,
+    ) -> Option<Result<Decoded, String>> {
+        let (header, bytes) = (part.schema_header_of(record), part.of(record)?);
+        match self.read_framed(topic, part, header, bytes).await? {
+            Ok(read) if read.may_be_long => read.decoded().ok().map(Ok),
+            read => Some(read.and_then(|read| read.decoded())),
+        }
+    }
+
     /// Like [`Self::decode`], for an [`Encoder`](super::Encoder).
     pub async fn editable(
         &self,
@@ -159,7 +174,22 @@ impl Decoder {
         Some(self.read(topic, Part::Value, header, bytes).await?.and_then(Read::shaped))
     }
 
+    /// Eight bytes with another topic's schema count as a long: in a key, and in a value that the
+    /// schema does not fit.
     async fn read<'a>(
+        &self,
+        topic: &str,
+        part: Part,
+        header: Option<&'a [u8]>,
+        bytes: &'a [u8],
+    ) -> Option<Result<Read<'a>, String>> {
+        match self.read_framed(topic, part, header, bytes).await? {
+            Ok(read) if read.may_be_long && (part == Part::Key || read.decoded().is_err()) => None,
+            read => Some(read),
+        }
+    }
+
+    async fn read_framed<'a>(
         &self,
         topic: &str,
         part: Part,
@@ -175,17 +205,19 @@ impl Decoder {
         let wanted = Wanted { subject: format!("{topic}-{suffix}"), id: framed.id };
         let resolved = self.resolve(wanted).await;
         // Any long from 16,777,216 on begins like a schema ID, so only the registry can tell.
-        let is_long = match &resolved {
-            Ok(resolved) => resolved.is_of_another_topic,
-            Err(error) => error.is_not_found() || *error == RegistryError::NotLookedUp,
-        };
-        if header.is_none() && bytes.len() == LONG_BYTES && is_long {
-            return None;
-        }
+        let may_be_long = header.is_none()
+            && bytes.len() == LONG_BYTES
+            && match &resolved {
+                Ok(resolved) => resolved.is_of_another_topic,
+                Err(error) => error.is_not_found() || *error == RegistryError::NotLookedUp,
+            };
         let read = resolved.map_err(|error| error.to_string()).and_then(|resolved| {
             let frame = framed.split(resolved.schema.format()).map_err(|it| it.to_string())?;
-            Ok(Read { id: framed.id, resolved, frame })
+            Ok(Read { id: framed.id, resolved, frame, may_be_long })
         });
+        if may_be_long && read.is_err() {
+            return None;
+        }
         Some(read.map_err(|reason| format!("schema {}: {reason}", framed.id)))
     }
 
@@ -213,6 +245,7 @@ struct Read<'a> {
     id: SchemaId,
     resolved: Arc<Resolved>,
     frame: Frame<'a>,
+    may_be_long: bool,
 }
 
 impl Read<'_> {

@@ -33,7 +33,7 @@ pub(super) struct Resolved {
     pub text_bytes: usize,
     /// `None` if the registry does not tell.
     pub holder: Option<Holder>,
-    /// Whether its subject is named after the keys or values of something else.
+    /// Whether its subject is named after the keys or values of an unrelated topic.
     pub is_of_another_topic: bool,
 }
 
@@ -67,7 +67,9 @@ pub(super) async fn resolve(
     let subject = holder.as_ref().map_or(&wanted.subject, |holder| &holder.subject);
     let Compiled { schema, text_bytes } = compile(client, subject, schema).await?;
     let is_of_another_topic = holder.as_ref().map(Holder::name).is_some_and(|name| {
-        name != wanted.subject && (name.ends_with("-key") || name.ends_with("-value"))
+        // Dead letters and copies have the name of their source in theirs.
+        let topic = name.strip_suffix("-key").or(name.strip_suffix("-value"));
+        topic.is_some_and(|topic| !wanted.subject.contains(topic))
     });
     Ok(Resolved { schema, text_bytes, holder, is_of_another_topic })
 }

@@ -136,14 +136,14 @@ impl<'a> Matching<'a> {
                 return verdict == Verdict::Yes;
             };
             let part = self.matcher.wanted();
-            let content = match decoder.decode_view(topic, record, part).await {
+            let content = match decoder.decode_for_filter(topic, record, part).await {
                 Some(Ok(decoded)) => Content::Json(decoded.json),
+                // Binary keys can look framed. That is no gap for a filter that works on bytes.
+                Some(Err(_)) if part == Part::Key && !filter.0.looks_into_keys() => Content::Bytes,
                 Some(Err(reason)) if self.gaps.is_empty() => {
                     self.gaps.push(format!("some records were searched undecoded: {reason}"));
                     Content::Bytes
                 }
-                // A long that only looks framed. As bytes it would be taken for a guess at a key.
-                None if part == Part::Key => Content::Json("null".to_owned()),
                 _ => Content::Bytes,
             };
             contents.set(part, content);

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::ops::Range;
 
-use memchr::memmem::{self, Finder};
+use memchr::memmem::Finder;
 use regex::bytes::Regex;
 
 use crate::framing::Part;
@@ -46,8 +46,6 @@ pub(super) enum Test {
     IsNotNull,
     Equals(String),
     Begins(String),
-    /// What stands before, between and after the stars of a pattern.
-    Fits(Vec<String>),
     Contains(Box<Needle>),
     Matches(Regex),
     /// `time_ms` is what the operand means if it is a date.
@@ -79,7 +77,6 @@ impl Test {
                         && compare_numbers(bytes, text) == Some(Ordering::Equal)
             }
             Self::Begins(text) => bytes.starts_with(text.as_bytes()),
-            Self::Fits(parts) => fits(bytes, parts).is_some(),
             Self::Contains(needle) => in_text(&mut |text| needle.is_in(text, scratch)),
             Self::Matches(regex) => in_text(&mut |text| {
                 regex.is_match(text.get(..REGEX_TEXT_BYTES_MAX).unwrap_or(text))
@@ -97,15 +94,6 @@ impl Test {
             }
         }
     }
-}
-
-fn fits(text: &[u8], parts: &[String]) -> Option<()> {
-    let [first, between @ .., last] = parts else { return None };
-    let mut rest = text.strip_prefix(first.as_bytes())?.strip_suffix(last.as_bytes())?;
-    for part in between {
-        rest = rest.get(memmem::find(rest, part.as_bytes())? + part.len()..)?;
-    }
-    Some(())
 }
 
 /// The size of a number tells its unit: each range covers the years from 1973 on.

@@ -19,8 +19,15 @@ pub(super) fn of(condition: &Condition) -> String {
         Condition::Any(parts) => list(parts, " OR "),
         Condition::Not(inner) => format!("NOT ({})", of(inner)),
         Condition::Within(axis, range) => within(*axis, range),
-        Condition::Key(forms) => format!("the key is exactly {:?}", forms.text()),
+        Condition::Key(forms) => format!("the key is exactly {}", literal(forms.text())),
         Condition::Test(place, test) => format!("{} {}", subject(place), predicate(test)),
+    }
+}
+
+fn literal(text: &str) -> String {
+    match text.contains('*') {
+        true => format!("{text:?} (* is a wildcard only at the end; /end$/ finds an ending)"),
+        false => format!("{text:?}"),
     }
 }
 
@@ -51,9 +58,8 @@ fn predicate(test: &Test) -> String {
     match test {
         Test::IsNull => "is null".to_owned(),
         Test::IsNotNull => "is not null".to_owned(),
-        Test::Equals(text) => format!("is exactly {text:?}"),
-        Test::Begins(text) => format!("begins with {text:?}"),
-        Test::Fits(parts) => format!("fits the pattern {:?}", parts.join("*")),
+        Test::Equals(text) => format!("is exactly {}", literal(text)),
+        Test::Begins(text) => format!("begins with {}", literal(text)),
         Test::Contains(needle) => format!("contains {:?}", needle.text()),
         Test::Matches(regex) => format!("matches /{}/", regex.as_str()),
         Test::Compares { wanted, or_equal, operand, .. } => {

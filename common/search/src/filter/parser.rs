@@ -5,11 +5,14 @@
 //! all       = single {["AND" | "&&"] single}
 //! single    = ("NOT" | "-") single | group | field operator (operand | group) | operand
 //! group     = "(" any ")"
-//! operand   = word | "\"" text "\"" | "'" text "'" | "/" regex "/" ["i"] | "{" json "}"
+//! operand   = word | "\"" text "\"" | "/" regex "/" ["i"]
 //! ```
 //!
-//! The keywords are also words of plain text. In lower case `and` and `or` therefore count only
-//! between two conditions, and `not` only after them, or before a field or a group.
+//! After a field, an operand may also be `'text'` or a JSON object.
+//!
+//! People paste lines of logs, so words stay text unless a field shows that more is meant: `and`,
+//! `or`, `&&` and `||` do not count between two words, `not` counts only after them or before a
+//! field or a group, and only the known fields may have a space before their operator.
 
 use std::cmp::Ordering;
 
@@ -43,11 +46,10 @@ enum Operator {
 }
 
 /// An operator stands before those that are its beginning.
-const OPERATORS: [(&str, Operator); 13] = [
+const OPERATORS: [(&str, Operator); 12] = [
     ("<>", Operator::IsNot),
     ("!==", Operator::IsNot),
     ("===", Operator::Is),
-    ("=~", Operator::Contains),
     (">=", Operator::Compares { wanted: Ordering::Greater, or_equal: true }),
     ("<=", Operator::Compares { wanted: Ordering::Less, or_equal: true }),
     (">", Operator::Compares { wanted: Ordering::Greater, or_equal: false }),
@@ -78,8 +80,17 @@ pub(super) fn parse(
         return Ok(Filter::default());
     }
     let (times, mark) = (Vec::new(), rest.len());
-    let mut parser =
-        Parser { rest, mark, time, times, group_of: None, open: 0, conditions: 0, regexes: 0 };
+    let mut parser = Parser {
+        rest,
+        mark,
+        time,
+        times,
+        group_of: None,
+        follows_word: false,
+        open: 0,
+        conditions: 0,
+        regexes: 0,
+    };
     match parser.any(0) {
         Ok(root) => {
             let has_regex = parser.regexes > 0;
@@ -97,6 +108,8 @@ struct Parser<'a, 'b> {
     times: Vec<i64>,
     /// The field and the operator before the open group, which apply to each operand in it.
     group_of: Option<(&'a str, Operator)>,
+    /// Whether the last condition is a word without a field.
+    follows_word: bool,
     /// Open parentheses. Outside of them, `)` is an ordinary character.
     open: usize,
     conditions: usize,
@@ -107,23 +120,26 @@ impl<'a> Parser<'a, '_> {
     fn any(&mut self, depth: usize) -> Result<Condition, String> {
         let mut parts = vec![self.all(depth, false)?];
         while let Some(rest) = self.after_joiner("OR", "||") {
+            let is_loose = self.after_keyword("OR").is_none();
             self.rest = rest;
-            parts.push(self.all(depth, true)?);
+            parts.push(self.all(depth, is_loose)?);
         }
         Ok(joined(parts, Condition::Any))
     }
 
-    fn all(&mut self, depth: usize, follows_joiner: bool) -> Result<Condition, String> {
-        let mut parts = vec![self.single(depth, follows_joiner)?];
+    fn all(&mut self, depth: usize, follows_loose_joiner: bool) -> Result<Condition, String> {
+        let mut parts = vec![self.single(depth, follows_loose_joiner)?];
         while !self.is_at_end() && self.after_joiner("OR", "||").is_none() {
             let after = self.after_joiner("AND", "&&");
+            let is_loose = after.is_some() && self.after_keyword("AND").is_none();
             self.rest = after.unwrap_or(self.rest);
-            parts.push(self.single(depth, after.is_some())?);
+            parts.push(self.single(depth, is_loose)?);
         }
         Ok(joined(parts, Condition::All))
     }
 
-    fn single(&mut self, depth: usize, follows_joiner: bool) -> Result<Condition, String> {
+    /// A loose joiner is one in lower case, or a sign.
+    fn single(&mut self, depth: usize, follows_loose_joiner: bool) -> Result<Condition, String> {
         let is_missing = self.is_at_end()
             || ["AND", "OR"].iter().any(|keyword| self.after_keyword(keyword).is_some());
         self.mark = self.rest.len();
@@ -133,7 +149,7 @@ impl<'a> Parser<'a, '_> {
         if depth > NESTING_MAX {
             return Err(format!("a filter nests at most {NESTING_MAX} deep"));
         }
-        if let Some(rest) = self.after_negation(follows_joiner) {
+        if let Some(rest) = self.after_negation(follows_loose_joiner) {
             self.rest = rest;
             return Ok(Condition::Not(Box::new(self.single(depth + 1, false)?)));
         }
@@ -143,9 +159,11 @@ impl<'a> Parser<'a, '_> {
             let inner = self.any(depth + 1)?;
             (self.mark, self.open) = (mark, self.open - 1);
             self.rest = self.rest.strip_prefix(')').ok_or("this parenthesis is not closed")?;
+            self.follows_word = false;
             return Ok(inner);
         }
         self.count()?;
+        self.follows_word = false;
         if let Some((name, operator)) = self.group_of {
             return self.field(name, operator, depth);
         }
@@ -154,19 +172,25 @@ impl<'a> Parser<'a, '_> {
             return self.field(name, operator, depth);
         }
         let operand = self.take_operand()?;
+        self.follows_word = matches!(operand, Operand::Word(_));
         Ok(Condition::Test(Place::Anywhere, self.test(Operator::Contains, operand)?))
     }
 
-    fn after_negation(&self, follows_joiner: bool) -> Option<&'a str> {
+    fn after_negation(&self, follows_loose_joiner: bool) -> Option<&'a str> {
         // -5 and a lone dash are words.
         let is_word = |rest: &str| rest.starts_with(char::is_numeric) || self.is_boundary(rest);
-        let is_structured = |rest: &&str| rest.starts_with('(') || self.field_at(rest).is_some();
+        let is_structured = |rest: &&'a str| self.is_structured(rest);
         let in_any_case =
-            self.after_word("NOT").filter(|rest| follows_joiner || is_structured(rest));
+            self.after_word("NOT").filter(|rest| follows_loose_joiner || is_structured(rest));
         (self.rest.strip_prefix('-').filter(|rest| !is_word(rest)))
             .or(self.rest.strip_prefix('!').filter(is_structured))
             .or(self.after_keyword("NOT"))
             .or(in_any_case)
+    }
+
+    /// Whether a text begins with a group or a known field.
+    fn is_structured(&self, text: &'a str) -> bool {
+        text.starts_with('(') || self.field_at(text).is_some_and(|(name, ..)| is_field(name))
     }
 
     fn count(&mut self) -> Result<(), String> {
@@ -186,7 +210,9 @@ impl<'a> Parser<'a, '_> {
         if operator == Operator::IsNot {
             return Ok(Condition::Not(Box::new(self.field(name, Operator::Is, depth)?)));
         }
-        if self.rest.starts_with('(') {
+        // `(none)` is a word.
+        let first_word = self.rest.split(char::is_whitespace).next().unwrap_or_default();
+        if first_word.starts_with('(') && !first_word.contains(')') {
             let outer = self.group_of.replace((name, operator));
             let group = self.single(depth, false);
             self.group_of = outer;
@@ -214,7 +240,10 @@ impl<'a> Parser<'a, '_> {
                 ));
             }
         };
-        let operand = self.take_operand()?;
+        let operand = match self.take_literal(operator) {
+            Some(text) => Operand::Quoted(text),
+            None => self.take_operand()?,
+        };
         Ok(match (place, self.test(operator, operand)?) {
             (Place::Whole(Part::Key), Test::Equals(text)) => Condition::Key(KeyForms::of(&text)),
             (place, test) => Condition::Test(place, test),
@@ -229,11 +258,8 @@ impl<'a> Parser<'a, '_> {
             (_, Operand::Regex(pattern)) => return self.regex(&pattern),
             (Operator::Is, Operand::Word("null")) => return Ok(Test::IsNull),
             (Operator::Is, Operand::Word("*")) => return Ok(Test::IsNotNull),
-            (Operator::Is, Operand::Word(word)) if word.contains('*') => {
-                return Ok(match word.trim_end_matches('*') {
-                    start if !start.contains('*') => Test::Begins(start.to_owned()),
-                    _ => Test::Fits(word.split('*').map(str::to_owned).collect()),
-                });
+            (Operator::Is, Operand::Word(word)) if word.ends_with('*') => {
+                return Ok(Test::Begins(word.trim_end_matches('*').to_owned()));
             }
             (Operator::Compares { .. }, Operand::Word(word)) if is_number_with_commas(word) => {
                 return Err(format!("write {word} without commas, and a fraction with a point"));
@@ -338,11 +364,7 @@ impl<'a> Parser<'a, '_> {
             }
             if self.is_boundary(rest) {
                 let (operator, rest) = operator_at(rest.trim_start())?;
-                // In `error <html>` the second word only begins like an operator.
-                let head = name.split(['.', '[']).next().unwrap_or_default();
-                let is_meant = rest.starts_with(char::is_whitespace)
-                    || FIELDS.iter().any(|field| field.eq_ignore_ascii_case(head));
-                return is_meant.then_some((name, operator, rest));
+                return is_field(name).then_some((name, operator, rest));
             }
             if let Some((operator, rest)) = operator_at(rest) {
                 return Some((name, operator, rest));
@@ -359,6 +381,18 @@ impl<'a> Parser<'a, '_> {
         }
     }
 
+    /// Takes text in single quotes, or the JSON object that a key or a value is to equal.
+    fn take_literal(&mut self, operator: Operator) -> Option<String> {
+        // One that is not closed is an apostrophe.
+        let quoted = self.rest.strip_prefix(SINGLE_QUOTES).and_then(|it| up_to(it, &SINGLE_QUOTES));
+        let object = json_object(self.rest).filter(|_| operator == Operator::Is);
+        let (text, rest) = (quoted.map(|(text, rest)| (without_escapes(text), rest)))
+            .or(object.map(|(text, rest)| (text.to_owned(), rest)))
+            .filter(|(_, rest)| self.is_boundary(rest))?;
+        self.rest = rest;
+        Some(text)
+    }
+
     fn take_operand(&mut self) -> Result<Operand<'a>, String> {
         let text = self.rest;
         if let Some(inner) = text.strip_prefix(QUOTES) {
@@ -368,16 +402,6 @@ impl<'a> Parser<'a, '_> {
                 self.rest = rest;
                 return Ok(Operand::Quoted(without_escapes(quoted)));
             }
-        }
-        // One that is not closed is an apostrophe.
-        let quoted = text.strip_prefix(SINGLE_QUOTES).and_then(|it| up_to(it, &SINGLE_QUOTES));
-        if let Some((quoted, rest)) = quoted.filter(|(_, rest)| self.is_boundary(rest)) {
-            self.rest = rest;
-            return Ok(Operand::Quoted(without_escapes(quoted)));
-        }
-        if let Some((object, rest)) = json_object(text).filter(|(_, rest)| self.is_boundary(rest)) {
-            self.rest = rest;
-            return Ok(Operand::Quoted(object.to_owned()));
         }
         // A path, such as /api/users, is a word.
         if let Some((pattern, rest)) = text.strip_prefix('/').and_then(|it| up_to(it, &['/'])) {
@@ -421,9 +445,20 @@ impl<'a> Parser<'a, '_> {
     }
 
     fn after_joiner(&self, keyword: &str, sign: &str) -> Option<&'a str> {
-        let after_sign = self.rest.trim_start().strip_prefix(sign);
-        after_sign.or(self.after_keyword(keyword)).or(self.after_word(keyword))
+        let after_sign = self.rest.trim_start().strip_prefix(sign).map(str::trim_start);
+        let loose = after_sign.or(self.after_word(keyword)).filter(|&rest| {
+            let (word, after) = rest.split_once(char::is_whitespace).unwrap_or((rest, ""));
+            let next = if word.eq_ignore_ascii_case("NOT") { after.trim_start() } else { rest };
+            let next = next.strip_prefix(['-', '!']).unwrap_or(next);
+            !self.is_boundary(rest) && (!self.follows_word || self.is_structured(next))
+        });
+        self.after_keyword(keyword).or(loose)
     }
+}
+
+fn is_field(name: &str) -> bool {
+    let head = name.split(['.', '[']).next().unwrap_or_default();
+    FIELDS.iter().any(|field| field.eq_ignore_ascii_case(head))
 }
 
 /// Such as `1,000`, which is a thousand or one, by the country.

@@ -70,7 +70,8 @@ fn conditions_that_do_not_hold() {
         value:null | header.trace:ab | header.other:* | value.id:9007199254740992 | value.code:7
         value.total>120.5 | value.note:* | value.missing:null | value.sku:A1 | value.city>1
         value.items[1].sku:A1 | value.i:* | value.paid>a | key.id:42 | partition:2 | offset>7
-        since:1001 | until:1000 | /a1/ | (blue OR red) green | not blue | red or"#;
+        since:1001 | until:1000 | /a1/ | (blue OR red) green | not blue | red or
+        red or blue"#;
     for filter in filters.split(['|', '\n']) {
         assert!(!matches(filter, ORDER), "{filter}");
     }
@@ -118,7 +119,7 @@ fn a_mistake_is_named_with_its_place() {
         ("a OR", 4, "condition is missing"),
         ("()", 1, "condition is missing"),
         ("a key: ", 2, "a value must follow"),
-        ("total > 5", 0, "write value.total"),
+        ("total>5", 0, "write value.total"),
         ("value.total>1,000", 0, "without commas"),
         ("offset>x", 0, "\"x\" is not a number"),
         ("since:soon", 0, "since:soon: not a time"),
@@ -163,18 +164,36 @@ fn filters_work_as_people_type_them() {
         ("value.paid:false or value.count:12", "value.paid:true and value.count:1"),
         ("value.paid:false || red", "value.paid:true && blue"),
         ("not value.paid:false", "!value.paid:true"),
-        ("red and not blue", "red and not(a1)"),
+        ("value.paid:true and not blue", "red and not(a1)"),
+        ("blue or not value.paid:false", "\"blue\" or \"green\""),
         ("value.code:(1 OR 007)", "value.code != (1 or 007)"),
         ("$.items[0].sku:A1", "$.total>200"),
         ("/SKU/i", "/SKU/"),
-        ("key:*:42", "key:*:4"),
-        ("key:u*r*2", "key:user:4*42"),
+        ("key:/:42$/", "key:*:42"),
         ("offset >= 7 partition = 3", "offset > 7"),
     ] {
         assert!(matches(holds, ORDER), "{holds}");
         assert!(!matches(fails, ORDER), "{fails}");
     }
     assert!(matches("not found <b>", "<b>Not found") && matches("it's 'tis", "it's, 'tis"));
+}
+
+#[test]
+fn pasted_text_stays_text() {
+    for (filter, found, other) in [
+        ("insert or update", "insert or update failed", "insert"),
+        ("a || b", "a || b", "a"),
+        ("error AND not found", "error: not found", "error"),
+        ("retries = 3", "retries = 3", "retries: 3"),
+        ("user 'bob'", "user 'bob'", "user bob"),
+        (r#"{"id": 7}"#, r#"{"id":7}"#, r#"{"id":8}"#),
+        ("value.a:(none)", r#"{"a":"(none)"}"#, r#"{"a":"none"}"#),
+        ("value.a:*/5", r#"{"a":"*/5"}"#, r#"{"a":"1/5"}"#),
+        ("value.a=~/x", r#"{"a":"~/x"}"#, r#"{"a":"/x"}"#),
+    ] {
+        assert!(matches(filter, found) && !matches(filter, other), "{filter}");
+    }
+    assert!(parse("key:*-1").explanation().contains("a wildcard only at the end"));
 }
 
 #[test]
@@ -233,7 +252,7 @@ fn a_key_with_a_schema_is_found_by_what_it_means() {
 #[test]
 fn a_filter_says_how_it_was_understood() {
     assert_eq!(
-        parse("value.state in (paid or -open) offset<5").explanation(),
+        parse("value.state in (paid OR -open) offset<5").explanation(),
         "any part contains \"value.state\" AND any part contains \"in\" AND (any part contains \
          \"paid\" OR NOT (any part contains \"open\")) AND the offset is less than 5"
     );

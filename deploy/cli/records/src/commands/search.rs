@@ -27,7 +27,7 @@ const FILTERS: &str = "\
 Filters:
   timeout \"not found\"   text in the key, the value or a header, in any case
   /err(or)?\\d+/         a regular expression
-  key:42                this key, found by the index; also key:user* key:*-1 key~part key:null
+  key:42                this key, found by the index; also key:user* key~part key:null
   header.trace:abc      a header's value; header.trace:* for any
   value.total>100       a field of JSON or of a decoded value, with : != < <= > >= ~
   partition:3 offset>=1200 since:1h until:2026-01-31T12:00
