@@ -55,3 +55,19 @@ for (const [how, suffix] of [["leaves the prefix on", ""], ["strips the prefix",
     await page.close();
   });
 }
+
+test("a login behind the proxy has a cookie for its path alone, and ends", { skip: !NGINX && "no nginx" }, async () => {
+  const dev = await startDev("--secure");
+  dev.ottla(["users", "set", "alice", "--password-stdin"], "alice's password\n");
+  const page = await openPage(await startProxy(dev.console));
+  await page.goto("/kafka/groups");
+  await page.locator("[name=user]").fill("alice");
+  await page.locator("[name=password]").fill("alice's password");
+  await page.push("Log in");
+  await page.waitForURL("**/kafka/groups");
+  assert.deepEqual((await page.context().cookies()).map((cookie) => cookie.path), ["/kafka"]);
+  await page.push("Log out");
+  await page.waitForURL("**/kafka/login*");
+  assert.deepEqual([await page.context().cookies(), page.errors], [[], []]);
+  await page.close();
+});

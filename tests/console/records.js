@@ -65,7 +65,7 @@ test("a copy and a tombstone reach their key, and an export can be produced agai
   assert.deepEqual([copy, tombstone], [first, { key_base64: first.key_base64, partition, value: null }]);
 
   const { text } = await request(`${dev.console}/topics/members/export?order=oldest`);
-  assert.deepEqual(JSON.parse(text.split("\n")[0]).key_json, { id: 70 });
+  assert.deepEqual(JSON.parse(text.split("\n")[0]).key, { id: 70 });
   dev.ottla(["produce", "restored", "--input-format", "json"], text);
   assert.deepEqual(bytesOf("restored", partition), [first, copy, tombstone]);
 });

@@ -12,6 +12,7 @@ use std::io::{self, Write};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use ottla_schemas::Json;
 use serde_json::{Map, Value};
 
 use crate::registry::Decoded;
@@ -31,27 +32,27 @@ pub struct RecordLine<'a> {
     pub delivery_count: Option<i16>,
     /// The key and the value. They stand beside the bytes, which alone are read back.
     pub decoded: [Option<&'a Decoded>; 2],
-    /// Adds the field `timestamp` and an empty list of headers, which readers of exports expect.
+    /// Whether to write the console's form, in which `key` and `value` are decoded.
     pub is_export: bool,
 }
 
 impl RecordLine<'_> {
     /// Ends the line.
     pub fn write(&self, to: &mut dyn Write) -> io::Result<()> {
+        if self.is_export {
+            return self.write_export(to);
+        }
         let mut object = Map::new();
         object.insert("topic".to_owned(), self.topic.into());
         object.insert("partition".to_owned(), self.partition.into());
         object.insert("offset".to_owned(), self.offset.into());
         object.insert("timestamp_ms".to_owned(), self.timestamp_ms.into());
-        if self.is_export {
-            object.insert("timestamp".to_owned(), self.timestamp_ms.into());
-        }
         if let Some(count) = self.delivery_count {
             object.insert("delivery_count".to_owned(), count.into());
         }
         insert(&mut object, "key", self.key);
         insert(&mut object, "value", self.value);
-        if self.is_export || !self.headers.is_empty() {
+        if !self.headers.is_empty() {
             object.insert("headers".to_owned(), self.headers_json());
         }
         let line = serde_json::to_vec(&object)?;
@@ -67,9 +68,30 @@ impl RecordLine<'_> {
         to.write_all(b"}\n")
     }
 
-    /// The headers as a JSON array.
+    /// A decoded part takes the place of its bytes, which follow as `<name>_bytes_base64`.
+    fn write_export(&self, to: &mut dyn Write) -> io::Result<()> {
+        let Self { partition, offset, timestamp_ms, .. } = self;
+        write!(to, r#"{{"partition":{partition},"offset":{offset},"timestamp":{timestamp_ms}"#)?;
+        let parts = [("key", self.key), ("value", self.value)].into_iter().zip(self.decoded);
+        let mut added = format!(r#""timestamp_ms":{timestamp_ms}"#);
+        for ((name, bytes), decoded) in parts {
+            match bytes.zip(decoded) {
+                Some((bytes, decoded)) => {
+                    write!(to, r#","{name}":{}"#, decoded.json)?;
+                    added += &format!(r#","{name}_bytes_base64":"{}""#, BASE64.encode(bytes));
+                }
+                None => write!(to, ",{}", exported(name, bytes))?,
+            }
+        }
+        writeln!(to, r#","headers":{},{added}}}"#, self.headers_text())
+    }
+
+    /// The headers as the JSON array of an export.
     pub fn headers_text(&self) -> String {
-        self.headers_json().to_string()
+        let headers = self.headers.iter().map(|(key, value)| {
+            format!("{{{},{}}}", exported("key", Some(key)), exported("value", *value))
+        });
+        format!("[{}]", headers.collect::<Vec<_>>().join(","))
     }
 
     fn headers_json(&self) -> Value {
@@ -80,6 +102,15 @@ impl RecordLine<'_> {
             Value::Object(header)
         });
         headers.collect()
+    }
+}
+
+/// A member of an export. A zero byte is valid UTF-8, but begins numbers and schema IDs.
+fn exported(name: &str, bytes: Option<&[u8]>) -> String {
+    let Some(bytes) = bytes else { return format!(r#""{name}":null"#) };
+    match std::str::from_utf8(bytes).ok().filter(|text| !text.starts_with('\0')) {
+        Some(text) => format!(r#""{name}":{}"#, Json::String(text.to_owned())),
+        None => format!(r#""{name}_base64":"{}""#, BASE64.encode(bytes)),
     }
 }
 

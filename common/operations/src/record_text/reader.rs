@@ -11,21 +11,36 @@ use ottla_protocol::records::RecordHeader;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
 
+const AS_VALUES: &str = "; without --json, or with --input-format lines, each line is a value";
+const OLD_EXPORT: &str = "timestamp is called timestamp_ms; an export without that lacks the bytes \
+                          of decoded records, so export them again";
+
 /// A field that may be missing (`None`), null (`Some(None)`), or a string.
 type Text = Option<Option<String>>;
+
+/// A key or a value. In an export it may be decoded.
+#[derive(Debug, Deserialize)]
+#[serde(untagged)]
+enum Shown {
+    Text(Option<String>),
+    Decoded(IgnoredAny),
+}
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Fields {
     #[serde(default, deserialize_with = "present")]
-    key: Text,
+    key: Option<Shown>,
     #[serde(default, deserialize_with = "present")]
     key_base64: Text,
     /// kcat calls it the payload.
     #[serde(default, deserialize_with = "present", alias = "payload")]
-    value: Text,
+    value: Option<Shown>,
     #[serde(default, deserialize_with = "present")]
     value_base64: Text,
+    /// The bytes of a part that an export shows decoded.
+    key_bytes_base64: Option<String>,
+    value_bytes_base64: Option<String>,
     #[serde(default)]
     headers: Headers,
     partition: Option<i32>,
@@ -81,8 +96,28 @@ struct Header {
 }
 
 /// Distinguishes a null field from a missing one.
-fn present<'de, D: Deserializer<'de>>(from: D) -> Result<Text, D::Error> {
-    Option::deserialize(from).map(Some)
+fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Option<T>, D::Error> {
+    T::deserialize(from).map(Some)
+}
+
+/// The bytes of a key or a value. Those that an export adds come first.
+fn part_of(
+    name: &str,
+    shown: Option<Shown>,
+    base64: Text,
+    exported: Option<String>,
+) -> Result<Option<Option<Bytes>>, String> {
+    match (shown, exported) {
+        (_, Some(bytes)) if base64.is_none() => {
+            bytes_of(&format!("{name}_bytes"), None, Some(Some(bytes)))
+        }
+        (_, Some(_)) => Err(format!("both {name}_base64 and {name}_bytes_base64 are given")),
+        (Some(Shown::Decoded(IgnoredAny)), None) => {
+            Err(format!("invalid type: the {name} must be a string or null{AS_VALUES}"))
+        }
+        (Some(Shown::Text(text)), None) => bytes_of(name, Some(text), base64),
+        (None, None) => bytes_of(name, None, base64),
+    }
 }
 
 /// The bytes of a field, given as `name` or as `name_base64`.
@@ -106,7 +141,7 @@ fn explain(error: &serde_json::Error) -> String {
     let place = format!(" at line {} column {column}", error.line());
     let cause = text.strip_suffix(&place).unwrap_or(&text);
     let advice = match error.is_data() {
-        true => "; without --json, or with --input-format lines, each line is a value",
+        true => AS_VALUES,
         false => "; expected one JSON object per line",
     };
     format!("{cause} (column {column}){advice}")
@@ -128,16 +163,24 @@ impl JsonRecord {
     /// Reads a line.
     pub fn parse(line: &[u8]) -> Result<Self, String> {
         let fields: Fields = serde_json::from_slice(line).map_err(|error| explain(&error))?;
-        let Some(value) = bytes_of("value", fields.value, fields.value_base64)? else {
+        // Its decoded strings would be written as plain text, and its nulls as tombstones.
+        if fields.timestamp.is_some() && fields.timestamp_ms.is_none() {
+            return Err(OLD_EXPORT.to_owned());
+        }
+        let has_decoded = fields.key_json.or(fields.value_json).is_some()
+            || fields.key_bytes_base64.is_some()
+            || fields.value_bytes_base64.is_some();
+        let value = part_of("value", fields.value, fields.value_base64, fields.value_bytes_base64)?;
+        let Some(value) = value else {
             return Err("the record has no value (for a tombstone, write \"value\": null)".into());
         };
         Ok(Self {
-            key: bytes_of("key", fields.key, fields.key_base64)?.flatten(),
+            key: part_of("key", fields.key, fields.key_base64, fields.key_bytes_base64)?.flatten(),
             value,
             headers: headers_of(fields.headers)?,
             partition: fields.partition,
-            timestamp_ms: fields.timestamp_ms.or(fields.timestamp),
-            has_decoded: fields.key_json.is_some() || fields.value_json.is_some(),
+            timestamp_ms: fields.timestamp_ms,
+            has_decoded,
         })
     }
 
@@ -230,7 +273,8 @@ mod tests {
     fn errors_name_the_cause() {
         assert!(error(r#"{"value":"a","value_base64":"YQ=="}"#).contains("both value and"));
         assert!(error(r#"{"value_base64":"%"}"#).contains("value_base64 is not base64"));
-        assert!(error(r#"{"value":1}"#).contains("invalid type: integer"));
+        assert!(error(r#"{"value":1}"#).contains("the value must be a string"));
+        assert!(error(r#"{"timestamp":1,"value":"decoded"}"#).contains("export them again"));
         assert!(error("[").ends_with("(column 1); expected one JSON object per line"));
         assert!(error(r#"{"value":"a","headers":["odd"]}"#).contains("in turn"));
     }

@@ -59,6 +59,27 @@ fn a_line_is_read_back_as_the_same_record() {
 }
 
 #[test]
+fn an_export_shows_decoded_parts_under_their_own_names() {
+    let json = r#"{"id":1}"#.to_owned();
+    let decoded = Decoded { json, schema_id: Some(7), schema_type: "AVRO".to_owned() };
+    let line = RecordLine {
+        timestamp_ms: 9,
+        key: Some(b"\0\0\0\x01"),
+        value: Some(b"\0\0\0\0\x07\x02"),
+        decoded: [None, Some(&decoded)],
+        is_export: true,
+        ..RecordLine::default()
+    };
+    let mut text = Vec::new();
+    line.write(&mut text).unwrap();
+    let expected = concat!(
+        r#"{"partition":0,"offset":0,"timestamp":9,"key_base64":"AAAAAQ==","value":{"id":1},"#,
+        r#""headers":[],"timestamp_ms":9,"value_bytes_base64":"AAAAAAcC"}"#,
+    );
+    assert_eq!(str::from_utf8(&text).unwrap().trim_end(), expected);
+}
+
+#[test]
 fn every_encoding_reads_back_what_it_shows() {
     println!("seed {SEED}");
     let random = &mut fastrand::Rng::with_seed(SEED);

@@ -81,7 +81,7 @@ async fn write(
                 chunk += &if is_csv {
                     csv_line(hit, &key, &value)
                 } else {
-                    json_line(topic, hit, &key, &value)?
+                    json_line(hit, &key, &value)?
                 };
                 if chunk.len() < CHUNK_BYTES {
                     continue;
@@ -102,10 +102,9 @@ async fn write(
     }
 }
 
-fn line_of<'a>(topic: &'a str, hit: &'a Hit) -> RecordLine<'a> {
+fn line_of(hit: &Hit) -> RecordLine<'_> {
     let Hit { partition, record } = hit;
     RecordLine {
-        topic,
         partition: *partition,
         offset: record.offset,
         timestamp_ms: record.timestamp,
@@ -117,13 +116,13 @@ fn line_of<'a>(topic: &'a str, hit: &'a Hit) -> RecordLine<'a> {
     }
 }
 
-fn json_line(topic: &str, hit: &Hit, key: &Content, value: &Content) -> Outcome<String> {
+fn json_line(hit: &Hit, key: &Content, value: &Content) -> Outcome<String> {
     let decoded = [key, value].map(|content| match content {
         Content::Decoded(decoded) => Some(decoded),
         _ => None,
     });
     let mut line = Vec::new();
-    let written = RecordLine { decoded, ..line_of(topic, hit) }.write(&mut line);
+    let written = RecordLine { decoded, ..line_of(hit) }.write(&mut line);
     written.map_err(|error| Failure::unavailable(&error.to_string()))?;
     Ok(String::from_utf8_lossy(&line).into_owned())
 }
@@ -145,8 +144,7 @@ fn csv_line(hit: &Hit, key: &Content, value: &Content) -> String {
     };
     let (partition, offset) = (hit.partition, hit.record.offset);
     let time = utc(hit.record.timestamp).filter(|_| hit.record.timestamp >= 0).unwrap_or_default();
-    let (key, value, headers) =
-        (cell(key), cell(value), csv_cell(&line_of("", hit).headers_text()));
+    let (key, value, headers) = (cell(key), cell(value), csv_cell(&line_of(hit).headers_text()));
     format!("{partition},{offset},{time},{key},{value},{headers}\r\n")
 }
 

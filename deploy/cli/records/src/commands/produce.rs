@@ -310,8 +310,8 @@ async fn send_lines(
                 let parsed = parsed.with_context(place)?;
                 if parsed.has_decoded && !std::mem::replace(&mut has_noted, true) {
                     eprintln!(
-                        "Note: records are written with their bytes; changes to key_json and \
-                         value_json have no effect"
+                        "Note: records are written with their bytes; changes to their decoded keys \
+                         and values have no effect"
                     );
                 }
                 let headers = [parsed.headers.as_slice(), template.headers].concat();
