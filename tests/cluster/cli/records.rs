@@ -122,6 +122,32 @@ fn lines_without_the_key_separator_are_reported() {
 }
 
 #[test]
+fn a_group_ends_and_commits_although_its_output_is_read_only_afterwards() {
+    let fixture = Fixture::start();
+    fixture.run_ok(&["produce", "orders", &fixture.file("orders", b"order\n")]);
+    let read = ["consume", "orders", "-f", "-e", "--group", "late"];
+    let mut command = Command::new(ottla_binary().unwrap());
+    command.args(read).args(["-b", &fixture.dev.brokers[0]]).stdout(Stdio::piped());
+    let mut consumer = command.spawn().unwrap();
+    assert!(consumer.wait().unwrap().success());
+    assert_eq!(std::io::read_to_string(consumer.stdout.take().unwrap()).unwrap(), "order\n");
+    assert_eq!(fixture.run_ok(&read), "");
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_group_commits_nothing_to_a_full_disk() {
+    let fixture = Fixture::start();
+    fixture.run_ok(&["produce", "orders", &fixture.file("orders", b"order\n")]);
+    let read = ["consume", "orders", "-f", "-e", "--group", "full"];
+    let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
+    let mut command = Command::new(ottla_binary().unwrap());
+    command.args(read).args(["-b", &fixture.dev.brokers[0]]).stdout(full);
+    assert!(!command.output().unwrap().status.success());
+    assert_eq!(fixture.run_ok(&read).trim(), "order");
+}
+
+#[test]
 fn a_group_commits_nothing_that_its_output_has_lost() {
     let fixture = Fixture::start();
     let file = fixture.file("orders", "order\n".repeat(100).as_bytes());

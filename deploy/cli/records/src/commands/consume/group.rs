@@ -31,6 +31,8 @@ const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(10);
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a commit waits for the reader of a pipe. Heartbeats wait as long.
 const PIPE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How often in a row. A program may read the pipe only after this one has ended.
+const PIPE_WAITS_MAX: u32 = 5;
 
 struct Reader<'a> {
     cluster: &'a Cluster,
@@ -45,6 +47,8 @@ struct Reader<'a> {
     has_warned: bool,
     /// The offsets after records that are written, but may still be in a pipe.
     written: BTreeMap<TopicPartition, i64>,
+    /// Whether the reader of the pipe is so slow that commits do not wait for it.
+    is_reader_slow: bool,
     /// The offset to commit for each partition: all records before it have arrived. A partition has
     /// none until its first fetch.
     next: BTreeMap<TopicPartition, i64>,
@@ -108,6 +112,7 @@ pub(crate) async fn read(
         partitions: Partitions::new(cluster, reading),
         has_warned: false,
         written: BTreeMap::new(),
+        is_reader_slow: false,
         next: BTreeMap::new(),
         committed: BTreeMap::new(),
         last_commits: BTreeMap::new(),
@@ -199,9 +204,17 @@ impl Reader<'_> {
         self.until_arrived().await
     }
 
-    /// Stays in the group however long the reader of a pipe takes for what is written.
+    /// Stays in the group while the reader of a pipe takes what is written.
     async fn until_arrived(&mut self) -> anyhow::Result<()> {
+        let mut waits = 0;
         while !self.confirm().await? {
+            waits += 1;
+            if waits == PIPE_WAITS_MAX {
+                eprintln!(
+                    "Note: the next program is slow; records are committed before it has them"
+                );
+                self.is_reader_slow = true;
+            }
             if Instant::now() >= self.heartbeat_at {
                 self.heartbeat().await?;
             }
@@ -210,12 +223,14 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Returns whether the written records have arrived. Fails like a write if the reader of a pipe
-    /// has ended before that.
+    /// Returns whether the written records count as arrived. Fails like a write if the reader of a
+    /// pipe has ended before it had them.
     async fn confirm(&mut self) -> std::io::Result<bool> {
         if self.role.follows_pipe && !self.written.is_empty() {
-            match tokio::time::timeout(PIPE_TIMEOUT, pipe::until_read()).await {
+            let patience = if self.is_reader_slow { Duration::ZERO } else { PIPE_TIMEOUT };
+            match tokio::time::timeout(patience, pipe::until_read()).await {
                 Ok(read) => read?,
+                Err(_) if self.is_reader_slow => {}
                 Err(_) => return Ok(false),
             }
         }
