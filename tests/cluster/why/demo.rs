@@ -59,12 +59,26 @@ async fn the_demo_starts_where_the_usual_data_folder_has_one_of_its_names() {
     let mut dev = DevProcess::start(&dir.path().join("ottla-data"), &[]).unwrap();
     until(&dev, "topics create orders", "Created topic orders");
     dev.stop().unwrap();
+    let ready = demo_without_dir(dir.path()).await;
+    assert!(ready.contains("/ottla-data/demo\""), "{ready}");
+}
+
+#[tokio::test]
+async fn the_demo_finds_its_data_in_the_usual_folder() {
+    let dir = ottla_testing::folder();
+    DevProcess::start(&dir.path().join("ottla-data"), &["--demo"]).unwrap().stop().unwrap();
+    let ready = demo_without_dir(dir.path()).await;
+    assert!(ready.contains("/ottla-data\""), "{ready}");
+}
+
+/// What it prints when it is ready.
+async fn demo_without_dir(working_dir: &std::path::Path) -> String {
     let mut demo = Command::new(ottla_binary().unwrap());
     demo.args(["dev", "--demo", "--json", "--port", "0", "--coordinator-port", "0"]);
-    demo.current_dir(dir.path()).stdout(Stdio::piped()).kill_on_drop(true);
+    demo.current_dir(working_dir).stdout(Stdio::piped()).kill_on_drop(true);
     let (mut demo, mut ready) = (demo.spawn().unwrap(), String::new());
     let mut output = BufReader::new(demo.stdout.take().unwrap());
     tokio::time::timeout(TIMEOUT, output.read_line(&mut ready)).await.unwrap().unwrap();
     demo.kill().await.unwrap();
-    assert!(ready.contains("ottla-data/demo"), "{ready}");
+    ready
 }

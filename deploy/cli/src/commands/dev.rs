@@ -17,7 +17,8 @@ use crate::output::{Output, misuse};
 /// Flags of `ottla dev`.
 #[derive(Args, Debug)]
 pub(crate) struct DevArguments {
-    /// The data folder [default: ottla-data, or ottla-data/demo with --demo]
+    /// The data folder [default: ottla-data; with --demo, ottla-data/demo if your own topics have
+    /// names of the shop's]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// The port of the first broker; further brokers use the following ports. 0 chooses free ports.
@@ -61,9 +62,12 @@ pub(crate) struct DevArguments {
 /// Runs the cluster until SIGINT or SIGTERM, or until the coordinator fails.
 pub(crate) fn run(output: Output, arguments: DevArguments) -> anyhow::Result<()> {
     let began = Instant::now();
-    // The shop's topics have common names, so it stays out of the user's own cluster.
-    let usual = if arguments.demo { "ottla-data/demo" } else { "ottla-data" };
-    let dir = arguments.dir.unwrap_or_else(|| usual.into());
+    let usual = PathBuf::from("ottla-data");
+    let dir = match arguments.dir {
+        Some(dir) => dir,
+        None if arguments.demo => demo::folder(usual),
+        None => usual,
+    };
     let is_secure = arguments.secure || LocalSecurity::exists(&dir);
     let security = is_secure.then(|| LocalSecurity::open(&dir)).transpose()?;
     let security = security.as_ref();

@@ -7,7 +7,7 @@ mod readers;
 mod shop;
 mod topics;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::time::Duration;
 
@@ -35,6 +35,18 @@ impl Access {
         options.client.security = self.security.clone();
         Cluster::connect(&self.bootstrap, options).await
     }
+}
+
+/// The data folder if none is named. The shop stays where it has run before, and otherwise avoids
+/// a cluster whose own topics have some of its names.
+pub(super) fn folder(usual: PathBuf) -> PathBuf {
+    let (own, names) = (usual.join("demo"), topics::names_in(&usual));
+    let has_shop = names.len() > topics::COUNT / 2;
+    if has_shop || names.is_empty() && !own.exists() {
+        return usual;
+    }
+    eprintln!("The demo is a cluster of its own in {}, apart from your topics", own.display());
+    own
 }
 
 /// Returns when the topics have their first records. The shop then runs on a thread of its own

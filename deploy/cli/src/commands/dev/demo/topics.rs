@@ -1,5 +1,8 @@
 //! The shop's topics and schemas.
 
+use std::collections::BTreeSet;
+use std::path::Path;
+
 use anyhow::Context as _;
 use ottla_client::admin::{Admin, ConfigResource, NewTopic};
 use ottla_client::cluster::Cluster;
@@ -15,8 +18,10 @@ pub(super) const PAGE_VIEWS: &str = "page-views";
 pub(super) const CUSTOMERS: &str = "customers";
 pub(super) const INVENTORY: &str = "inventory";
 
+pub(super) const COUNT: usize = 7;
+
 /// Each with its partitions, and whether it is compacted.
-const TOPICS: [(&str, i32, bool); 7] = [
+const TOPICS: [(&str, i32, bool); COUNT] = [
     (ORDERS, 6, false),
     (DEAD_LETTERS, 1, false),
     (PAYMENTS, 3, false),
@@ -72,6 +77,18 @@ pub(super) struct Encoders {
     pub order: Encoder,
     pub payment: Encoder,
     pub shipment: Encoder,
+}
+
+/// The shop's names among the topics of a data folder, whose brokers need not run.
+pub(super) fn names_in(dir: &Path) -> BTreeSet<&'static str> {
+    let entries = |dir: &Path| std::fs::read_dir(dir).into_iter().flatten().flatten();
+    let mut names = BTreeSet::new();
+    for partition in entries(dir).flat_map(|broker| entries(&broker.path())) {
+        let folder = partition.file_name();
+        let topic = folder.to_str().and_then(|it| it.rsplit_once('-')).map(|(topic, _)| topic);
+        names.extend(TOPICS.into_iter().map(|(name, ..)| name).find(|name| topic == Some(*name)));
+    }
+    names
 }
 
 /// Fails if one of the names belongs to another topic. The shop's have an unusual segment size.
