@@ -138,6 +138,9 @@ def times_and_filters_narrow_a_stream_but_not_the_latest_values():
     assert sql(joined, "--latest=people", "--until", "4h", "--filter", "key:ann") == [("Oslo", "5", "1")]
     first = "select _partition, _offset, epoch_ms(_timestamp), _headers[1].value from visits order by _offset limit 1"
     assert sql(first) == [("0", "0", ago(5)[1], "web")]
+    produce("notes", [("a", {"text": "(none)"})])
+    assert sql("select _key from notes", "--filter", "value.text:(none)") == [("a",)]
+    fails("needs quotes", "from notes", "--filter", "value.text:(none)", "--from", "1h")
     fails("--from has no effect", "from people", "--latest", "--from", "1h")
 
 
@@ -173,12 +176,15 @@ def a_signal_removes_the_spools():
         with subprocess.Popen([OTTLA, "-b", BROKER, "sql", "--topic", "held"], stdin=subprocess.PIPE, stdout=subprocess.PIPE,
                               text=True, env=ENVIRONMENT) as running:
             # More than any buffer holds, so that the first line arrives while DuckDB still runs.
-            print("select n from held, range(1000000);", file=running.stdin, flush=True)
+            print("select n from held, range(10000000);", file=running.stdin, flush=True)
             assert running.stdout.readline() == "n\n"
             [folder] = os.listdir(SPOOLS)
             assert os.stat(os.path.join(SPOOLS, folder)).st_mode & 0o777 == 0o700
             running.send_signal(number)
             assert running.wait() == 130
+            running.stdin.close()
+            # The pipe ends only when DuckDB has, behind the script that pip has installed.
+            assert len(running.stdout.read()) < 1_000_000
         assert not os.listdir(SPOOLS)
 
 

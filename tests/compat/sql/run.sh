@@ -5,7 +5,5 @@ set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/../../harness/suite.sh"
 environment=$(venv sql duckdb-cli==2.0.1)
-# The program itself, without the Python script that starts it.
-engine=$(dirname "$(find "$environment/lib" -type f -name duckdb | head -n 1)")
 use_broker "${1:-}"
-PATH=$engine:$PATH python3 "$here/checks.py" "$ottla" "$address" "$scratch" "${@:2}"
+PATH=$environment/bin:$PATH python3 "$here/checks.py" "$ottla" "$address" "$scratch" "${@:2}"

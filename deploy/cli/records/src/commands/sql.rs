@@ -149,9 +149,16 @@ impl SqlArguments {
     fn filter(&self, is_latest: bool) -> anyhow::Result<Filter> {
         let own = self.filter.as_deref().filter(|text| !is_latest && !text.trim().is_empty());
         // First alone, so that a complaint is about what was typed.
-        own.map(parse_filter).transpose()?;
+        let alone = own.map(parse_filter).transpose()?;
         if self.from.zip(self.until).is_some_and(|(from, until)| from > until) {
             return Err(misuse("--from is later than --until"));
+        }
+        if self.until.is_none() && (is_latest || self.from.is_none()) {
+            return Ok(alone.unwrap_or_default());
+        }
+        let meaning = |text: &str| Filter::parse(text, 0).ok().map(|filter| filter.explanation());
+        if own.is_some_and(|text| meaning(text) != meaning(&format!("({text})"))) {
+            return Err(misuse("with --from or --until, text with a ) needs quotes in --filter"));
         }
         let conditions = [
             self.from.filter(|_| !is_latest).map(|time| format!("since:@{time}")),

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use anyhow::{Context as _, bail, ensure};
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::process::Command;
 
 use crate::output::printable;
@@ -78,12 +78,37 @@ impl Engine {
         let is_shell = statement.is_none() && io::stdin().is_terminal();
         command.args((!is_shell).then_some("-bail"));
         command.args(statement.into_iter().flat_map(|statement| ["-c", statement]));
-        let status = command.status().await.with_context(|| format!("cannot run {PROGRAM}"))?;
+        // pip installs a script that starts DuckDB, and a signal must end both. Only the process
+        // group of this command may use its terminal, which signals that whole group itself.
+        let is_apart = !is_shell && !io::stdout().is_terminal();
+        if is_apart {
+            command.process_group(0);
+            if io::stdin().is_terminal() {
+                command.stdin(Stdio::null());
+            }
+        }
+        let mut child = command.spawn().with_context(|| format!("cannot run {PROGRAM}"))?;
+        let leader = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
+        let mut group = ProcessGroup(leader.filter(|_| is_apart));
+        let status = child.wait().await?;
+        group.0.take();
         // The script that pip installs passes a signal on as a shell does.
         let signal = status.signal().or(status.code().map(|code| code - 128));
         let has_lost_reader = signal == Some(Signal::PIPE.as_raw());
         ensure!(status.success() || has_lost_reader, "{PROGRAM} has failed ({status})");
         Ok(())
+    }
+}
+
+/// Dropping it ends the processes of this leader.
+struct ProcessGroup(Option<Pid>);
+
+impl Drop for ProcessGroup {
+    fn drop(&mut self) {
+        if let Some(leader) = self.0 {
+            // It fails only if they have ended.
+            let _ = kill_process_group(leader, Signal::KILL);
+        }
     }
 }
 
