@@ -130,8 +130,8 @@ fn options(
 ) -> anyhow::Result<ConsoleOptions> {
     let upper = |key| properties.text(key, "").trim().to_ascii_uppercase();
     let has_sasl = upper("security.protocol").starts_with("SASL");
-    let has_tokens =
-        ["sasl.mechanism", "sasl.mechanisms"].map(upper).contains(&"OAUTHBEARER".into());
+    let mechanisms = ["sasl.mechanism", "sasl.mechanisms"].map(upper);
+    let has_tokens = mechanisms.iter().any(|it| matches!(&**it, "OAUTHBEARER" | "AWS_MSK_IAM"));
     let tls = ottla_common::tls::properties::SslProperties(&|key| properties.get(key));
     let has_certificate = upper("security.protocol") == "SSL" && tls.key_store()?.is_some();
     refuse(
@@ -211,5 +211,25 @@ impl DevConsoleArguments {
         let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
         let listener = bind(port).or_else(|_| bind(0)).context("cannot listen for the console")?;
         Ok(Some(ottla_console::start(listener, options)?))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_iam_key_is_used_only_as_a_shared_login() {
+        let texts = [
+            "security.protocol=SASL_PLAINTEXT",
+            "sasl.mechanism=aws_msk_iam",
+            "sasl.aws.region=eu-west-1",
+            "sasl.aws.access.key.id=FAKEKEYID",
+            "sasl.aws.secret.access.key=fake",
+        ];
+        let properties = Properties::new(None, &texts.map(str::to_owned)).unwrap();
+        let with = |is_shared| options(&properties, Vec::new(), Vec::new(), is_shared);
+        assert!(with(false).err().unwrap().to_string().contains("--shared-login"));
+        assert!(!with(true).unwrap().requires_login);
     }
 }
