@@ -96,13 +96,15 @@ def copy(source, target, is_full):
     if not is_full:
         kill_and_restart(target, 2, load)
     until(load.continues(records - load.sent), "all records are written", 10 * TIMEOUT_S)
+    # A Kafka that is killed forgets a start that it has not written to its checkpoint, and then has more than its copy.
+    source.ottla("topics", "trim", TRIMMED, "--before", "37", "--yes")
+    until(lambda: target.attempt("mirror", "verify", MIRROR, TRIMMED).returncode == 0, "the mirror sees that start", TIMEOUT_S)
     total = verify(target)
     if not total["equal_records"]:
         raise Failed(f"verify has compared nothing: {total}")
     yield f"verify under load, after kills on both sides: {total['equal_records']:,} records are equal"
 
     load.stop()
-    # Once more, since a Kafka that is killed forgets a start that it has not written to its checkpoint.
     source.ottla("topics", "trim", TRIMMED, "--before", "73", "--yes")
     until(lambda: all(offsets(source, *asked) == offsets(target, *asked) for asked in ((TOPICS, -1), ([TRIMMED], -2))),
           "both sides start and end at the same offsets", TIMEOUT_S, pause_s=0.5)
