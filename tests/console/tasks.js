@@ -76,7 +76,7 @@ test("produce, resend, and edit and resend", async () => {
   await page.follow("Edit and resend");
   assert.equal(await page.locator("[name=value]").inputValue(), "it's\ntwo lines");
   await fill({ format: "null", partition: "0" });
-  await runShown("--partition 0 --whole");
+  await runShown("--partition 0 --whole --tombstone");
   await page.push("Produce");
   await done("Wrote offset 5 of orders-0");
   await page.goto("/topics/orders?q=value:null");
