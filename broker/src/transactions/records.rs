@@ -95,10 +95,8 @@ fn key(transactional_id: &str) -> TransactionLogKey {
 }
 
 fn tagged_value(transaction: &Transaction) -> TransactionLogValue {
-    let last_epoch = transaction.last_epoch.map(|epoch| UnknownTaggedField {
-        tag: LAST_EPOCH_TAG,
-        data: Bytes::copy_from_slice(&epoch.to_be_bytes()),
-    });
+    let last_epoch =
+        transaction.last_epoch.map(|epoch| tagged_field(LAST_EPOCH_TAG, &epoch.to_be_bytes()));
     let owed = (!transaction.owed.is_empty())
         .then(|| UnknownTaggedField { tag: OWED_TAG, data: transaction.owed.encode() });
     TransactionLogValue {

@@ -4,6 +4,7 @@ use anyhow::Context as _;
 use ottla_client::admin::Admin;
 use ottla_common::mirror::comparison::{Aspect, MirrorVerdict, Mismatch};
 use ottla_common::mirror::status::{LinkStatus, MirrorTopicStatus};
+use ottla_common::quantities;
 use ottla_operations::mirror::{LinkComparison, NextStep, next_step};
 
 use crate::context::Context;
