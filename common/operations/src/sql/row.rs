@@ -181,8 +181,10 @@ impl<'a> Rows<'a> {
     fn push_json(&mut self, json: &str) {
         self.has_shaped = true;
         self.line.extend(br#","v":"#);
-        let on_one_line = |byte: u8| if matches!(byte, b'\n' | b'\r') { b' ' } else { byte };
-        self.line.extend(json.bytes().map(on_one_line));
+        match json.contains('\n') || json.contains('\r') {
+            true => self.line.extend(json.replace(['\n', '\r'], " ").as_bytes()),
+            false => self.line.extend(json.as_bytes()),
+        }
     }
 
     fn push_text(&mut self, hit: &Hit, text: &str) {
