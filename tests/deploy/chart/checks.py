@@ -134,7 +134,7 @@ def check_pods(stored, endpoint):
     configs = admin("configs", "describe", "broker", "1").stdout
     check("a large number and a false value arrive",
           re.search(r"log.retention.bytes +5000000000", configs) and re.search(r"auto.create.topics.enable +false", configs), configs)
-    check("clients outside are told the outer names", "broker-2.kafka.example:9094" in outside("cluster", "describe"))
+    check("external clients get the external host names", "broker-2.kafka.example:9094" in outside("cluster", "describe"))
     (WORK / "no-login").write_text(f"security.protocol=SSL\nssl.ca.location={SECURE}/ca.pem\n")
     for address in (f"broker-0.broker.{NAMESPACE}.svc:9092", "broker-0.kafka.example:9094"):
         result = attempt("ottla", "--command-config", WORK / "no-login", "-b", address, "topics", "list")

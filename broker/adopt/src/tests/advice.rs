@@ -1,4 +1,4 @@
-//! What an operator is told to do about a problem, and what comes of doing it.
+//! Follows advice that `ottla adopt` prints, and checks the result.
 
 use ottla_common::acl::{ResourcePattern, ResourceType};
 
