@@ -55,7 +55,7 @@ pub struct ProducerEntry {
     /// The last batches of the newest epoch, oldest first.
     batches: Vec<BatchMetadata>,
     /// The first sequence number known here, the first after a gap, or the first of the latest
-    /// transaction, if that is not 0. Whether earlier batches were appended and count is unknown.
+    /// transaction, if that is not 0. An earlier batch is not known to be a duplicate.
     unknown_before: Option<i32>,
 }
 
